@@ -92,7 +92,7 @@ def test_a_corrected_script_is_left_alone(tmp_path):
     assert pl.verify(second.result)
     without = [each for each in first.recommended.changes if "overlap" not in each.name]
     third = pl.diagnose(script(tmp_path, WASTEFUL, without), "H100")
-    assert "below the model's error" in third.verdict
+    assert "is uncertain" in third.verdict
 
 
 def test_a_layout_that_does_not_fit_gets_its_smallest_change(tmp_path):

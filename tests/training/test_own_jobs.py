@@ -52,6 +52,7 @@ def edits(proposal):
         (FACTORY | {"stage": "dpo", "enable_liger_kernel": True}, {"loss": "full"}),
         (AXOLOTL | {"rl": "dpo"}, {"preference": "dpo"}),
         (FACTORY | {"model_name_or_path": "Qwen/Qwen3-VL-8B-Instruct"}, {"frozen_encoder": 576e6}),
+        (FACTORY | {"model_name_or_path": "Qwen-2.5-VL-3B"}, {"frozen_encoder": 677e6}),
         (FACTORY | {"freeze_vision_tower": True}, {"frozen_encoder": None}),
         (SHORT | {"max_steps": -1}, {"samples": 50_000, "epochs": 3, "packing": None}),
         (SHORT | {"max_steps": 20}, {"samples": None, "steps": 20}),
@@ -84,7 +85,8 @@ def test_short_samples_are_not_slowed_down(saved, mean):
         pl.evaluate(x.instance, x.plan, overrides=equal) for x in (found.current, best)
     )
     assert after.value <= before.value
-    assert found.repair is None
+    assert not (found.repair and found.repair.slowdown)
+    assert "duration    up to" in str(found)
     assert found.verdict.startswith("The mean sample length is unknown") == (mean is None)
     assert best.metrics["duration"] == pytest.approx(50_000 * (2 if mean else 3) / 64 * best.value)
 
@@ -105,6 +107,51 @@ def test_sharding_waits_for_the_launcher_and_keeps_mixed_precision(saved):
     changes = edits(pl.diagnose(path, "H100:8", define={"accelerate_config": "ddp"}).recommended)
     assert "bf16" not in changes
     assert changes["fsdp"].changes_training
+
+
+def test_a_batch_that_fits_with_sharding_waits_for_the_launcher(saved):
+    sizes = {"max_length": 2048, "per_device_train_batch_size": 32, "bf16": True}
+    path = saved(TRL | sizes | {"model_name_or_path": "mistralai/Mistral-7B-v0.1"})
+    found = pl.diagnose(path, "H100:8")
+    assert found.summary.result.plan.effective_sharding == "none"
+    assert found.current.violations
+    assert found.recommended is None
+    assert "--mean-sequence" not in found.verdict
+
+
+def test_a_smaller_batch_is_offered_alone_with_its_slowdown(saved):
+    sizes = {"sequence_len": 4096, "micro_batch_size": 32, "gradient_checkpointing": True}
+    found = pl.diagnose(saved(AXOLOTL | sizes), "A100-40G:1")
+    assert set(edits(found.repair)) == {"micro_batch_size", "gradient_accumulation_steps"}
+    equal = {"job.mean_sequence": 32, "job.sequence_variation": 0}
+    results = found.current, found.recommended.result
+    old, new = (pl.evaluate(x.instance, x.plan, overrides=equal).value for x in results)
+    assert f"{100 * (new / old - 1):.0f} % longer if all samples have 32 tokens" in found.verdict
+
+
+def test_a_fused_loss_is_a_smaller_repair_than_sharding(saved):
+    sizes = {"cutoff_len": 16384, "per_device_train_batch_size": 1, "packing": True}
+    found = pl.diagnose(saved(FACTORY | sizes), "RTX-A6000:4")
+    assert list(edits(found.repair)) == ["enable_liger_kernel"]
+
+
+def test_pairs_with_too_many_logits_get_a_shorter_sequence(saved):
+    found = pl.diagnose(saved(FACTORY | {"stage": "dpo", "cutoff_len": 16384}), "A100-40G:1")
+    assert "give `--sequence`" in found.verdict
+    assert "cutoff_len" in edits(found.remedies[-1])
+
+
+def test_remedies_warn_of_slowdowns_and_name_each_file_once(saved):
+    found = pl.diagnose(saved(SHORT | {"finetuning_type": "full"}), "A100-80G:1")
+    offload = next(x for x in str(found).split("\n\n") if "optimizer offload" in x)
+    assert "% longer if" in " ".join(offload.split())
+    assert offload.count("ds_z3_config.json") == 1
+    assert "model_save" not in offload
+
+
+def test_an_unknown_checkpoint_leads_to_the_command_that_names_the_model(saved, tmp_path):
+    with pytest.raises(InputError, match="planner train MODEL --from FILE"):
+        pl.diagnose(saved(TRL | {"model_name_or_path": "me/mine"}), "H100:1", root=tmp_path)
 
 
 def test_no_edit_depends_on_an_unpriced_setting(saved):
@@ -162,7 +209,7 @@ def test_edited_files_fit_and_are_no_slower(saved, seed):
         assert not after.violations
         if after.value > before.current.value:
             assert before.current.violations
-            assert "% longer" in found.verdict
+            assert "% longer" in proposal.slowdown
 
 
 def test_one_gpu_leads_to_trainer(tmp_path, monkeypatch):

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import product
 from typing import cast
 
-from planner.api.training.diagnosis_record import Diagnosis
+from planner.api.training.diagnosis_record import Diagnosis, Proposal
 from planner.api.training.diagnosis_text import error_of, training_instance
 from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, Remark
 from planner.models.descriptions.job import Recipe
@@ -13,9 +13,11 @@ from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
+from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed
 
 MEAN_LENGTHS = (32, 128, 512, 2048, 8192)
 """Tokens per sample at which plans are compared if the mean is unknown."""
+_NEGLIGIBLE = 0.005
 
 
 class Caution:
@@ -25,7 +27,7 @@ class Caution:
         self.plan = cast("PipelinePlan", current.plan)
         self.doubts = {quantity for each in remarks for quantity in each.affects}
         self.lacks_mean = any(each.text == FULL_LENGTH for each in remarks)
-        self.own = self._figures(self._views(current), self.plan) if current.value else []
+        self.own = self._figures(self._views(current), self.plan) if current.value else {}
 
     def regret(self, result: Result) -> float:
         """Return the largest ratio of such a figure to the file's, and at least 1."""
@@ -33,12 +35,17 @@ class Caution:
             return 1.0
         return self._regret(self._views(result), cast("PipelinePlan", result.plan))
 
-    def allows(self, remedy: Result, best: Result) -> bool:
-        """Return whether a changed job can be offered beside the result for the file's job."""
-        job, own = (training_instance(each).view.training for each in (remedy, best))
-        if job.preference and job.loss != own.loss:
-            return False  # No setting changes the loss of a preference trainer.
-        return not best.value or ("time" not in self.doubts and self.regret(remedy) == 1)
+    def slowdown(self, result: Result) -> str:
+        """Return the largest loss of time against the file, and the samples that cause it."""
+        times = _times(self._views(result), cast("PipelinePlan", result.plan))
+        losses = [(times[x] / self.own[x] - 1, x) for x in times if x in self.own]
+        loss, samples = max(losses, default=(0, ""))
+        return f"a step takes {100 * loss:.0f} % longer if {samples}" if loss > _NEGLIGIBLE else ""
+
+    def allows_speedup(self, proposal: Proposal) -> bool:
+        """Return whether a gain depends neither on what is unknown nor on the user's code."""
+        edits_code = any(str(each.file).endswith(".py") for each in proposal.changes or ())
+        return not edits_code and "time" not in self.doubts and self.regret(proposal.result) == 1
 
     def safest(self, result: Result) -> PipelinePlan | None:
         """Return the fastest plan of least regret for a result's job, in the file's degrees."""
@@ -72,25 +79,38 @@ class Caution:
         )
         return [view, *(view.with_fields(training=job, measurements=()) for job in jobs)]
 
-    def _figures(self, views: Sequence[View], plan: PipelinePlan) -> list[float]:
-        full, *shorter = (Iteration(view, plan) for view in views)
-        memory = [max(stage.memory for stage in full.stages)] if "memory" in self.doubts else []
-        return [*memory, *(step.time for step in shorter)]
+    def _figures(self, views: Sequence[View], plan: PipelinePlan) -> dict[str, float]:
+        figures = _times(views, plan)
+        if "memory" in self.doubts:
+            figures["memory"] = max(stage.memory for stage in Iteration(views[0], plan).stages)
+        return figures
 
     def _regret(self, views: Sequence[View], plan: PipelinePlan) -> float:
-        pairs = zip(self._figures(views, plan), self.own, strict=False)
-        return max([1.0, *(round(new / own, 6) for new, own in pairs)])
+        new = self._figures(views, plan)
+        return max([1.0, *(round(new[x] / self.own[x], 6) for x in new if x in self.own)])
+
+
+def _times(views: Sequence[View], plan: PipelinePlan) -> dict[str, float]:
+    """Return the seconds per step of a job's variants, by a description of their samples."""
+    times = {}
+    for view in views[1:]:
+        samples = "samples average" if view.training.sequence_variation else "all samples have"
+        times[f"{samples} {view.training.mean_sequence:,.0f} tokens"] = Iteration(view, plan).time
+    return times
 
 
 def unless_launcher_decides(found: Diagnosis) -> Diagnosis:
-    """Withdraw all edits of a file that needs sharding, which its unknown launcher may provide."""
+    """Withdraw all edits of a file if its unknown launcher may shard it, and so make it fit."""
     others = [each for each in found.remarks if each.text != NO_LAUNCHER]
     # The other programs start their own processes, and usually have the sharding in the file.
     is_unknown = len(others) < len(found.remarks) and found.program.startswith(("TRL", "Trainer"))
-    plan = found.summary.result.plan
-    fits_unsharded = isinstance(plan, PipelinePlan) and plan.effective_sharding == "none"
     if not (is_unknown and found.corrected.violations):
         return found
+    plan, own = found.summary.result.plan, cast("PipelinePlan", found.current.plan)
+    fits_unsharded = isinstance(plan, PipelinePlan) and plan.effective_sharding == "none"
+    sharded = own.model_copy(update={"sharding": "parameters"})
+    instance = narrowed(training_instance(found.current), {"sharding": ("parameters",)})
+    needs_edits = fits_unsharded and evaluate(instance, sharded).violations
     remarks = (Remark(kind="assumed", text=NO_LAUNCHER, is_premise=True), *others)
-    edits = {} if fits_unsharded else {"recommended": None, "repair": None, "remedies": ()}
+    edits = {} if needs_edits else {"recommended": None, "repair": None, "remedies": ()}
     return found.model_copy(update={"remarks": remarks, **edits})

@@ -30,12 +30,7 @@ from planner.api.training.train import train, with_notes
 from planner.api.training.trials import open_choices
 from planner.formats.accounting import note
 from planner.formats.frameworks import reading
-from planner.formats.frameworks.configuration import (
-    Change,
-    Configuration,
-    Setup,
-    Supplied,
-)
+from planner.formats.frameworks.configuration import Change, Configuration, Setup, Supplied
 from planner.formats.frameworks.megatron.run_table import run_table
 from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides, parse_overrides
@@ -92,8 +87,8 @@ def diagnose(
     Parameters
     ----------
     path
-        A script, command or log of Megatron-LM, or the YAML of TRL, Axolotl or LLaMA-Factory. It is
-        never executed.
+        A script or YAML file of Trainer, TRL, Axolotl, LLaMA-Factory or ms-swift, or a script or
+        log of Megatron-LM. It is never executed.
     gpus, cluster
         As for `train`. A type alone, such as `"H100"`, takes the count from the file.
     model, batch, sequence
@@ -136,9 +131,7 @@ def diagnose(
     with without_notes():
         instance = posed.instance()
     pools = {pool.name: pool.gpus for pool in instance.clusters}
-    if sum(pools.values()) == 1:
-        supplied = replace(supplied, has_one_gpu=True)
-        configuration, _ = reading.read_configuration(Path(path), supplied)
+    configuration = reading.for_gpus(configuration, Path(path), supplied, sum(pools.values()))
     (job, plan, remarks), current = _placed(configuration, shape, pools, posed)
     posed = posed.with_job(job)
     is_measured = configuration.gpus in (None, current.metrics.get("gpus")) and current.value
@@ -162,10 +155,14 @@ def diagnose(
     summary = _recommended(solve, changes, asked, configuration, caution=caution, run=run)
     fastest = None if summary.result.stopped_by else summary.result.value
     regret = caution.regret(summary.result)
-    repair = _smallest_repair(own_job, plan, run) if fastest and corrected.violations else None
-    remedies = [each for each in summary.remedies if caution.allows(each.result, summary.result)]
+    repair = None
+    if fastest and corrected.violations:
+        repair = _repair(configuration, own_job, caution, run, may_slow=regret > 1)
 
-    propose = partial(_proposal, configuration, current)
+    propose = partial(_proposal, configuration, current, caution)
+    remedies = [
+        propose(x.label, x.result, changes_training=x.changes_training) for x in summary.remedies
+    ]
     # A plan for a job that the user has changed is shown even if it is slower.
     is_rival = not corrected.violations and not wishes and shared == asked.changes
     cutoff = (1 - _TIE) * cast("float", corrected.value) if is_rival else math.inf
@@ -180,11 +177,10 @@ def diagnose(
         ran_out_of_memory=outcome == math.inf,
         summary=summary,
         recommended=propose("recommended", summary.result) if is_better else None,
-        repair=propose("smallest change", repair)
-        if repair and caution.regret(repair) <= regret
-        else None,
-        remedies=tuple(propose(x.label, x.result, x.changes_training) for x in remedies),
-        regret=regret,
+        repair=propose("smallest change", repair) if repair else None,
+        remedies=tuple(
+            x for x in remedies if not summary.result.value or caution.allows_speedup(x)
+        ),
         assumed_settings=configuration.changes(_setup(current), _setup(current)),
         remarks=remarks,
         logged_step_time=logged,
@@ -355,6 +351,22 @@ def _reopened(preferred: TrainingSummary, asked: TrainingSummary) -> TrainingSum
     return with_notes(preferred.model_copy(update=fields), is_interrupted=is_interrupted)
 
 
+def _repair(
+    found: Configuration, job: HeterogeneousTraining, caution: Caution, run: Run, *, may_slow: bool
+) -> Result | None:
+    """Return a small change that fits: batch or checkpointing, else a fused loss, else sharding."""
+    repair = _smallest_repair(job, caution.plan, run)
+    if repair and not may_slow and caution.regret(repair) > 1:
+        repair = None
+    is_simple = repair and cast("PipelinePlan", repair.plan).sharding == caution.plan.sharding
+    if is_simple or found.improvements.get("loss") != "fused":
+        return repair
+    with without_notes():
+        job = load_instance(job, overrides={"job.loss": "fused", "job.kernels": "fused"})
+    fused = _admitted(job, caution.plan)
+    return repair if fused.violations else fused
+
+
 def _smallest_repair(
     instance: HeterogeneousTraining, plan: PipelinePlan, run: Run
 ) -> Result | None:
@@ -384,8 +396,10 @@ def _setup(result: Result) -> Setup:
 def _proposal(
     configuration: Configuration,
     current: Result,
+    caution: Caution,
     label: str,
     result: Result,
+    *,
     changes_training: bool = False,
 ) -> Proposal:
     before, after = _setup(current), _setup(result)
@@ -398,7 +412,13 @@ def _proposal(
         if (old := _ranks(current)) != (new := _ranks(result)):
             changes += (Change(name="GPUs in rank order", old=old, new=new),)
         changes_training |= any(each.changes_training for each in changes)
-    return Proposal(label=label, result=result, changes=changes, changes_training=changes_training)
+    return Proposal(
+        label=label,
+        result=result,
+        changes=changes,
+        changes_training=changes_training,
+        slowdown=caution.slowdown(result),
+    )
 
 
 def _ranks(result: Result) -> str:

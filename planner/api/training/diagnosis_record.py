@@ -18,6 +18,8 @@ class Proposal(Record):
     """`None` if the file's program cannot run the plan."""
     changes_training: bool = False
     """Whether the trained model differs, beyond the order of rounding."""
+    slowdown: str = ""
+    """For which short samples it is slower than the file, and by how much at most."""
 
 
 class Diagnosis(Record):
@@ -39,10 +41,8 @@ class Diagnosis(Record):
     """What `train` returns for the same job, with the free switches that the file lacks."""
     recommended: Proposal | None
     """The plan of `summary`; `None` unless it is better whatever the file leaves unknown."""
-    regret: float = 1.0
-    """Its worst step time over the file's, among the possible mean sample lengths; at least 1."""
     repair: Proposal | None
-    """If the file's layout is infeasible: the fastest plan with one other choice, or else two."""
+    """If the file's layout is infeasible: one or two other choices that fit, or a fused loss."""
     remedies: tuple[Proposal, ...]
     """Those of `summary`."""
     assumed_settings: tuple[Change, ...]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from planner.api.training.summary import words
@@ -10,7 +11,7 @@ from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
 from planner.api.training.summary.text import aligned, metric_rows, wrapped
 from planner.api.training.summary.words import GIB, figure
-from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, UNKNOWN
+from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, SAMPLE_LIMIT, UNKNOWN
 from planner.formats.frameworks.megatron.job import VERSION
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -41,14 +42,17 @@ def verdict(diagnosis: Diagnosis) -> str:
         for each in diagnosis.remarks
         if each.affects
     ]
-    premises = [f"{x.text[0].upper()}{x.text[1:]}." for x in diagnosis.remarks if x.is_premise]
+    texts = [each.text for each in diagnosis.remarks if each.is_premise]
+    has_times = diagnosis.recommended or diagnosis.remedies or not diagnosis.current.violations
+    premises = [f"{x[0].upper()}{x[1:]}." for x in texts if has_times or x != FULL_LENGTH]
     return " ".join([*premises, *doubts, "As priced, " * bool(doubts) + _judgement(diagnosis)])
 
 
 def _judgement(diagnosis: Diagnosis) -> str:
     name, current, best = diagnosis.file, diagnosis.current, diagnosis.recommended
     if diagnosis.assumed_settings and training_instance(current).view.training.uses_trainer:
-        name += f" with `{'` and `'.join(each.setting for each in diagnosis.assumed_settings)}`"
+        settings = (x.name if "{" in x.setting else x.setting for x in diagnosis.assumed_settings)
+        name += f" with `{'` and `'.join(settings)}`"
     if unknown := sum(each.text.endswith(UNKNOWN) for each in diagnosis.remarks):
         name = f"{name}, read without {counted(unknown, UNKNOWN)},"
     if diagnosis.corrected.violations:
@@ -72,23 +76,21 @@ def _misfit(name: str, diagnosis: Diagnosis) -> str:
         problem = f"{name} ran out of GPU memory."
     elif diagnosis.logged_step_time:
         problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
-    if diagnosis.recommended:
+    hint = " If no sample is that long, give `--sequence`." * _has_short_samples(diagnosis)
+    if best := diagnosis.recommended:
         fits = "should fit" if diagnosis.ran_out_of_memory else "fits"
-        return f"{problem} With the changes below, it {fits}{_price_of_fitting(diagnosis)}."
+        fits += f", but {best.slowdown}" if best.slowdown else ""
+        return f"{problem}{hint} With the changes below, it {fits}."
     if any(each.is_premise and each.text == NO_LAUNCHER for each in diagnosis.remarks):
         return f"With DDP, {problem} No change is proposed until the launcher is known."
     is_proved = diagnosis.summary.result.is_infeasible
-    return f"{problem} No other layout {'fits' if is_proved else 'was found'}."
+    return f"{problem}{hint} No other layout {'fits' if is_proved else 'was found'}."
 
 
-def _price_of_fitting(diagnosis: Diagnosis) -> str:
-    """Return how much slower the changes are for a job whose samples are short enough to run."""
-    if (ratio := diagnosis.regret) < 1.005:
-        return ""
-    return (
-        f", but short samples take up to {100 * (ratio - 1):.0f} % longer. If none has the full "
-        "length, give the longest with `--sequence` first"
-    )
+def _has_short_samples(diagnosis: Diagnosis) -> bool:
+    job = training_instance(diagnosis.current).view.training
+    lacks_mean = any(each.text == FULL_LENGTH for each in diagnosis.remarks)
+    return lacks_mean or bool(job.mean_sequence and not job.packing)
 
 
 def _gain(name: str, diagnosis: Diagnosis, best: Proposal) -> str:
@@ -104,8 +106,8 @@ def _gain(name: str, diagnosis: Diagnosis, best: Proposal) -> str:
         return f"{name} fits. The job that you ask for is {100 * (1 - ratio):.0f} % slower."
     if ratio < 1 + error:
         return (
-            f"{name} fits and is near the best: the predicted gain of {100 * (ratio - 1):.1f} % "
-            f"is below the model's error of {100 * error:.0f} %. Measure before you change it."
+            f"{name} fits. The predicted gain of {100 * (ratio - 1):.0f} % is uncertain, as the "
+            f"model's error is {100 * error:.0f} %. Measure before you change it."
         )
     gain = f"{ratio:.1f} times as fast" if ratio >= 2 else f"{100 * (ratio - 1):.0f} % faster"
     return f"{name} fits, but would train about {gain} with the changes below."
@@ -118,9 +120,7 @@ def _failure(diagnosis: Diagnosis) -> str:
     excess = max(each.amount or 0 for each in violations) / GIB
     peak = figure(diagnosis.current, "peak_memory") / GIB
     fails = "does not fit" if excess > _MEMORY_ERROR * peak else "may run out of memory"
-    lacks_mean = any(each.text == FULL_LENGTH for each in diagnosis.remarks)
-    job = training_instance(diagnosis.current).view.training
-    if lacks_mean or (job.mean_sequence and not job.packing):
+    if _has_short_samples(diagnosis):
         fails += " if samples reach the full length"
     return f"{fails}: it needs {peak:.1f} GiB, {excess:.1f} above the safe limit"
 
@@ -162,7 +162,12 @@ def outline(diagnosis: Diagnosis) -> Outline:
 def _run(diagnosis: Diagnosis) -> list[KeyMetric]:
     """Return the duration and cost of the plan to run."""
     result = diagnosis.recommended.result if diagnosis.recommended else diagnosis.corrected
-    return [] if result.violations else list(run_metrics(result))
+    metrics = [] if result.violations else list(run_metrics(result))
+    limits = [str(each) for each in diagnosis.remarks if each.text.endswith(SAMPLE_LIMIT)]
+    if metrics and limits:
+        first = metrics[0]
+        metrics[0] = KeyMetric(first.label, f"up to {first.value}", [*first.details, *limits])
+    return metrics
 
 
 def _question(diagnosis: Diagnosis) -> list[str]:
@@ -178,11 +183,15 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
     elif not diagnosis.corrected.violations:
         yield "change", list(map(str, diagnosis.assumed_settings))
     if repair and best and len(repair.changes or ()) < len(best.changes or ()):
-        yield "or only", [*_changes(diagnosis, repair), _speed(repair.result)]
+        yield "or only", [*_changes(diagnosis, repair), _outcome(repair)]
     for remedy in diagnosis.remedies:
         title = remedy.label + " (changes the training result)" * remedy.changes_training
-        lines = [title, _speed(remedy.result), *_changes(diagnosis, remedy)]
+        lines = [title, _outcome(remedy), *_changes(diagnosis, remedy, is_marked=False)]
         yield "faster with" if diagnosis.summary.result.value else "fits with", lines
+
+
+def _outcome(proposal: Proposal) -> str:
+    return "; ".join(filter(None, [_speed(proposal.result), proposal.slowdown]))
 
 
 def training_instance(result: Result) -> HeterogeneousTraining:
@@ -200,7 +209,8 @@ def _speed(result: Result) -> str:
     likely = shown.error_words(result.metrics, lambda ratio: words.rounded(result, ratio * seconds))
     line = f"{words.rounded(result, seconds)} s per step{likely}, {rate} tokens/s"
     line += f", {figure(result, 'peak_memory') / GIB:.1f} GiB per GPU"
-    return f"{line}, {words.host_memory(result)}" if result.metrics.get("host_memory") else line
+    uses_host = result.metrics.get("host_memory") and figure(result, "host_memory") >= GIB
+    return f"{line}, {words.host_memory(result)}" if uses_host else line
 
 
 def layout_words(instance: HeterogeneousTraining, given: object) -> str:
@@ -250,7 +260,7 @@ def _logged(diagnosis: Diagnosis) -> Iterator[str]:
         yield f"{peak / GIB:.1f} GiB per GPU, {ratio:.2f} times the prediction."
 
 
-def _changes(diagnosis: Diagnosis, proposal: Proposal) -> Iterator[str]:
+def _changes(diagnosis: Diagnosis, proposal: Proposal, *, is_marked: bool = True) -> Iterator[str]:
     if proposal.changes is None:
         yield f"needs another trainer than {diagnosis.program}, such as TRL"
         return
@@ -258,18 +268,25 @@ def _changes(diagnosis: Diagnosis, proposal: Proposal) -> Iterator[str]:
     is_addition = bool(shared) and shared < set(proposal.changes)
     if is_addition:
         yield "the changes above, and"
-    yield from (str(each) for each in proposal.changes if not (is_addition and each in shared))
-    if any("." in each.name for each in proposal.changes):
+    changes = [each for each in proposal.changes if not (is_addition and each in shared)]
+    omitted = {"file": None} if is_marked else {"file": None, "changes_training": False}
+    for file in dict.fromkeys([None, *(each.file for each in changes)]):
+        if file:
+            yield f"in {Path(file).name}:"
+        yield from (str(each.model_copy(update=omitted)) for each in changes if each.file == file)
+    if diagnosis.program == "TRL" and any("liger" in each.name for each in changes):
+        yield "(deprecated: TRL 2.0 will remove `use_liger_kernel`)"
+    if any("." in each.name for each in changes):
         yield "(dots separate nested keys)"
 
 
 def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
+    # The others stand in the verdict, or beside the duration.
+    rest = [
+        x for x in diagnosis.remarks if not (x.is_premise or x.affects or SAMPLE_LIMIT in x.text)
+    ]
     for kind, label in _REMARKS.items():
-        lines = [
-            str(remark)
-            for remark in diagnosis.remarks
-            if remark.kind == kind and not remark.is_premise
-        ]
+        lines = [str(each) for each in rest if each.kind == kind]
         if kind == "assumed":
             if lacking := ", ".join(each.setting for each in diagnosis.assumed_settings):
                 lines.append(f"Yours is priced as if it had {lacking}.")

@@ -19,9 +19,10 @@ FULL_LENGTH = (
     "the mean sample length is unknown, so times are the worst case; give `--mean-sequence`"
 )
 NO_LAUNCHER = (
-    "the launcher is unknown, so no sharding (DDP) is assumed; give "
-    "`--define accelerate_config=FILE`, or `ddp`, `zero3` or `fsdp2` for a stock file"
+    "the launcher is unknown, so DDP is assumed; give `--define accelerate_config=FILE`, "
+    "or `ddp`, `zero3` or `fsdp2`"
 )
+SAMPLE_LIMIT = "the data may have fewer samples; give `--samples`"
 UNKNOWN = "unknown setting"
 _BY_IMPORTANCE = (
     "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
@@ -146,10 +147,14 @@ class Supplied:
     sequence: int | None = None
     data: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `Job` that describe the data, not yet validated."""
-    has_one_gpu: bool = False
-    """Trainer then ignores FSDP, which also changes the width of the weights."""
+    gpus: int | None = None
     root: str | Path | None = None
     """If set, no file outside this folder is read, and nothing is downloaded."""
+
+    @property
+    def has_one_gpu(self) -> bool:
+        """Whether Trainer ignores FSDP, which also changes the width of the weights."""
+        return self.gpus == 1
 
     def may_read(self, path: Path) -> bool:
         """Return whether a path is that of a file within `root`."""

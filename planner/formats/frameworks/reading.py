@@ -28,6 +28,7 @@ from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 
 MOST_STAGES = 512
 _LONGEST_NAME = 300
+_NAME_MODEL = "Run `planner train MODEL --from FILE` with a name of the catalog or a config.json."
 
 
 class Placed(NamedTuple):
@@ -59,13 +60,21 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         model = find_model(supplied.model or found.model or "", path.parent, supplied)
     except InputError as error:
         parent = _parent_model(str(found.model))
-        if not parent or error.findings[0].code not in ("hub-unavailable", "import-unresolved"):
+        if (cause := error.findings[0]).code not in ("hub-unavailable", "import-unresolved"):
             raise
+        if not parent:
+            raise refuse(cause.code, cause.message, _NAME_MODEL) from None
         model = with_checkpoint(find_model(parent, path.parent, supplied), str(found.model))
         text = f"{quote(str(found.model))} has the shape of {parent}; if not, give its config.json"
         remarks.append(Remark(kind="assumed", text=text))
     model = model.model_copy(update={"name": model.name or hf_config.name_of(Path(path.stem))})
     return replace(found, job=job, remarks=remarks), model
+
+
+def for_gpus(found: Configuration, path: Path, supplied: Supplied, gpus: int) -> Configuration:
+    """Read a file again if the number of GPUs decides its sharding or its default accumulation."""
+    depends = gpus == 1 or "least_batch" in KEYS["programs"].get(found.program, {})
+    return read_configuration(path, replace(supplied, gpus=gpus))[0] if depends else found
 
 
 def _read(path: Path, supplied: Supplied) -> Configuration:
@@ -114,8 +123,7 @@ def find_model(model: Transformer | str | Path, folder: Path, supplied: Supplied
         shape = hf_config.read_checkpoint(local or model)
         return shape.model_copy(update={"name": shape.name or hf_config.name_of(Path(model))})
     message = f"the model {quote(str(model))} is neither in the catalog nor a local folder"
-    fix = "Name the model too: a name of the catalog, or its config.json."
-    raise refuse("import-unresolved", message if model else "the file names no model", fix)
+    raise refuse("import-unresolved", message if model else "the file names no model", _NAME_MODEL)
 
 
 def completed_gpus(configuration: Configuration, gpus: str | None) -> str | None:

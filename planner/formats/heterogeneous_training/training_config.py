@@ -84,8 +84,7 @@ def read(source: Path, options: Options) -> InstanceData:
         note(f"Assumed, as the file does not name its GPUs: gpus={gpus}.")
     cluster = cluster_of(read_gpus(gpus or ""))
     pools = {pool["name"]: pool["nodes"] * pool["gpus_per_node"] for pool in cluster["pools"]}
-    if sum(pools.values()) == 1:
-        configuration, _ = reading.read_configuration(source, replace(supplied, has_one_gpu=True))
+    configuration = reading.for_gpus(configuration, source, supplied, sum(pools.values()))
     job, plan, remarks = reading.place(configuration, model, pools)
     for remark in remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))
@@ -113,4 +112,5 @@ def _as_options(text: str) -> str:
     text = text.replace("VALUE --define ", "VALUE,").replace("--define ", "--option define=")
     text = text.replace("give `--mean-sequence`", "set `job.mean_sequence`")
     text = text.replace("give `--samples`", "set `job.samples`")
+    text = text.replace("Run `planner train MODEL --from FILE`", "Give `--option model=MODEL`")
     return text.replace("`--sequence`", "`--option sequence=N`")

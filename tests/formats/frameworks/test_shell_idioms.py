@@ -47,6 +47,13 @@ N=4 | cat
 echo 4 | read N
 N=4 & wait
 time N=4
+cd . || exit; N=4
+[ ab = "a*" ] && N=4
+[[ ab == "a*" ]] && N=4
+[[ 'a*b' == "a*"* ]] && N=4
+case ab in 'a?') N=2;; a?) N=4;; esac
+M=(4); N=$M
+M=(2 8); M="2 + 2"; N=$(($M))
 { N=4; } 2>&1 | cat
 M=; [ -n $M ] && N=4
 while [[ "$1" != "" ]]; do N=$1; shift; done
@@ -90,6 +97,8 @@ $(echo export N=4)
 trap N=4 DEBUG
 unset N; N=${N-4}
 N[0]=4
+cd absent || N=4
+M=(4 8); for N in $M; do :; done
 export M=2 N=${M:-4}
 M="N=4"; : $((M))
 : ${A[N=4]}

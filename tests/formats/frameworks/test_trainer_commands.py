@@ -100,6 +100,10 @@ def test_a_script_is_the_job_of_its_yaml(read, script, keys):
         (OWN.replace("Qwen/", "$MODELS/") + " --output_dir $(date)", {"sequence": 512}),
         (SWIFT, {"micro_batch": 1, "micro_batches": 16, "rank": 8, "recompute": "full"}),
         (f"NPROC_PER_NODE=3 {SWIFT}", {"micro_batches": 6, "gpus": 3}),
+        (f"NPROC_PER_NODE=3\n{SWIFT}", {"gpus": None}),
+        (f"NPROC_PER_NODE=3; export NPROC_PER_NODE\n{SWIFT}", {"gpus": 3}),
+        (f"set -ea; NPROC_PER_NODE=3; set +a; NNODES=2\n{SWIFT}", {"gpus": 3}),
+        (f"NPROC_PER_NODE=2 ls; NPROC_PER_NODE=3\n{SWIFT}", {"gpus": None}),
         (f"{SWIFT} --train_type full", {"rank": None, "master_weights": False}),
         (f"{SWIFT} --deepspeed zero2", {"offload": "none", "overlap_gradients": False}),
         (f"{SWIFT} --fsdp fsdp2", {"sharding": "parameters"}),
@@ -151,6 +155,7 @@ def test_one_error_says_what_is_wrong(read, script, words):
         (OWN, "32-bit weights"),
         (f"{OWN} --lora_r 8", "chooses the adapter's modules"),
         (SWIFT, "starts one process"),
+        (f"NPROC_PER_NODE=2\n{SWIFT}", "starts one process"),
     ],
 )
 def test_what_the_script_leaves_open_qualifies_the_verdict(read, script, words):
@@ -190,6 +195,28 @@ def test_an_edited_script_runs_the_wanted_layout(read, script, tmp_path):
     assert again.layout.framework == own.framework
     same = current._replace(layout=replace(again.layout, data=4))
     assert not again.changes(same, same)
+
+
+def test_the_default_accumulation_of_swift_follows_the_given_gpus(read, tmp_path):
+    read(f"NPROC_PER_NODE=2 {SWIFT}")
+    assert "batch 16 x 512" in str(pl.diagnose(tmp_path / "job.sh", "H100:4"))
+
+
+def test_files_are_found_after_cd(read, tmp_path):
+    (tmp_path / "a/b").mkdir(parents=True)
+    (tmp_path / "a/b/ds.json").write_text(FILES["ds.json"].replace("2", "3"))
+    script = f"cd $ROOT/a; (cd c); cd b && {OWN} --deepspeed ds.json"
+    assert read(script).layout.sharding == "parameters"
+
+
+def test_argparse_gets_only_the_flags_that_it_declares(read, tmp_path):
+    source = "p.add_argument('--gradient_accumulation_steps')\np.parse_args()\nloss.backward()"
+    (tmp_path / "train.py").write_text(source)
+    read(f"{OWN} --lora_r 8 --target_modules q_proj --gradient_accumulation_steps 4")
+    text = str(pl.diagnose(tmp_path / "job.sh", "H100:1"))
+    assert text.startswith("The training loop of train.py")
+    assert "the defaults of train.py" in text
+    assert "liger" not in text
 
 
 def test_the_defaults_of_an_own_program_are_read_from_its_source(read, tmp_path):

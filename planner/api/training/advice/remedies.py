@@ -6,6 +6,7 @@ software. Both generators raise `StoppedError` when their run is over.
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import reduce
+from itertools import accumulate
 from typing import Any, NamedTuple, cast
 
 from planner.api.request import AUTO, Request
@@ -16,6 +17,7 @@ from planner.api.training.summary.records import Remedy, launch_refusal
 from planner.models.base.errors import InputError
 from planner.models.costs.adapters import adapts_experts
 from planner.models.costs.uncertainty import SCALED_ERROR
+from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -83,9 +85,7 @@ def remedies(posed: Question, instance: HeterogeneousTraining, run: Run) -> Iter
     training = instance.view.training
     # Only the Trainer's export has these options.
     trainer = {} if training.uses_trainer else {"framework": "transformers", "precision": "bf16"}
-    fusions = [] if training.effective_loss == "fused" else [FUSED_LOSS]
-    if trainer or training.effective_kernels != "fused":
-        fusions.append(fusions[0].plus(FUSED_KERNELS) if fusions else FUSED_KERNELS)
+    fusions = list(accumulate(_fusions(training), Change.plus))
 
     def first_that_fits(changes: Iterable[Change]) -> Iterator[Remedy]:
         for change in changes:
@@ -108,6 +108,14 @@ def remedies(posed: Question, instance: HeterogeneousTraining, run: Run) -> Iter
         if _fitting_instance(posed.with_job({**trainer, **shorter[-1].job}), run):
             yield from first_that_fits(shorter)
             return
+
+
+def _fusions(training: Recipe) -> Iterator[Change]:
+    # No setting changes the loss of a preference trainer.
+    if training.effective_loss != "fused" and not training.preference:
+        yield FUSED_LOSS
+    if training.effective_kernels != "fused" or not training.uses_trainer:
+        yield FUSED_KERNELS
 
 
 def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
@@ -259,10 +267,7 @@ def _features(instance: HeterogeneousTraining) -> Iterator[Change]:
     """Yield the features of the job's framework that are switched off."""
     training = instance.view.training
     if training.uses_trainer:
-        if training.effective_loss != "fused":
-            yield FUSED_LOSS
-        if training.effective_kernels != "fused":
-            yield FUSED_KERNELS
+        yield from _fusions(training)
         return
     if not training.overlap_tensor:
         yield TENSOR_OVERLAP

@@ -11,7 +11,7 @@ from planner.formats.frameworks.huggingface.signature import COMMAND
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
 from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
-from planner.formats.frameworks.shell.values import MARK, merged
+from planner.formats.frameworks.shell.values import EXPORTED, FOLDER, MARK, merged
 from planner.formats.source import Source, whole
 
 COMMANDS = tomllib.loads(Path(__file__).with_name("commands.toml").read_text(encoding="utf-8"))
@@ -30,7 +30,11 @@ class Command(NamedValues):
         """How the script writes each setting: `--name`, `name=` or `VARIABLE`."""
         launcher, self.entry, arguments = _parts(command.value)
         self.name = Path(MARK.sub("", self.entry)).name
-        variables = shell.environments[command] | dict(re.findall(r"(\w+)=(\S+)", launcher))
+        own = shell.environments[command]
+        self.folder = Path(re.sub(rf".*{MARK.pattern}/?", "", own.get(FOLDER, "")))
+        """The known end of the path to which the script has changed."""
+        variables = {name: value for name, value in own.items() if own.get(EXPORTED + name)}
+        variables |= dict(re.findall(r"(\w+)=(\S+)", launcher))
         for name, value in variables.items():
             if value and (setting := _translated(name, "variables")):
                 shell.variables.used.add(name)
@@ -55,6 +59,8 @@ class Command(NamedValues):
             if "swift " in self.entry
             else bool(re.fullmatch(r"(\w+=\S* |nohup )*\S*python\S* (-\w )*", launcher))
         )
+        if self.is_one_process and "swift " in self.entry and "NPROC_PER_NODE" in shell.places:
+            self.premise("`NPROC_PER_NODE` has no effect without `export`")
         self._count_gpus()
 
     def shown(self, name: str) -> str:

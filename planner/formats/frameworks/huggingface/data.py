@@ -3,7 +3,7 @@
 import re
 from typing import Any
 
-from planner.formats.frameworks.configuration import FULL_LENGTH
+from planner.formats.frameworks.configuration import FULL_LENGTH, SAMPLE_LIMIT
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings
 from planner.formats.source import Source
 
@@ -84,8 +84,7 @@ def _run_length(settings: Settings) -> dict[str, float]:
         return found
     if not {"samples", "epochs"} <= found.keys():
         return {}
-    text = "the data has so many samples; if not, give `--samples`"
-    settings.remark("assumed", text, settings.name("samples"))
+    settings.remark("assumed", SAMPLE_LIMIT, settings.name("samples"))
     return found
 
 
@@ -93,8 +92,8 @@ def _encoder(settings: Settings) -> dict[str, float]:
     """Return the size of the vision encoder, if the file trains on images."""
     model = settings.supplied.model
     name = (model and model.name) or settings.text("model") or ""
-    sizes = (size for key, size in KEYS["encoders"].items() if re.search(key, name.lower()))
-    size = next(sizes, 0)
+    name = name.lower().replace("_", "-").replace("qwen-", "qwen")
+    size = next((size for key, size in KEYS["encoders"].items() if re.search(key, name)), 0)
     if not (settings.names("images") or (size and settings.text("encoder_switch"))):
         return {}
     if not (size or "frozen_encoder" in settings.supplied.data):
@@ -105,8 +104,5 @@ def _encoder(settings: Settings) -> dict[str, float]:
     if settings.matching(settings.roles["trained_encoder"]) or not is_frozen:
         text = "the vision encoder is trained, but priced as frozen"
         settings.remark("unpriced", text, affects=("memory", "time"))
-    settings.premise(
-        "image tokens count in the sequence length; of the frozen encoder, only the weights are "
-        "priced, not its forward pass"
-    )
+    settings.premise("image tokens count in the length; only the encoder's weights are priced")
     return {"frozen_encoder": size}

@@ -34,8 +34,10 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
     place = {"old": old, "line": line, "file": file}
     if not (command and is_flag):
         return change.model_copy(update=place | {"name": name, "new": new})
-    is_standard = re.fullmatch(COMMANDS["training_arguments"], name) or root == "accelerate"
-    if settings.program == "Trainer" and not (is_standard or name in spelled):
+    is_standard = re.fullmatch(COMMANDS["training_arguments"], name) and settings.accepts(name)
+    if settings.program == "Trainer" and not (
+        is_standard or root == "accelerate" or name in spelled
+    ):
         return change.model_copy(update={"file": command.name or "your program"})
     flag = spelled.get(name, f"--{name.rpartition('.')[2]}")
     if re.match("--no[-_]|--use.(fsdp|deepspeed)", flag):  # These take no value.

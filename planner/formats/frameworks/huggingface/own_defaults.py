@@ -1,6 +1,7 @@
-"""The defaults that a user's training program declares for its arguments; it is only parsed."""
+"""The arguments that a user's training program declares, and their defaults; it is only parsed."""
 
 import ast
+import re
 import warnings
 from contextlib import suppress
 
@@ -8,8 +9,14 @@ _LONGEST = 300_000
 _UNREADABLE = (SyntaxError, ValueError, TypeError, RecursionError, MemoryError)
 
 
+def has_only_own_flags(source: str) -> bool:
+    """Return whether a program stops at any flag that it does not declare itself."""
+    is_open = re.search("HfArgumentParser|TrlParser|parse_known_args", source)
+    return ".add_argument(" in source and ".parse_args(" in source and not is_open
+
+
 def declared_defaults(source: str) -> dict[str, object]:
-    """Return the literal defaults of the fields of dataclasses, and of `add_argument`."""
+    """Return the fields of dataclasses and of `add_argument`, with a literal default or `None`."""
     nodes: list[ast.AST] = []
     with suppress(*_UNREADABLE), warnings.catch_warnings(action="ignore"):
         nodes = list(ast.walk(ast.parse(source[:_LONGEST])))
@@ -23,7 +30,7 @@ def declared_defaults(source: str) -> dict[str, object]:
                 declared |= {ast.unparse(x.target): x.value for x in fields if x.value}
             case ast.Call(ast.Attribute(attr="add_argument"), [ast.Constant(str(flag)), *_]):
                 declared[flag.lstrip("-").replace("-", "_")] = node
-    defaults = {}
+    defaults: dict[str, object] = dict.fromkeys(declared)
     for name, value in declared.items():
         keywords = value.keywords if isinstance(value, ast.Call) else []
         default = next(

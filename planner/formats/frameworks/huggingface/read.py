@@ -67,7 +67,8 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     )
     improvements: dict[str, Any] = {"fused_optimizer": True, "flash_attention": True}
     # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
-    if job["loss"] == "full" and "lm_head" not in (settings.text("targets") or ""):
+    adapts_output = "lm_head" in (settings.text("targets") or "")
+    if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not adapts_output:
         improvements |= {"loss": "full" if "preference" in job else "fused", "kernels": "fused"}
     # Without DeepSpeed, Axolotl has master weights only under FSDP1, which is not written.
     has_masters = job["master_weights"] and "adapter" not in job
@@ -121,7 +122,7 @@ def _remark_on_keys(settings: Settings) -> None:
     if not settings.is_on("lora"):
         shown -= set(map(settings.name, ("rank", "targets", "dropout")))
     if defaults := ", ".join(map(settings.shown, sorted(shown))):
-        settings.remark("assumed", f"the defaults of {settings.program}: {defaults}")
+        settings.remark("assumed", f"the defaults of {settings.source_of_defaults}: {defaults}")
 
 
 def _for_pairs(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:

@@ -16,7 +16,10 @@ from planner.formats.frameworks.huggingface.command import (
     Command,
     training_command,
 )
-from planner.formats.frameworks.huggingface.own_defaults import declared_defaults
+from planner.formats.frameworks.huggingface.own_defaults import (
+    declared_defaults,
+    has_only_own_flags,
+)
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.script import TRACE
 from planner.formats.frameworks.shell.values import MARK
@@ -63,6 +66,8 @@ class Settings(NamedValues):
         self.written = {name: Written(value) for name, value in supplied.values.items()}
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
+        self.own_flags: set[str] | None = None
+        """All arguments of a user's program that takes no others."""
         self.config_file: str | None = None
         """The YAML or JSON file that a script names."""
         self.command = training_command(Source(path), supplied, self) if is_script else None
@@ -76,6 +81,7 @@ class Settings(NamedValues):
             self.written["stage"] = self.command.place._replace(value=stage)
         self._refuse_other_jobs()
         self.program = self._program(marked)
+        self.source_of_defaults = self.program
         self.roles: dict[str, str] = KEYS["roles"] | self.table("roles")
         for name, each in list(self.written.items()):
             if preset := self.table("presets").get(f"{name}={each.value}"):
@@ -94,11 +100,13 @@ class Settings(NamedValues):
     @property
     def knows_launcher(self) -> bool:
         """Whether no Accelerate file can apply that the settings do not name."""
-        if not self.command:
-            return bool(self.names("gpus_per_node")) or self.program == "ms-swift"
-        return (
-            self.command.has_launcher or self.command.is_one_process or self.program == "ms-swift"
-        )
+        if self.command and (self.command.has_launcher or self.command.is_one_process):
+            return True
+        return self.program == "ms-swift" or bool(not self.command and self.names("gpus_per_node"))
+
+    def accepts(self, name: str) -> bool:
+        """Return whether the program takes an argument of `TrainingArguments`."""
+        return self.own_flags is None or name in self.own_flags
 
     def table(self, name: str, program: str | None = None) -> dict[str, Any]:
         """Return a table of the program, with the entries that it inherits."""
@@ -197,7 +205,12 @@ class Settings(NamedValues):
         """Add the defaults in a user's program, for the roles that its command leaves open."""
         roles = [self.roles.get(role, "") for role in COMMANDS["declared"]]
         patterns = " ".join(each for each in roles if not self._names_of(each))
-        declared = declared_defaults(Source(program).text)
+        source = Source(program).text
+        declared = declared_defaults(source)
+        self.own_flags = set(declared) if has_only_own_flags(source) else None
+        self.source_of_defaults = f"{program.name} and Trainer"
+        if ".backward(" in source and "Trainer(" not in source:
+            self.premise(f"the training loop of {program.name} is priced as Trainer's")
         self.defaults = {x: as_text(declared[x]) for x in declared if x not in self.written}
         self.defaults = {name: self.value(name) for name in self._names_of(patterns)}
 
@@ -219,8 +232,9 @@ class Settings(NamedValues):
                 self.defaults[self.name(role)] = as_text(value)
         batch = KEYS["programs"][self.program].get("least_batch")
         if batch and not self.text("accumulation"):
-            sizes = (self.count(role) or 1 for role in ("micro_batch", "gpus_per_node", "nodes"))
-            self.defaults[self.name("accumulation")] = str(math.ceil(batch / math.prod(sizes)))
+            stated = (self.count("gpus_per_node") or 1) * (self.count("nodes") or 1)
+            samples = (self.count("micro_batch") or 1) * (self.supplied.gpus or stated)
+            self.defaults[self.name("accumulation")] = str(math.ceil(batch / samples))
 
     def _load_command(self, command: Command) -> None:
         """Add the arguments of a command, and then the file that it names."""
@@ -283,8 +297,9 @@ class Settings(NamedValues):
             self.stop(name, "names a file that the script writes", fix)
         # An absolute path is often that of this checkout on another machine.
         starts = range(max(len(target.parts) - 1, 1))[: _MOST_FOLDERS if target.root else 1]
-        found = (self.supplied.locate(Path(*target.parts[at:]), self.path) for at in starts)
-        return next(filter(None, found), None)
+        paths = [self.command.folder / target] if self.command else []
+        paths += [Path(*target.parts[at:]) for at in starts]
+        return next(filter(None, (self.supplied.locate(each, self.path) for each in paths)), None)
 
     def _load(self, path: Path, prefix: str) -> None:
         text = Source(path).text

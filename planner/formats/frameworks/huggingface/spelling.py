@@ -126,7 +126,10 @@ class Speller:
             if before != after and not settings.names("deepspeed"):
                 return self._new_backend(layout)  # Accelerate's own keys cannot express them all.
             offloads = self._all("offload", "none") | self._all("offload_weights", "none")
-            return {} if before == after else offloads | after
+            # Within a stage, the file's other choices stay.
+            same = before.items() if layout.sharding == own.sharding else ()
+            edits = {x: y for x, y in (offloads | after).items() if (x, y) not in same}
+            return {} if before == after else edits
         if recipe.offload_weights != own.recipe.offload_weights:
             return self._new_backend(layout)
         if layout.sharding == own.sharding:

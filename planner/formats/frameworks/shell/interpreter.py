@@ -5,6 +5,7 @@ which they differ become unknown. So do those of a statement that may assign and
 """
 
 import fnmatch
+import glob
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -15,7 +16,17 @@ from pathlib import Path
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.shell import syntax
 from planner.formats.frameworks.shell.syntax import Block, ShellError, Word
-from planner.formats.frameworks.shell.values import MARK, NAME, Status, Variables, merged, unknown
+from planner.formats.frameworks.shell.values import (
+    ARRAY,
+    EXPORTED,
+    FOLDER,
+    MARK,
+    NAME,
+    Status,
+    Variables,
+    merged,
+    unknown,
+)
 from planner.formats.source import Source
 
 MOST_STEPS = 20_000
@@ -23,7 +34,8 @@ MOST_STEPS = 20_000
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\[.*?\])?(\+?)=(.*)", re.DOTALL)
 _CALCULATION = re.compile(r"(?:let |\(\() *(\w+) *(?:([-+*/]?)=(?!=)(.*?)|\+\+|--) *(?:\)\))?")
 _DECLARATIONS = ("export", "local", "declare", "readonly", "typeset")
-_SUCCEEDING = ("true", ":", "cd", "mkdir", "echo", "printf", "set")
+_TESTS = ("[", "[[", "test")
+_SUCCEEDING = ("true", ":", "mkdir", "echo", "printf", "set")
 _ASSIGNING = re.compile(
     rf"(?:builtin |command )?(?:(?:printf -v|wait .*-p) ?(\S+)"
     rf"|(?:read|mapfile|readarray|getopts|{'|'.join(_DECLARATIONS)})( .*|$))",
@@ -49,6 +61,7 @@ class Shell:
         arguments = {name: fixed.pop(name) for name in sorted(fixed) if name.isdecimal()}
         initial = dict.fromkeys("@*", " ".join(arguments.values())) | {"#": str(len(arguments))}
         initial |= dict.fromkeys(("HOME", "PWD", "USER", "HOSTNAME", "RANDOM"), unknown())
+        initial |= {EXPORTED + name: "yes" for name in fixed}
         self.variables = Variables({**initial, **arguments, **environment}, fixed)
         self.commands: list[tuple[Written, str]] = []
         """Each with the marks of the conditions under which it runs."""
@@ -152,19 +165,23 @@ class Shell:
         prefix = list(takewhile(lambda word: _ASSIGNMENT.fullmatch(word.text), words))
         rest = [word for word in words[len(prefix) :] if word.text != "\n"]
         values = list(map(self._expand, rest))
-        names = (word.text.partition("=")[0] for word in prefix)
-        before = {name: self.variables[name] for name in names}
+        before = {name: self.variables[name] for name in (x.text.split("=")[0] for x in prefix)}
         for word in prefix:
             self._assign(word)
         if not values:
             return not any(re.search(r"\$\((?!\()|`", word.text) for word in prefix) or unknown()
         if _WITHOUT_EFFECT.match(" ".join(word.text for word in rest)):
             return True
-        for at, word in enumerate(
-            rest[1:], 1
-        ):  # An empty value must not turn a flag into a switch.
+        for at, word in enumerate(rest[1:], 1):
+            # An empty value must not turn a flag into a switch.
             if values[at - 1].startswith("--") and re.fullmatch(r"""['"][^@]*""", word.text):
                 values[at] = values[at] or "''"
+            elif values[at - 1] in ("=", "==", "!=") and values[0] in _TESTS:
+                pattern = self.variables.expand(word.text, is_pattern=True)
+                values[at] = pattern if values[0] == "[[" else glob.escape(values[at])
+        exports = {EXPORTED + name: "yes" for name in before}
+        before |= {key: self.variables.values.get(key, "") for key in exports}
+        self.variables.values |= exports
         status = self._invoke(values, rest[0].line)
         self.variables.values |= before  # `NAME=1 command` sets it for that command only.
         return status
@@ -186,6 +203,8 @@ class Shell:
             elif not name.isidentifier():
                 self._forget_assigned([self._expand(word)])
             earlier.add(name)
+            if keyword == "export" or "x" in options:
+                self.variables[EXPORTED + name] = "" if "n" in options else "yes"
             if keyword == "readonly" or set(options) & set("rilu"):
                 self._guarded.add(name)
             if "n" in options and keyword != "export":  # Either name now changes the other.
@@ -199,11 +218,13 @@ class Shell:
     def _invoke(self, values: list[str], line: int) -> Status:
         name, *arguments = values
         text = " ".join(values)
-        if name in ("[", "[[", "test"):
+        if name in _TESTS:
             self.variables.forget(["BASH_REMATCH"])
             return self.variables.test(arguments if name == "test" else arguments[:-1])
         if name == "false" or (name == "getopts" and not (self.variables["@"] or arguments[2:])):
             return False
+        if switch := re.match(r"set (?:[-+]?\w+ )*([-+])(\w*a|\w*o allexport)", text):
+            self.variables[EXPORTED] = "yes" if switch[1] == "-" else ""
         if calculation := _CALCULATION.fullmatch(text):
             target, sign, operand = calculation.groups("")
             formula = f"{target} {sign} ({operand})" if sign else operand
@@ -229,6 +250,8 @@ class Shell:
             state = dict(self.variables.values), self._conditions
             self._jumps.setdefault(name, []).append(state)
             self._is_reachable = False
+        elif name == "cd":
+            self.variables[FOLDER] = str(Path(self.variables.values.get(FOLDER, ""), *arguments))
         elif name == "shopt" and "lastpipe" in arguments:
             raise ShellError("pipelines may assign", line)
         elif name == "exit":
@@ -279,7 +302,7 @@ class Shell:
         if not (match := _ASSIGNMENT.fullmatch(word.text)):
             return
         name, index, appends, text = match.groups()
-        if text.startswith("(") and text.endswith(")"):
+        if is_array := text.startswith("(") and text.endswith(")"):
             elements = (
                 each for each in syntax.words_of(text[1:-1], word.line) if each.text != "\n"
             )
@@ -288,6 +311,8 @@ class Shell:
             value = self._expand(Word(text, word.line))
         before = self.variables.values.get(name, "") if appends else ""
         self.variables[name] = unknown() if index or name in self._guarded else before + value
+        if is_array or (ARRAY + name in self.variables.values and not appends):
+            self.variables[ARRAY + name] = "yes" if is_array else ""
         self.places[name] = Written(value, word.line, self._file)
 
     def _expand(self, word: Word) -> str:

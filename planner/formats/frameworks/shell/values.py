@@ -5,6 +5,7 @@ script is a mark in that text, which names the variable that would settle it.
 """
 
 import ast
+import glob
 import operator
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -22,6 +23,8 @@ LONGEST_VALUE = 200_000
 NAME = re.compile(r"\b[A-Za-z_]\w*")
 _ANY = "<any>"
 """A key among the variables once a statement may have assigned any of them."""
+ARRAY, EXPORTED, FOLDER = "<array>", "<exported>", "<folder>"
+"""Further keys, so that they follow branches and subshells; the first two precede a name."""
 _SIDE_EFFECT = re.compile(r"(?<![=!<>])=(?!=)|<<=|>>=|\+\+|--")
 _VARIABLE = re.compile(r"\$([A-Za-z_]\w*|[\d@*#?])")
 _PARAMETER = re.compile(r"(\w+|[@*#])(?:\[[@*]\])?(?:(:?)([-=+?])(.*))?", re.DOTALL)
@@ -78,20 +81,23 @@ class Variables:
         if mark and not mark[1].isidentifier():  # After `TP=$3`, ask for `TP`.
             value = f"{value[0]}{name}{_END}"
         self.values[name] = value
+        if self.values.get(EXPORTED):  # After `set -a`.
+            self.values[EXPORTED + name] = "yes"
 
     def forget(self, names: Iterable[str] | None = None) -> None:
         """Make variables unknown; by default all, including those that nothing has set."""
         for name in [_ANY, *filter(str.isidentifier, self.values)] if names is None else names:
-            self[name] = unknown()
+            self[name] = self.values[EXPORTED + name] = unknown()
 
-    def expand(self, text: str, *, is_quoted: bool = False) -> str:
+    def expand(self, text: str, *, is_quoted: bool = False, is_pattern: bool = False) -> str:
         """Return a word with its substitutions made and its quotes removed."""
         text = PLACEHOLDER.sub(unknown(), text)
         value, at = "", 0
         while at < len(text):
             variable = _VARIABLE.match(text, at)
             end = variable.end() if variable else end_of(text, at, is_quoted=is_quoted)
-            value += self._parameter(variable[1]) if variable else self._part(text[at:end])
+            part = self._parameter(variable[1]) if variable else self._part(text[at:end])
+            value += glob.escape(part) if is_pattern and text[at] in "'\"\\" else part
             at = end
             if len(value) > LONGEST_VALUE:
                 raise ShellError(f"a value has over {LONGEST_VALUE:,} characters", None)
@@ -120,6 +126,8 @@ class Variables:
             return unknown()
         name, colon, action, alternative = match.groups()
         value = self[name]
+        if self.values.get(ARRAY + name) and " " in value and not text.startswith(f"{name}["):
+            return unknown()  # This is the first element, whose end is not recorded.
         if action in (None, "?"):
             return value
         if not (value or colon) and name in self.removed:
