@@ -56,7 +56,7 @@ class Balancer:
             windows = [sampled(window, age) for age, window in enumerate([loads, *earlier])]
             if not len(windows[0]):  # A profile run, or an idle server.
                 return old
-            steps, drift = weighted_steps(windows)
+            steps, drift, used = weighted_steps(windows)
             if self.spread_groups or groups % nodes:
                 nodes = 1
             new = placed = old.reshape(len(old), gpus, -1)
@@ -71,7 +71,7 @@ class Balancer:
             before = _balance(steps, placed)
             after = _balance(steps, new) if moves else before
             self.log.info(
-                f"topoplan: max/mean {before:.3f} -> {after:.3f} on {len(windows)} "
+                f"topoplan: max/mean {before:.3f} -> {after:.3f} on {used} "
                 f"window(s), {moves} moves, {time.perf_counter() - start:.2f} s"
             )
             return new.reshape(old.shape)

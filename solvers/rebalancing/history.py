@@ -13,6 +13,8 @@ DECAYS = 0.7, 0.3, 0.02
 JUMP = 5
 """A change between windows this many times the usual one makes the earlier windows obsolete."""
 MIN_DRIFT = 0.005
+MAX_TREND = 0.2
+"""Larger usual changes in the summed shares are taken for kinds of traffic that may return."""
 
 
 def sampled(window: np.ndarray, age: int) -> FloatArray:
@@ -28,27 +30,30 @@ def sampled(window: np.ndarray, age: int) -> FloatArray:
     return np.asarray(steps)
 
 
-def weighted_steps(windows: list[FloatArray]) -> tuple[FloatArray, float]:
-    """Return the weighted steps that predict the next window, and the drift to expect."""
+def weighted_steps(windows: list[FloatArray]) -> tuple[FloatArray, float, int]:
+    """Return the weighted steps that predict the next window, its drift, and the windows used."""
     mixes = np.array([window.sum(axis=0).ravel() for window in windows])
-    mixes /= mixes.sum(axis=1, keepdims=True)
+    tokens = mixes.sum(axis=1)
+    mixes /= tokens[:, None]
     changes, drift, decay = np.abs(np.diff(mixes, axis=0)).sum(axis=1), DRIFT, DECAYS[0]
     if len(changes):
         usual = min(changes[0], np.median(changes))
-        count = 1 + np.append(changes > JUMP * max(usual, MIN_DRIFT), True).argmax()
+        # The mix of a lull differs by sampling error alone, which is no evidence of a jump.
+        noise = np.sqrt(mixes.shape[1] / np.minimum(tokens[:-1], tokens[1:]))
+        count = 1 + np.append(changes > JUMP * noise.clip(max(usual, MIN_DRIFT)), True).argmax()
         windows, drift = windows[:count], float(np.clip(usual / 2, MIN_DRIFT, DRIFT))
-        if drift < DRIFT:
-            decay = min(DECAYS, key=lambda decay: _backtest(mixes[:count], decay))
+        if usual < MAX_TREND:
+            decay = min(DECAYS, key=lambda decay: _backtest(mixes[:count], tokens[:count], decay))
     steps, weights = np.concatenate(windows), np.cumprod([1] + [decay] * (len(windows) - 1))
     steps *= weights.repeat([len(window) for window in windows])[:, None, None]
-    return steps, drift
+    return steps, drift, len(windows)
 
 
-def _backtest(mixes: FloatArray, decay: float) -> float:
+def _backtest(mixes: FloatArray, tokens: FloatArray, decay: float) -> float:
     """Return the discounted error of predicting each of `mixes` from those before it."""
-    level, weight, error = mixes[-1], 1.0, 0.0
-    for mix in mixes[-2::-1]:
-        error = DECAYS[0] * error + np.abs(mix - level).sum()
-        weight = decay * weight + 1
-        level = level + (mix - level) / weight
+    level, weight, error = mixes[-1], tokens[-1], 0.0
+    for mix, size in zip(mixes[-2::-1], tokens[-2::-1], strict=True):
+        error = DECAYS[0] * error + size * np.abs(mix - level).sum()
+        weight = decay * weight + size
+        level = level + (mix - level) * (size / weight)
     return error

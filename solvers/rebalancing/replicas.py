@@ -73,17 +73,40 @@ def apportion(
     ):
         taker = size[layers].argmax(axis=1)
         cost = grown.take(slots[layers] + experts * layers[:, None])
-        cost[~(is_open[layers, :, taker] & (left[layers] > 0)).repeat(per_gpu, axis=1)] = np.inf
-        slot = (cost + tie_break[layers]).argmin(axis=1)
-        is_good = size[layers, taker] - cost[np.arange(len(slot)), slot] > min_gain[layers]
-        is_good &= is_good.cumsum() <= max_moves
-        max_moves -= is_good.sum()
+        is_worthwhile = cost < (size[layers, taker] - min_gain[layers])[:, None]
+        has_moves, row = left[layers] > 0, layers[:, None]
+        is_target = (is_open[layers, :, taker] & has_moves).repeat(per_gpu, axis=1)
+        is_worthwhile &= (allowed[layers, :, taker] & has_moves).repeat(per_gpu, axis=1)
         size[layers, taker] = 0  # An expert that finds no slot is not tried again.
-        layers, taker, slot = layers[is_good], taker[is_good], slot[is_good]
-        both = layers, np.array([taker, slots[layers, slot]])
+        if not is_worthwhile.any():
+            continue
+        cost += tie_break[layers]
+        freed, is_direct = _cheapest(cost, is_worthwhile & is_target)
+        target, is_good = freed, is_direct.copy()
+        if is_worthwhile[~is_direct].any():
+            # Engines start with all redundant slots on a few GPUs, which soon hold a hot expert.
+            # It then displaces an expert of another GPU into the freed slot (an ejection chain).
+            spare, has_spare = _cheapest(cost, is_worthwhile)
+            is_target &= is_open[row, spare[:, None] // per_gpu, slots[layers]]
+            displaced, has_target = _cheapest(tie_break[layers], is_target)
+            freed, target = np.where(is_direct, freed, [spare, displaced])
+            is_good |= has_spare & has_target
+        moves = is_good * (2 - is_direct)
+        is_good &= moves.cumsum() <= max_moves
+        max_moves -= moves[is_good].sum()
+        layers, taker, freed, target = (each[is_good] for each in (layers, taker, freed, target))
+        both = layers, np.array([taker, slots[layers, freed]])
         counts[both] += [[1], [-1]]
         size[both] = load[both] / counts[both]
         grown[both] = size_without_one(load[both], counts[both])
-        slots[layers, slot], is_open[layers, slot // per_gpu, taker] = taker, False
-        left[layers, slot // per_gpu] -= 1
+        slots[layers, freed] = slots[layers, target]
+        slots[layers, target] = taker
+        changed = np.array([freed, target])
+        is_open[layers, changed // per_gpu, slots[layers, changed]] = False
+        left[layers, changed // per_gpu] -= 1  # Once only, if the two slots are the same.
     return slots.reshape(placed.shape)
+
+
+def _cheapest(cost: FloatArray, is_eligible: BoolArray) -> tuple[IntArray, BoolArray]:
+    """Return each row's eligible column of least cost, and whether it has one."""
+    return np.where(is_eligible, cost, np.inf).argmin(axis=1), np.asarray(is_eligible.any(axis=1))

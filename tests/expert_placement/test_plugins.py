@@ -82,6 +82,20 @@ def test_the_log_has_balance_and_moves(caplog):
     assert "1.700 -> 1.000 on 1 window(s), 2 moves" in caplog.text
 
 
+def test_the_log_counts_only_the_windows_since_a_jump(caplog):
+    caplog.set_level(logging.INFO, LOG.name)
+    state = Balancer(LOG)
+    for shift in 0, 0, 0, 2, 2:
+        state.place(np.roll(window(900, 800, 200, 100), shift), CONTIGUOUS, *TWO_GPUS)
+    assert "on 2 window(s)" in caplog.messages[-1]
+
+
+def test_a_few_tokens_in_a_lull_move_nothing():
+    state, busy = Balancer(LOG), window(9000, 1000, 8000, 2000)
+    for loads in busy, busy, busy, window(3, 3, 0, 0), busy:
+        assert (state.place(loads, CONTIGUOUS, *TWO_GPUS) == CONTIGUOUS).all()
+
+
 def test_earlier_windows_count():
     state = Balancer(LOG)
     placement = state.place(window(90, 90, 10, 10), CONTIGUOUS, *TWO_GPUS)
@@ -182,6 +196,7 @@ def test_a_slow_trend_is_followed_but_noise_is_averaged(searched):
         return steps[0].sum() / steps.sum()
 
     assert latest_weight([0, 5, 10, 15, 20]) > 0.9
+    assert latest_weight([0, 15, 30, 45, 60]) > 0.9
     assert latest_weight([0, 8, 0, 8, 0]) < 0.5
     # After a jump, only the two windows since then count, however noisy they are.
     assert latest_weight([-90, -78, 78, 90]) == pytest.approx(1 / 1.7)

@@ -14,6 +14,7 @@ from planner.solvers.expert_placement.load.greedy import eplb
 from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
 from planner.solvers.rebalancing.policy import preserve_slots
+from planner.solvers.rebalancing.replicas import apportion
 
 
 def balance(steps, rows, gpus):
@@ -78,6 +79,24 @@ def test_random_maps_keep_every_rule(seed):
     elif most is None and per_gpu is None:
         on_node = new.reshape(3 * nodes, -1) // (experts // groups)
         assert {len(set(row)) for row in on_node.tolist()} == {groups // nodes}
+
+
+def test_one_call_replicates_a_hot_expert_beyond_the_gpus_with_redundant_slots():
+    loads, old = np.ones((1, 2, 64)), initial(2, 72, 64)  # GPUs 0 and 7 hold those slots.
+    loads[..., 30] = 64
+    new = pl.rebalance(loads, old, 8)
+    assert ((new == 30).reshape(2, 8, 9).sum(axis=2) == 1).all()
+    assert balance(loads, new, 8) == pytest.approx(16 * 8 / 127)
+
+
+@pytest.mark.parametrize(("most", "per_gpu", "replicas"), [(5, 9, 4), (6, 9, 5), (99, 2, 5)])
+def test_displacing_an_expert_counts_as_a_second_move(most, per_gpu, replicas):
+    loads, old = np.ones((1, 64)), initial(1, 72, 64).reshape(1, 8, 9)
+    loads[0, 30] = 64
+    allowed, by_gpu = np.ones((1, 8, 64), bool), np.full((1, 8), per_gpu)
+    new = apportion(Forecast.exact(loads), old, allowed, max_moves=most, gpu_moves=by_gpu)
+    assert (new == 30).sum() == replicas
+    assert sum(received(old, new, 8)) == 2 + 2 * (replicas - 3)
 
 
 def test_hot_groups_are_moved_to_different_nodes():
