@@ -106,9 +106,8 @@ def _experts_passed(setting: Setting, widths: Widths) -> int:
     """Return the routed experts that compute with each token."""
     if widths.experts is None:
         return 0
-    runs_all = setting.layout.recipe.follows_family and "runs_all_experts" in family_of(
-        widths.model
-    )
+    family = family_of(widths.model)
+    runs_all = setting.layout.recipe.follows_family and "runs_all_experts" in family
     return widths.experts.total if runs_all else widths.experts.per_token
 
 
@@ -132,6 +131,7 @@ def _family_bytes(setting: Setting, widths: Widths) -> float:
         elements["router"] = widths.hidden
     tables = [family["saved"]] + [family["saved_if_trained"]] * (recipe.adapter is None)
     tables += [family["saved_if_wide"]] * is_wide
+    tables += [family["saved_by_fallback"]] * (not recipe.fused_deltanet)
     saved: float = sum(size * elements[name] for table in tables for name, size in table.items())
     saved -= is_wide * (MASTER_BYTES - ACTIVATION_BYTES) * elements["narrow_norms"]
     # The inputs of trained matrices that no other term holds.

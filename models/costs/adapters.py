@@ -120,6 +120,12 @@ def merged_parameters(widths: Widths, recipe: Recipe) -> int:
     return widths.experts.total * of_one if widths.experts else 0
 
 
+def reached_targets(model: Transformer, recipe: Recipe) -> list[str]:
+    """Return those values of `Adapter.targets` whose matrices exist and are adapted."""
+    matrices = [each for kind in widths_of(model).kinds for each in adapted(kind, recipe)]
+    return [x for x in Adapter(rank=1).targets if any(x in each.targets for each in matrices)]
+
+
 def adapts_experts(model: Transformer, recipe: Recipe) -> bool:
     """Return whether any routed experts have adapters."""
     return any(merged_parameters(kind, recipe) for kind in widths_of(model).kinds)
@@ -131,8 +137,10 @@ def trained_copies(model: Transformer, recipe: Recipe) -> list[int]:
         return [0, 0]
     names, whole = module_names(model, adapter), model.vocabulary * model.hidden
     low_rank = adapter.rank * (model.vocabulary + model.hidden)
+    has_bias = model.settings is not None and "lm_head_bias" in model.settings.unsupported
+    sizes = {"embedding": whole, "output": whole + has_bias * model.vocabulary}
     return [
-        whole if table in adapter.also_trained else _matches(names, path) * low_rank
+        sizes[table] if table in adapter.also_trained else _matches(names, path) * low_rank
         for table, path in (("embedding", family_of(model)["embedding"]), ("output", "lm_head"))
     ]
 

@@ -211,6 +211,10 @@ class Recipe(Record):
     family_activations: bool | None = None
     """Trainer: whether saved activations are those of the model's own code in `transformers`,
     instead of Llama's and Mixtral's. True for files; unset in older results."""
+    wide_adapters: bool = False
+    """Whether adapters on quantised weights keep PEFT's 32 bits. TRL casts them to bf16."""
+    fused_deltanet: bool = True
+    """Trainer: whether `flash-linear-attention` is installed, as by Axolotl and the TRL export."""
 
     def model_post_init(self, context: Any, /) -> None:
         """Fill in the counts that are not given; they stay unset, and so follow later changes."""
@@ -249,7 +253,7 @@ class Recipe(Record):
         if self.adapter is None:
             return 4.0 if self.master_weights else 2.0
         is_narrow = self.is_quantised and self.effective_framework == "transformers"
-        return 2.0 if is_narrow else 4.0
+        return 2.0 if is_narrow and not self.wide_adapters else 4.0
 
     @property
     def implied_bytes(self) -> dict[str, float]:

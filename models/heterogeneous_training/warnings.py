@@ -166,8 +166,9 @@ def _executed_share(view: View) -> float:
 
 
 def _model_code(view: View) -> Iterator[PlanWarning]:
-    is_own_code = view.model and view.training.follows_family
-    if is_own_code and (caveat := family_of(view.transformer).get("caveat")):
+    family = family_of(view.transformer) if view.model and view.training.follows_family else {}
+    of_fallback = None if view.training.fused_deltanet else family.get("fallback_caveat")
+    if caveat := of_fallback or family.get("caveat"):
         yield PlanWarning(code="model-code-differs", field="model", message=caveat)
 
 

@@ -115,3 +115,15 @@ def test_merged_experts_get_a_weight_gradient():
 def test_llama_4_runs_all_its_experts():
     layer = widths_of(Transformer.named("llama-4-scout")).kinds[0]
     assert whole_layer(setting(**LORA), layer).expert_inner == 16 * 3 * 2 * 8192
+
+
+@pytest.mark.parametrize(("name", "count"), [("phi-2", 51_200 * 2561), ("phi-4", 100_352 * 5120)])
+def test_a_trained_output_layer_includes_its_bias(name, count):
+    adapter = Adapter(rank=1, target_modules=(), also_trained=("output",))
+    assert trainable_parameters(Transformer.named(name), Recipe(adapter=adapter)) == count
+
+
+def test_the_fallback_of_deltanet_saves_more():
+    layer = widths_of(Transformer.named("qwen3-next-80b")).kinds[0]
+    fused = sum(whole_layer(setting(**LORA), layer))
+    assert sum(whole_layer(setting(**LORA, fused_deltanet=False), layer)) - fused == 65 * 32 * 128

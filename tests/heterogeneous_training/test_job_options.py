@@ -50,9 +50,13 @@ OTHER_VALUES = {
     "quantised_experts": True,
     "sharded_loading": True,
     "family_activations": False,
+    "wide_adapters": True,
+    "fused_deltanet": False,
 }
 
 EVERYWHERE = {
+    "wide_adapters": "the export says that TRL casts them, which needs less memory",
+    "fused_deltanet": "describes the installed packages",
     "family_activations": "changes the prices alone",
     "sequence_variation": "describes the data",
     "packing": "without `mean_sequence`, sequences are full anyway",

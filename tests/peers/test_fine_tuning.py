@@ -293,8 +293,7 @@ def test_peft_counts_our_parameters(name, tmp_path):
     build = transformers.AutoModel if "_vl" in name else transformers.AutoModelForCausalLM
     if name.endswith("-vision"):
         build = transformers.AutoModelForImageTextToText
-    # `AutoModel` has no output layer, and those of Phi and PhiMoE have a bias, which shapes lack.
-    tables = {} if "_vl" in name or name in ("phi", "phimoe") else TABLES
+    tables = {} if "_vl" in name else TABLES  # `AutoModel` has no output layer.
     for targets in ({}, {"targets": ["q", "v"]}, {"targets": ["o", "up"]} | tables):
         result = evaluated(tmp_path, Case(1, "none", {"adapter": {"rank": 4} | targets}))
         (path,) = pl.export(result, "trl", tmp_path / "sft.yaml")

@@ -71,6 +71,16 @@ class Flash(torch.autograd.Function):
         return output
 
 
+class DeltaRule(torch.autograd.Function):
+    """Saves what `ops/gated_delta_rule/chunk.py` of flash-linear-attention (0066d2a) saves."""
+
+    @staticmethod
+    def forward(ctx, query, key, value, decay, step):
+        within_chunks = key.new_zeros(*value.shape[:-1], 64)
+        ctx.save_for_backward(*(x.clone() for x in (query, key, value, decay, step)), within_chunks)
+        return value.new_zeros(value.shape)
+
+
 def attention(module, query, key, value, *_, **__):
     return Flash.apply(*(each.bfloat16() for each in (query, key, value))), None
 
@@ -147,7 +157,7 @@ def saved_bytes(name, lora, dtype):
     return sum(storage.nbytes() for key, storage in in_layers.items() if key not in weights)
 
 
-def activation_errors(name):
+def activation_errors(name, *, fused_deltanet=False):
     model, errors = described(name), {}
     jobs = {"full": {"master_weights": False}, "lora": {"adapter": {"rank": RANK}}}
     if model.moe_layers or model.linear_value_heads:
@@ -156,6 +166,7 @@ def activation_errors(name):
     if not model.moe_layers:  # Models with experts are sharded, and then compute in 16 bits.
         jobs["mixed"] = {}
     for job, fields in jobs.items():
+        fields["fused_deltanet"] = fused_deltanet
         recipe = Recipe(framework="transformers", family_activations=True, **fields)
         layout, links = Layout(micro_batch=BATCH, recipe=recipe), Links(1, False, 1)
         setting = Setting.of(SEQUENCE, layout, Device(1, 1, Calibration()), links)
@@ -213,3 +224,15 @@ def test_saved_activations(name, record_figures):
     is_close = max(map(abs, errors.values())) <= 0.05
     assert is_close == (name not in WITH_OTHER_KERNELS), errors
     assert is_close or "caveat" in family_of(described(name))
+
+
+@pytest.mark.parametrize("name", ["qwen3_5", "qwen3_5_moe", "qwen3_next"])
+def test_saved_activations_of_fused_deltanet(name, record_figures):
+    def kernel(query, key, value, g, beta, **_):
+        return DeltaRule.apply(query, key, value, g, beta), None
+
+    fallback = f"transformers.models.{name}.modeling_{name}.torch_chunk_gated_delta_rule"
+    with mock.patch(fallback, kernel):
+        errors = activation_errors(name, fused_deltanet=True)
+    record_figures(model_type=f"{name}, fused", **errors)
+    assert max(map(abs, errors.values())) <= 0.05, errors

@@ -49,8 +49,8 @@ from planner.solvers.heterogeneous_training.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
 
 _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
-_DATA = (*DATA_OPTIONS, *RunLength.model_fields, "sequence_variation", "packing")
-"""Fields of `job` that describe the data, and so apply to the file's own layout too."""
+_DATA = (*DATA_OPTIONS, *RunLength.model_fields, "sequence_variation", "packing", "fused_deltanet")
+"""Fields of `job` that describe the data or the software, and so apply to the file's layout too."""
 _RECOMMENDED_ONLY = re.compile(r"search\b|(job|training)\.(?!memory_share|global_batch|sequence)")
 _TIE = 0.005
 """A gain up to this share is not worth an edit."""
@@ -161,7 +161,9 @@ def diagnose(
 
     propose = partial(_proposal, configuration, current, caution)
     remedies = [
-        propose(x.label, x.result, changes_training=x.changes_training) for x in summary.remedies
+        propose(x.label, x.result, changes_training=x.changes_training)
+        for x in summary.remedies
+        if configuration.program == "Axolotl" or "quantised_experts" not in x.job
     ]
     # A plan for a job that the user has changed is shown even if it is slower.
     is_rival = not corrected.violations and not wishes and shared == asked.changes

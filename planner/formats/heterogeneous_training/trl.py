@@ -103,7 +103,7 @@ def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
     has_deltanet = "linear_attention" in job.model.features
     needed = {
         "peft": "use_peft" in config,
-        "bitsandbytes": "load_in_4bit" in config or config["optim"] == "adamw_bnb_8bit",
+        "bitsandbytes": job.is_quantised or config["optim"] == "adamw_bnb_8bit",
         "torchao": config["optim"] == "adamw_torch_8bit",
         "liger_kernel": config["use_liger_kernel"],
         "deepspeed": "deepspeed" in config,

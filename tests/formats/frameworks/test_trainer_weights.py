@@ -7,6 +7,7 @@ import planner as pl
 from planner.formats.frameworks.configuration import Supplied
 from planner.formats.frameworks.huggingface import read as trainer
 from planner.models.base.errors import CapabilityError, InputError
+from planner.models.descriptions.job import Job
 
 TRL = "model_name_or_path: Qwen/Qwen3-30B-A3B\ndtype: bfloat16\nuse_peft: true\n"
 FACTORY = "model_name_or_path: Qwen/Qwen3-30B-A3B\nstage: sft\nbf16: true\n"
@@ -99,3 +100,101 @@ def test_edits_for_other_weights(tmp_path):
     assert "add quantize_moe_experts: true" in text
     assert "remove load_in_8bit" in text
     assert "remove lora_target_linear" in text
+
+
+def diagnosed(text, gpus, folder, model="Qwen/Qwen3-30B-A3B", **arguments):
+    (folder / "job.yaml").write_text(text.replace("Qwen/Qwen3-30B-A3B", model))
+    return pl.diagnose(folder / "job.yaml", gpus, **arguments)
+
+
+def remarks_of(text, folder):
+    (folder / "job.yaml").write_text(text)
+    return trainer.read(folder / "job.yaml", Supplied(root=folder)).remarks
+
+
+@pytest.mark.parametrize(
+    ("text", "widths"),
+    [
+        (TRL + "load_in_4bit: true", [2, 2, 4]),
+        (TRL + "load_in_4bit: true\nfp16: true", [4, 4, 8]),
+        (FACTORY + "quantization_bit: 4", [4, 4, 8]),
+        (AXOLOTL + "load_in_8bit: true", [4, 4, 8]),
+    ],
+)
+def test_only_trl_casts_adapters(text, widths, tmp_path):
+    assert list(Job(**job_of(text, tmp_path)).implied_bytes.values()) == widths
+
+
+def test_proposed_qlora_is_priced_for_the_program(tmp_path):
+    (remedy,) = diagnosed(FACTORY, "RTX-3060:1", tmp_path, "qwen3-8b").remedies
+    assert remedy.result.instance.data["training"]["wide_adapters"]
+
+
+def test_loading_depends_on_the_version(tmp_path):
+    text = TRL + "load_in_4bit: true\nper_device_train_batch_size: 1\nfsdp: full_shard\n"
+    text += "fsdp_config:\n  cpu_ram_efficient_loading: true\n  version: "
+    old, new = (diagnosed(text + x, "RTX-4090:4", tmp_path, "llama-2-70b") for x in "12")
+    assert not old.current.violations
+    assert "loaded by transformers 4" in old.verdict
+    assert "while transformers 5.27 loads the model" in new.verdict
+
+
+def test_a_conflict_with_offloading_names_both_settings(tmp_path):
+    with pytest.raises(InputError, match=r"`deepspeed: zero2.json` \(line 7\)") as error:
+        job_of(QLORA + "optimizer: adamw_bnb_8bit\ndeepspeed: zero2.json", tmp_path)
+    assert error.value.findings[0].line == 6
+
+
+def test_only_axolotl_is_offered_quantised_experts(tmp_path):
+    first = diagnosed(QLORA, "RTX-5090:1", tmp_path).remedies[0]
+    assert "quantize_moe_experts" in [each.name for each in first.changes]
+    assert not diagnosed(TRL + "load_in_4bit: true", "RTX-5090:1", tmp_path).remedies
+
+
+@pytest.mark.parametrize(("line", "loss"), [("beta: 1", "fused"), ("max_prompt_length: 9", "full")])
+def test_a_removed_key_of_dpo_selects_the_old_loss(line, loss, tmp_path):
+    assert job_of(TRL + line, tmp_path)["loss"] == loss
+
+
+@pytest.mark.parametrize(
+    ("text", "is_doubtful"),
+    [
+        (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-30B-A3B", False),
+        (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-8B", True),
+        (FACTORY + "ref_model: Qwen/Qwen3-30B-A3B", True),
+        (TRL.replace("bfloat16", "float32"), True),
+        (TRL + "optim: paged_adamw_32bit", False),
+        (TRL + "optim: paged_adamw_32bit\nload_in_4bit: true", True),
+        ("base_model: qwen3-8b\noptimizer: paged_adamw_32bit", True),
+    ],
+)
+def test_what_makes_the_memory_doubtful(text, is_doubtful, tmp_path):
+    assert any("memory" in each.affects for each in remarks_of(text, tmp_path)) == is_doubtful
+
+
+def test_no_edit_depends_on_offloaded_activations(tmp_path):
+    text = AXOLOTL + "activation_offloading: true\nsequence_len: 4096\nmicro_batch_size: 4"
+    found = diagnosed(text, "H100:1", tmp_path, "qwen3-8b")
+    assert (found.recommended, found.repair, found.remedies) == (None, None, ())
+    assert "Offloading may make it fit" in found.verdict
+    assert diagnosed(text, "RTX-3060:1", tmp_path, "qwen3-8b").remedies
+
+
+def test_deltanet_has_the_kernels_of_the_program(tmp_path):
+    assert "fused_deltanet" not in job_of(AXOLOTL.replace("3-30B-A3B", "3.5-4B"), tmp_path)
+    fallback, fused = (
+        diagnosed(TRL, "H100:1", tmp_path, "qwen3.5-4b", overrides=each).current
+        for each in ({}, {"job.fused_deltanet": True})
+    )
+    assert fused.metrics["peak_memory"] < fallback.metrics["peak_memory"]
+    assert "fused_deltanet=true" in str(fallback.warnings)
+    assert "fused_deltanet=false" in str(fused.warnings)
+
+
+def test_the_answer_says_what_is_counted(tmp_path):
+    adapter = {"rank": 4, "modules_to_save": ["norm"]}
+    text = " ".join(str(planned("qwen3-vl-30b", "H100:1", adapter=adapter)).split())
+    assert "on q, k, v, o, but not on routed experts" in text
+    assert "outside the vision encoder, not counting norms and biases" in text
+    gemma = TRL.replace("Qwen/Qwen3-30B-A3B", "google/gemma-3-27b-it")
+    assert "vision encoder" in str(remarks_of(gemma, tmp_path))

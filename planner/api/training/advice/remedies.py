@@ -68,6 +68,7 @@ NEW_QLORA = QLORA._replace(job={**LORA.job, **QLORA.job})
 """For a job that has no adapter yet."""
 UNQUANTISED = Change("LoRA", {"frozen_precision": "bf16"}, changes_training=True)
 """Unlike 4-bit weights, these are sharded before they reach a GPU."""
+QUANTISED_EXPERTS = Change("quantised experts in Axolotl", {"quantised_experts": True}, True)
 FSDP = Change("FSDP2", {"framework": "transformers"})
 """Its buffers are smaller than DeepSpeed's."""
 
@@ -104,7 +105,8 @@ def remedies(posed: Question, instance: HeterogeneousTraining, run: Run) -> Iter
         for remedy in first_that_fits([*changes, *with_extras]):
             found.append(remedy)
             yield remedy
-    for shorter in () if found else _sequence_changes(instance):
+    suits_any_program = any("quantised_experts" not in each.job for each in found)
+    for shorter in () if suits_any_program else _sequence_changes(instance):
         if _fitting_instance(posed.with_job({**trainer, **shorter[-1].job}), run):
             yield from first_that_fits(shorter)
             return
@@ -124,6 +126,9 @@ def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
     if training.effective_framework == "deepspeed" and training.offload == "none":
         yield [FSDP]
     if training.adapter is not None:
+        has_wide_experts = instance.view.transformer.moe_layers and not training.quantised_experts
+        if training.is_quantised and has_wide_experts:
+            yield [QUANTISED_EXPERTS]
         if adapts_experts(instance.view.transformer, training):
             dense = training.adapter.model_dump(mode="json", exclude_defaults=True)
             dense |= {"target_modules": None, "target_parameters": []}

@@ -6,7 +6,7 @@ from typing import cast
 
 from planner.loading.changes.written import for_result
 from planner.loading.words import printable
-from planner.models.costs.adapters import adapts_experts, module_names, trainable_parameters
+from planner.models.costs import adapters
 from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -99,15 +99,19 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
         f"{precision}, {_FRAMEWORKS.get(framework, framework)}"
     )
     if adapter := training.adapter:
-        names = adapter.targets if adapter.named_targets is None else module_names(model, adapter)
+        names = adapters.module_names(model, adapter) or adapters.reached_targets(model, training)
         targets = [*([names] if isinstance(names, str) else names), *adapter.target_parameters]
-        reach = "including" if adapts_experts(model, training) else "but not on"
+        reach = "including" if adapters.adapts_experts(model, training) else "but not on"
         experts = f", {reach} routed experts" if model.moe_layers else ""
         tables = " and ".join([*adapter.also_trained, *adapter.modules_to_save])
         whole = f", with the whole {tables}" if tables else ""
+        count = f"{adapters.trainable_parameters(model, training):,} trainable parameters"
+        if training.frozen_encoder or "-vl" in str(model.name).lower():
+            count += " outside the vision encoder"
+        count += ", not counting norms and biases" * bool(adapter.modules_to_save)
         yield printable(
             f"{method_words(view)} of rank {adapter.rank} on {', '.join(targets)}"
-            f"{experts}{whole}: {trainable_parameters(model, training):,} trainable parameters"
+            f"{experts}{whole}: {count}"
         )
     has_wide_experts = model.moe_layers and training.uses_trainer and not training.quantised_experts
     if training.is_quantised and has_wide_experts:

@@ -3,8 +3,8 @@
 import re
 from typing import Any
 
-from planner.formats.frameworks.huggingface.settings import Settings
-from planner.models.costs.adapters import adapted, adapts_experts, trainable_parameters
+from planner.formats.frameworks.huggingface.settings import KEYS, Settings
+from planner.models.costs.adapters import adapted, adapts_experts, reached_targets, trainable_parameters
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.job import Adapter, Recipe, checked_pattern
 from planner.models.descriptions.transformer import Transformer
@@ -45,6 +45,9 @@ def read_adapter(
         "dropout": float(dropout),
         **{field: names for field, names in lists.items() if names},
     }
+    has_encoder = re.search("|".join(KEYS["encoders"]), (settings.text("model") or "").lower())
+    if (has_encoder or settings.names("images")) and settings.program != "LLaMA-Factory":
+        settings.remark("unpriced", "adapters on modules of a vision encoder, if the targets match")
     switches = ("quantised_experts", "sharded_loading") if precision != "bf16" else ()
     return {
         "adapter": _checked(settings, model, adapter) if model else adapter,
@@ -87,10 +90,9 @@ def _checked(settings: Settings, model: Transformer, fields: dict[str, Any]) -> 
     if fields["dropout"] and adapts_experts(model, recipe) and settings.program != "Axolotl":
         text = "0 for the routed experts, on which PEFT 0.22 refuses any other value"
         settings.remark("assumed", text, settings.name("dropout"))
-    matrices = [each for kind in kinds for each in adapted(kind, recipe)]
-    if not matrices or not all(each.targets for each in matrices):
+    has_others = any(not each.targets for kind in kinds for each in adapted(kind, recipe))
+    if has_others or not (targets := reached_targets(model, recipe)):
         return fields
-    targets = [x for x in Adapter(rank=1).targets if any(x in each.targets for each in matrices)]
     short = {key: fields[key] for key in fields if key != "target_modules"} | {"targets": targets}
     is_same = trainable_parameters(model, Recipe(adapter=Adapter(**short))) == count
     return short if is_same else fields

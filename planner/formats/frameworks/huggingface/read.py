@@ -10,6 +10,7 @@ from planner.formats.frameworks.configuration import (
     UNKNOWN,
     Configuration,
     Quantity,
+    Remark,
     RemarkKind,
     Supplied,
 )
@@ -23,6 +24,7 @@ from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer
 
 _PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE)
+_OFFLOADING = ("deepspeed", "offload", "fsdp_offload")
 _ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
 
 
@@ -36,6 +38,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         known = Transformer.named(model)
     except ValueError:  # The caller looks for its `config.json`.
         known = None
+    shape = supplied.model or known
     job: dict[str, Any] = {
         "framework": "transformers",
         # Left unset, it depends on the GPU.
@@ -43,7 +46,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         "kernels": "fused" if settings.is_on("fused_kernels") else "eager",
         "loss": _loss(settings),
         **data_fields(settings),
-        **read_adapter(settings, supplied.model or known, is_quantised=bool(is_quantised)),
+        **read_adapter(settings, shape, is_quantised=bool(is_quantised)),
         **_optimizer(settings),
         **_deepspeed(settings),
     }
@@ -52,6 +55,13 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     sharding = _sharding(settings, job)
     job |= _offloaded_weights(settings, job, sharding)
     job["master_weights"] = _has_master_weights(settings, job, sharding)
+    # Only TRL casts the adapters of a quantised model, and only to bf16.
+    casts = settings.program.startswith("TRL") and settings.precision == "bf16"
+    if not casts and job.get("frozen_precision", "bf16") != "bf16":
+        job["wide_adapters"] = True
+    if settings.program != "Axolotl" and (shape is None or shape.linear_value_heads):
+        job["fused_deltanet"] = False  # No other program requires the kernels.
+    _check_widths(settings, Job.model_validate(job))
     _remark_on_program(settings, job, sharding)
     micro_batch = settings.count("micro_batch") or 1
     implied_accumulation = (settings.count("replica_batch") or 0) // micro_batch
@@ -66,6 +76,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         recipe=Job.model_validate(job),
     )
     improvements: dict[str, Any] = {"fused_optimizer": True, "flash_attention": True}
+    improvements |= {} if casts else {"wide_adapters": True}  # A remedy may quantise the model.
     # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
     adapts_output = "lm_head" in (settings.text("targets") or "")
     if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not adapts_output:
@@ -105,8 +116,11 @@ def _remark_on_keys(settings: Settings) -> None:
     for feature, patterns in KEYS["unsupported"].items():
         for name in settings.active(patterns)[:1]:
             settings.remark("unsupported", f"{feature} cannot be planned", name)
+    is_copy = settings.value("ref_model") == settings.text("model") and not settings.is_on("lora")
     for effect, patterns in KEYS["unpriced"].items():
         for name in settings.active(patterns):
+            if name == "ref_model" and is_copy:
+                continue
             affects = (x for x in get_args(Quantity) if name in settings.active(KEYS["affects"][x]))
             settings.remark("unpriced", effect, name, affects=tuple(affects))
     unknown = [x for x in settings.active(".*") if x not in known and settings.value(x) != MAPPING]
@@ -123,6 +137,26 @@ def _remark_on_keys(settings: Settings) -> None:
         shown -= set(map(settings.name, ("rank", "targets", "dropout")))
     if defaults := ", ".join(map(settings.shown, sorted(shown))):
         settings.remark("assumed", f"the defaults of {settings.source_of_defaults}: {defaults}")
+
+
+def _check_widths(settings: Settings, job: Job) -> None:
+    """Name the 32-bit tensors that are priced in 16 bits; refuse a state that the host lacks."""
+    wide = settings.active(r"optim\w*=.*32bit") if job.moment_bytes == 2 else []
+    if job.adapter and "dtype" in settings.roles and not settings.is_on("half_weights"):
+        wide.append(settings.name("dtype"))
+    for name in wide:
+        part = "moments" if name.startswith("optim") else "frozen weights"
+        text = f"its 32-bit {part} are priced in 16 bits, so the unchanged file needs more"
+        settings.remark("unpriced", text, name, affects=("memory",))
+    narrow = [settings.name("optimizer")] if job.optimizer != "adamw" else []
+    narrow += [] if job.adapter else settings.names("half_state")
+    if narrow and job.offload != "none":
+        cause = next(x for role in _OFFLOADING for x in settings.names(role))
+        _, line, file = settings.written[cause]
+        place = Remark(kind="unsupported", text=settings.shown(cause), file=file, line=line)
+        what = f"cannot be planned on the host, where {place} puts the optimizer"
+        fix = "Use `adamw_torch` with a 32-bit state, or switch that offloading off."
+        settings.stop(narrow[0], what, fix, "import-unsupported")
 
 
 def _for_pairs(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
@@ -186,6 +220,7 @@ def _deepspeed(settings: Settings) -> dict[str, Any]:
 
 
 def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
+    """Return what is sharded, and add to the job whether that happens while it is loaded."""
     if job["framework"] == "deepspeed":
         return ZERO_STAGES[settings.count("stage", least=0, most=3) or 0]
     if settings.supplied.has_one_gpu:
@@ -201,7 +236,11 @@ def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
         text = "priced as sharded over all nodes"
         settings.remark("unpriced", text, settings.name("resharding"), affects=("memory", "time"))
     if settings.text("fsdp_version") != "2" and settings.value("fsdp") != "true":
-        settings.remark("unpriced", "FSDP1 is priced as FSDP2", affects=("memory",))
+        text = "FSDP1 is priced as FSDP2"
+        if job.get("frozen_precision") == "nf4" and settings.names("host_loading"):
+            job["sharded_loading"] = True
+            text += ", loaded by transformers 4; in 5.27, each GPU first holds all 4-bit weights"
+        settings.remark("unpriced", text, affects=("memory",))
     return "gradients" if re.search("false|grad_op|zero2|^[25]$", strategy) else "parameters"
 
 

@@ -167,6 +167,8 @@ class TrainerJob:
         self, path: Path, config: dict[str, Any], notes: list[str], **beside: str
     ) -> list[Path]:
         """Write a YAML file that starts with the notes, and log them."""
+        if self.is_quantised and self.recipe.wide_adapters and self.precision == "bf16":
+            notes = [*notes, "The plan allows for 32-bit adapters; TRL casts them to bf16."]
         pools = self.pool_variables.items()
         notes = notes + [f"In pool {pool}, set {assigned(own)}" for pool, own in pools if own]
         lines = "\n".join(notes).splitlines()  # Not wrapped, so that commands can be copied.
