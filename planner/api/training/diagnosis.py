@@ -15,7 +15,7 @@ from planner.api.interrupts import held
 from planner.api.request import request
 from planner.api.training.caution import Caution, unless_launcher_decides
 from planner.api.training.diagnosis_record import Diagnosis, Proposal
-from planner.api.training.diagnosis_text import error_of, training_instance
+from planner.api.training.diagnosis_text import error_of, offloading_decides, training_instance
 from planner.api.training.question import (
     ClusterSource,
     ModelSource,
@@ -189,6 +189,8 @@ def diagnose(
         logged_memory=configuration.peak_memory if logged else None,
         run_table=run_table(_setup(current), instance.clusters, logged) if logged else None,
     )
+    if offloading_decides(diagnosis):
+        return diagnosis.model_copy(update={"recommended": None, "repair": None, "remedies": ()})
     return unless_launcher_decides(diagnosis)
 
 

@@ -24,6 +24,7 @@ from planner.solvers.heterogeneous_training.headline import trainer_settings
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+    from planner.models.heterogeneous_training.iteration import StageCosts
     from planner.models.heterogeneous_training.plan import PipelinePlan
     from planner.results.result import Result
 
@@ -32,6 +33,7 @@ _USUAL_ERROR = 0.1
 _MEMORY_ERROR = 0.1
 """Share of a predicted peak within which a run may fit after all."""
 _CALIBRATION = "To calibrate, collect such rows for `planner import training-runs`"
+_OFFLOADED_ACTIVATIONS = "activations are priced on the GPU"
 _REMARKS = {"unresolved": "unresolved", "unpriced": "not priced", "assumed": "assumed"}
 
 
@@ -76,13 +78,15 @@ def _misfit(name: str, diagnosis: Diagnosis) -> str:
         problem = f"{name} ran out of GPU memory."
     elif diagnosis.logged_step_time:
         problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
-    hint = " If no sample is that long, give `--sequence`." * _has_short_samples(diagnosis)
+    hint = " If no sample is that long, give `--sequence`." * ("full length" in problem)
     if best := diagnosis.recommended:
         fits = "should fit" if diagnosis.ran_out_of_memory else "fits"
         fits += f", but {best.slowdown}" if best.slowdown else ""
         return f"{problem}{hint} With the changes below, it {fits}."
     if any(each.is_premise and each.text == NO_LAUNCHER for each in diagnosis.remarks):
         return f"With DDP, {problem} No change is proposed until the launcher is known."
+    if offloading_decides(diagnosis):
+        return f"{problem} Offloading may make it fit, so no change is proposed."
     is_proved = diagnosis.summary.result.is_infeasible
     return f"{problem}{hint} No other layout {'fits' if is_proved else 'was found'}."
 
@@ -113,6 +117,19 @@ def _gain(name: str, diagnosis: Diagnosis, best: Proposal) -> str:
     return f"{name} fits, but would train about {gain} with the changes below."
 
 
+def _first_stage(result: Result) -> StageCosts:
+    plan = cast("PipelinePlan", result.plan)
+    return Iteration(training_instance(result).view, plan, simulate=False).stages[0]
+
+
+def offloading_decides(diagnosis: Diagnosis) -> bool:
+    """Return whether a file exceeds the memory by less than the activations that it offloads."""
+    excess = [x.amount or 0 for x in diagnosis.current.violations if x.code == "memory-over-limit"]
+    is_offloaded = any(_OFFLOADED_ACTIVATIONS in each.text for each in diagnosis.remarks)
+    sizes = _first_stage(diagnosis.current).breakdown if excess and is_offloaded else None
+    return bool(sizes and max(excess) < sizes.activations)
+
+
 def _failure(diagnosis: Diagnosis) -> str:
     violations = diagnosis.current.violations or diagnosis.corrected.violations
     if rules := [each.where for each in violations if each.code != "memory-over-limit"]:
@@ -120,6 +137,8 @@ def _failure(diagnosis: Diagnosis) -> str:
     excess = max(each.amount or 0 for each in violations) / GIB
     peak = figure(diagnosis.current, "peak_memory") / GIB
     fails = "does not fit" if excess > _MEMORY_ERROR * peak else "may run out of memory"
+    if _first_stage(diagnosis.current).peak_moment == "loading":
+        return f"{fails} while transformers 5.27 loads the model, which takes {peak:.1f} GiB"
     if _has_short_samples(diagnosis):
         fails += " if samples reach the full length"
     return f"{fails}: it needs {peak:.1f} GiB, {excess:.1f} above the safe limit"

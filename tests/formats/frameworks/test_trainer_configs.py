@@ -215,7 +215,9 @@ def test_edited_files_give_the_wanted_layout(read, tmp_path, text):
     layout = replace(found.layout, data=4)
     current = Setup(Transformer.named(found.model), found.job["sequence"], layout, [36])
     assert found.changes(current, current) == ()
-    for wanted in variants(layout):
+    for variant in variants(layout):
+        is_wide = variant.recipe.is_quantised and not found.program.startswith("TRL")
+        wanted = variant.with_recipe(wide_adapters=is_wide)
         for path, original in originals.items():
             path.write_text(original)
         apply(found.changes(current, current._replace(layout=wanted)), tmp_path / "job.yaml")

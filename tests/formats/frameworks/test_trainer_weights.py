@@ -10,6 +10,7 @@ from planner.models.base.errors import CapabilityError, InputError
 from planner.models.descriptions.job import Job
 
 TRL = "model_name_or_path: Qwen/Qwen3-30B-A3B\ndtype: bfloat16\nuse_peft: true\n"
+TRL_LORA = TRL + "lora_target_modules: [q_proj]\n"
 FACTORY = "model_name_or_path: Qwen/Qwen3-30B-A3B\nstage: sft\nbf16: true\n"
 AXOLOTL = "base_model: Qwen/Qwen3-30B-A3B\nadapter: lora\nlora_r: 4\nlora_target_linear: true\n"
 QLORA = AXOLOTL + "load_in_4bit: true\n"
@@ -115,8 +116,8 @@ def remarks_of(text, folder):
 @pytest.mark.parametrize(
     ("text", "widths"),
     [
-        (TRL + "load_in_4bit: true", [2, 2, 4]),
-        (TRL + "load_in_4bit: true\nfp16: true", [4, 4, 8]),
+        (TRL_LORA + "load_in_4bit: true", [2, 2, 4]),
+        (TRL_LORA + "load_in_4bit: true\nfp16: true", [4, 4, 8]),
         (FACTORY + "quantization_bit: 4", [4, 4, 8]),
         (AXOLOTL + "load_in_8bit: true", [4, 4, 8]),
     ],
@@ -131,7 +132,7 @@ def test_proposed_qlora_is_priced_for_the_program(tmp_path):
 
 
 def test_loading_depends_on_the_version(tmp_path):
-    text = TRL + "load_in_4bit: true\nper_device_train_batch_size: 1\nfsdp: full_shard\n"
+    text = TRL_LORA + "load_in_4bit: true\nper_device_train_batch_size: 1\nfsdp: full_shard\n"
     text += "fsdp_config:\n  cpu_ram_efficient_loading: true\n  version: "
     old, new = (diagnosed(text + x, "RTX-4090:4", tmp_path, "llama-2-70b") for x in "12")
     assert not old.current.violations
@@ -148,12 +149,12 @@ def test_a_conflict_with_offloading_names_both_settings(tmp_path):
 def test_only_axolotl_is_offered_quantised_experts(tmp_path):
     first = diagnosed(QLORA, "RTX-5090:1", tmp_path).remedies[0]
     assert "quantize_moe_experts" in [each.name for each in first.changes]
-    assert not diagnosed(TRL + "load_in_4bit: true", "RTX-5090:1", tmp_path).remedies
+    assert not diagnosed(TRL_LORA + "load_in_4bit: true", "RTX-5090:1", tmp_path).remedies
 
 
 @pytest.mark.parametrize(("line", "loss"), [("beta: 1", "fused"), ("max_prompt_length: 9", "full")])
 def test_a_removed_key_of_dpo_selects_the_old_loss(line, loss, tmp_path):
-    assert job_of(TRL + line, tmp_path)["loss"] == loss
+    assert job_of(TRL_LORA + line, tmp_path)["loss"] == loss
 
 
 @pytest.mark.parametrize(
@@ -162,9 +163,9 @@ def test_a_removed_key_of_dpo_selects_the_old_loss(line, loss, tmp_path):
         (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-30B-A3B", False),
         (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-8B", True),
         (FACTORY + "ref_model: Qwen/Qwen3-30B-A3B", True),
-        (TRL.replace("bfloat16", "float32"), True),
-        (TRL + "optim: paged_adamw_32bit", False),
-        (TRL + "optim: paged_adamw_32bit\nload_in_4bit: true", True),
+        (TRL_LORA.replace("bfloat16", "float32"), True),
+        (TRL_LORA + "optim: paged_adamw_32bit", False),
+        (TRL_LORA + "optim: paged_adamw_32bit\nload_in_4bit: true", True),
         ("base_model: qwen3-8b\noptimizer: paged_adamw_32bit", True),
     ],
 )
@@ -183,7 +184,7 @@ def test_no_edit_depends_on_offloaded_activations(tmp_path):
 def test_deltanet_has_the_kernels_of_the_program(tmp_path):
     assert "fused_deltanet" not in job_of(AXOLOTL.replace("3-30B-A3B", "3.5-4B"), tmp_path)
     fallback, fused = (
-        diagnosed(TRL, "H100:1", tmp_path, "qwen3.5-4b", overrides=each).current
+        diagnosed(TRL_LORA, "H100:1", tmp_path, "qwen3.5-4b", overrides=each).current
         for each in ({}, {"job.fused_deltanet": True})
     )
     assert fused.metrics["peak_memory"] < fallback.metrics["peak_memory"]
@@ -196,5 +197,5 @@ def test_the_answer_says_what_is_counted(tmp_path):
     text = " ".join(str(planned("qwen3-vl-30b", "H100:1", adapter=adapter)).split())
     assert "on q, k, v, o, but not on routed experts" in text
     assert "outside the vision encoder, not counting norms and biases" in text
-    gemma = TRL.replace("Qwen/Qwen3-30B-A3B", "google/gemma-3-27b-it")
+    gemma = TRL_LORA.replace("Qwen/Qwen3-30B-A3B", "google/gemma-3-27b-it")
     assert "vision encoder" in str(remarks_of(gemma, tmp_path))

@@ -106,7 +106,7 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
         tables = " and ".join([*adapter.also_trained, *adapter.modules_to_save])
         whole = f", with the whole {tables}" if tables else ""
         count = f"{adapters.trainable_parameters(model, training):,} trainable parameters"
-        if training.frozen_encoder or "-vl" in str(model.name).lower():
+        if training.frozen_encoder or "-vl" in model_words(instance).lower():
             count += " outside the vision encoder"
         count += ", not counting norms and biases" * bool(adapter.modules_to_save)
         yield printable(

@@ -4,7 +4,12 @@ import re
 from typing import Any
 
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings
-from planner.models.costs.adapters import adapted, adapts_experts, reached_targets, trainable_parameters
+from planner.models.costs.adapters import (
+    adapted,
+    adapts_experts,
+    reached_targets,
+    trainable_parameters,
+)
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.job import Adapter, Recipe, checked_pattern
 from planner.models.descriptions.transformer import Transformer

@@ -118,9 +118,7 @@ def _remark_on_keys(settings: Settings) -> None:
             settings.remark("unsupported", f"{feature} cannot be planned", name)
     is_copy = settings.value("ref_model") == settings.text("model") and not settings.is_on("lora")
     for effect, patterns in KEYS["unpriced"].items():
-        for name in settings.active(patterns):
-            if name == "ref_model" and is_copy:
-                continue
+        for name in (x for x in settings.active(patterns) if not (is_copy and x == "ref_model")):
             affects = (x for x in get_args(Quantity) if name in settings.active(KEYS["affects"][x]))
             settings.remark("unpriced", effect, name, affects=tuple(affects))
     unknown = [x for x in settings.active(".*") if x not in known and settings.value(x) != MAPPING]
