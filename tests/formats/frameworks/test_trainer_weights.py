@@ -127,7 +127,8 @@ def test_only_trl_casts_adapters(text, widths, tmp_path):
 
 
 def test_proposed_qlora_is_priced_for_the_program(tmp_path):
-    (remedy,) = diagnosed(FACTORY, "RTX-3060:1", tmp_path, "qwen3-8b").remedies
+    remedies = diagnosed(FACTORY, "RTX-3060:1", tmp_path, "qwen3-8b").remedies
+    remedy = next(each for each in remedies if "QLoRA" in each.label)
     assert remedy.result.instance.data["training"]["wide_adapters"]
 
 
