@@ -71,6 +71,11 @@ def main_export(result: "Result") -> MainExport | None:
             kind = format_for(result.problem, name)
             if refusal_of(kind, result) is None:
                 return MainExport(name, files[name], "example" in kind.options)
+            # A format that the headline names may accept the plan in its default variant.
+            if parts and parts.exports and not files[name].endswith(kind.suffixes[:1] or ""):
+                file = f"export{kind.suffixes[0]}"
+                if _trial(kind, result, instance_of(result), file) is None:
+                    return MainExport(name, file)
         if 0 < len(plan_table(result)) <= LONGEST:
             return MainExport("table", "plan.csv")
     return None

@@ -4,6 +4,7 @@ import heapq
 import math
 import random
 from collections import defaultdict
+from itertools import pairwise
 from statistics import fmean
 
 import pytest
@@ -30,6 +31,19 @@ def test_a_swap_takes_its_time_or_three_messages(swap, duration):
     delivery = predict([Hop(1e12, 1, FIBRE_SPEED / 1000)] * 2, 4, hardware)
     werner = 0.9 * math.exp(-0.008 - 2 * duration)
     assert delivery == pytest.approx((2 / duration, 0.25 + 0.75 * werner))
+
+
+def test_two_links_with_one_memory_are_exact():
+    """The later of two exponential times has the mean 1/a + 1/b - 1/(a + b)."""
+    hardware = Hardware.model_construct(swap=0.001, swap_success=0.5)
+    delivery = predict([Hop(100, 1, 0), Hop(25, 1, 0)], 1, hardware)
+    assert delivery.rate == pytest.approx(0.5 / (0.01 + 0.04 - 0.008 + 0.001))
+
+
+def test_two_memories_follow_the_birth_death_chain():
+    """A link is 1 or 2 pairs ahead with probabilities 1/4 and 1/8, so half a memory is idle."""
+    hardware = Hardware.model_construct(swap=0, swap_success=1)
+    assert predict([Hop(100, 1, 0)] * 2, 2, hardware).rate == pytest.approx(150, rel=0.005)
 
 
 def simulate(hops, memories, hardware, pairs):
@@ -82,5 +96,23 @@ def draw(seed):
 @pytest.mark.parametrize("seed", range(14))
 def test_random_chains_keep_the_promise(seed):
     predicted, simulated = predict(*draw(seed)), simulate(*draw(seed), pairs=2500)
-    assert predicted.promised().rate < simulated.rate < 1.3 * predicted.rate
+    assert predicted.promised().rate < simulated.rate < 1.1 * predicted.rate
     assert predicted.promised().fidelity < simulated.fidelity < predicted.fidelity + 0.06
+
+
+@pytest.mark.parametrize(
+    ("rates", "success"), [([100] * 4, 0.5), ([300, 30, 300, 300, 30], 1)], ids=["even", "ahead"]
+)
+def test_one_memory_on_a_long_route(rates, success):
+    hardware = Hardware.model_construct(swap=0.001, swap_success=success)
+    route = [Hop(rate, 0.97, 0) for rate in rates], 1, hardware
+    assert predict(*route).rate == pytest.approx(simulate(*route, pairs=8000).rate, rel=0.04)
+
+
+@pytest.mark.parametrize("seed", range(14))
+def test_rate_increases_and_fidelity_has_one_peak(seed):
+    hops, _, hardware = draw(seed)
+    rates, fidelities = zip(*(predict(hops, m, hardware) for m in range(1, 40)), strict=True)
+    assert list(rates) == sorted(set(rates))
+    falls = [after < before for before, after in pairwise(fidelities)]
+    assert falls == sorted(falls)

@@ -186,6 +186,14 @@ def test_two_hops_deliver_the_estimate(exported, simulate, two_hops):
     assert pairs == pytest.approx([predicted] * len(pairs), abs=1e-4)
 
 
+def test_reservations_do_not_stall_on_worse_pairs(exported, simulate):
+    data = exported(pl.solve(TWO_HOPS | {"mode": "reservations"}))
+    for router in "abc":
+        data["topology"]["templates"][router]["MemoryArray"]["fidelity"] = 0.9
+    (pairs,) = simulate(data)
+    assert len(pairs) == pytest.approx(1 / 0.015, rel=0.3)
+
+
 def test_lanes_with_failing_swaps(exported, simulate):
     """Half of the swaps fail, so 20 pairs per second take more than one lane."""
     result = pl.solve(

@@ -165,7 +165,11 @@ def test_a_memory_fewer_refuses_the_second_reservation(script, monkeypatch, caps
     loaded["PLAN"]["memories"]["z"] -= 1
     monkeypatch.setattr(sys, "argv", [script, "--seconds", "0.3"])
     loaded["main"](loaded["PLAN"])
-    first, second = (float(line.split()[2]) for line in capsys.readouterr().out.splitlines()[-2:])
+    printed = capsys.readouterr()
+    announcement, refusal = printed.err.splitlines()
+    assert "reservations on 3 routers for 0.3 s" in announcement
+    assert f"refused {loaded['PLAN']['demands'][1]['demand']}:" in refusal
+    first, second = (float(line.split()[2]) for line in printed.out.splitlines()[-2:])
     assert first > second == 0
 
 

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Sequence
-from statistics import NormalDist
 from typing import NamedTuple
 
 from planner.models.entanglement_scheduling.input.hardware import Hardware
@@ -11,7 +10,9 @@ from planner.models.entanglement_scheduling.protocols import physics
 
 RATE_SHARE, FIDELITY_MARGIN = 0.95, 0.005
 """A plan promises this share of the predicted rate, and the predicted fidelity less this margin."""
-_NORMAL = NormalDist()
+POOLING = 1.6
+"""Gamma shape per further memory, matched to the birth-death chain of two equal links."""
+_TINY = 1e-6
 
 
 class Hop(NamedTuple):
@@ -37,11 +38,16 @@ class _Span(NamedTuple):
     """Consecutive hops: the seconds that one memory takes for a pair across them, and its state."""
 
     mean: float
-    variance: float
+    shape: float
+    """Of a gamma distribution: the squared mean over the variance."""
     werner: float
     delay: float
     """Seconds that a message takes from end to end."""
     hops: int = 1
+    left_saving: float = 0.0
+    right_saving: float = 0.0
+    inner_saving: float = 0.0
+    """Seconds saved if all links have pairs, except at the left end, the right end, or both."""
 
 
 def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
@@ -60,40 +66,73 @@ def _span(hops: Sequence[Hop], memories: int, hardware: Hardware) -> _Span:
         delay = hop.length / FIBRE_SPEED
         # Both halves wait while the photons fly to the midpoint and the herald returns.
         decay = math.exp(-2 * delay / hardware.communication_time)
-        return _Span(1 / hop.rate, 1 / hop.rate**2, physics.parameter(hop.fidelity) * decay, delay)
+        return _Span(1 / hop.rate, 1, physics.parameter(hop.fidelity) * decay, delay)
     split = 2 ** ((len(hops) - 1).bit_length() - 1)  # The largest power of two below the count.
     left, right = (_span(side, memories, hardware) for side in (hops[:split], hops[split:]))
     return _swap(left, right, memories, hardware)
 
 
+def _maximum(
+    left: _Span, right: _Span, pooling: float, savings: Sequence[float] = (0, 0)
+) -> tuple[float, float]:
+    """Return the mean and variance of the later of two gamma times, each less its saving."""
+    from scipy.special import betainc
+
+    times = []
+    for side, saving in zip((left, right), savings, strict=True):
+        # A saving leaves the variance as it is.
+        kept = max(1 - saving / side.mean, _TINY)
+        times.append((side.mean * kept, side.shape * pooling * kept**2))
+    first_moment = second_moment = 0.0
+    for (mean, shape), (other_mean, other_shape) in (times, times[::-1]):
+        share = mean * other_shape / (mean * other_shape + other_mean * shape)
+        first_moment += mean * float(betainc(other_shape, shape + 1, share))
+        second_moment += mean**2 * (1 + 1 / shape) * float(betainc(other_shape, shape + 2, share))
+    return first_moment, second_moment - first_moment**2
+
+
 def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span:
-    """Join two spans; the wait for both is the maximum of two normal variables."""
+    """Join two spans, in rounds of a wait for both and a swap."""
     # The router asks both ends, has their replies, and sends them the outcome.
     delay = max(left.delay, right.delay)
     duration = max(hardware.swap, 3 * delay)
     # A pair is matched with that of any memory which is not in a swap, and this evens out waits.
     slower = max(left.mean, right.mean)
     other_memories = (memories - 1) * slower / (slower + duration)
-    spread = math.sqrt((left.variance + right.variance) / (1 + 2 * other_memories))
-    z = (left.mean - right.mean) / spread
-    left_last, right_last = _NORMAL.cdf(z), _NORMAL.cdf(-z)
-    both_ready = left.mean * left_last + right.mean * right_last + spread * _NORMAL.pdf(z)
-
-    success = hardware.swap_success
-    mean = (both_ready + duration) / success
-    round_variance = left.variance * left_last + right.variance * right_last
-    variance = round_variance / success + (1 - success) * mean**2
-
-    wait = 2 * both_ready - left.mean - right.mean
+    pooling, success = 1 + POOLING * other_memories, hardware.swap_success
+    both_ready, variance = _maximum(left, right, pooling)
+    savings = []
     for side in (left, right):
+        # Inner links work ahead while the pair is held: a race with one round of the side.
+        held = both_ready - side.mean + duration
+        savings.append(side.inner_saving * held / (held + side.mean * success))
+    if any(savings):
+        both_ready, variance = _maximum(left, right, pooling, savings)
+    mean = (both_ready + duration) / success
+    variance = pooling * variance / success + (1 - success) * mean**2
+
+    wait = 0.0
+    for side, saving in zip((left, right), savings, strict=True):
+        idle = both_ready - side.mean + saving
+        wait += idle
         if side.hops > 2:
             # While a long span's pair is held, its inner links make pairs that can only wait:
             # one per two hops. They are part of its next pair if two swaps succeed.
-            wait += (side.hops // 2) * success**2 * (both_ready - side.mean + duration)
+            wait += (side.hops // 2) * success**2 * (idle + duration)
     # The wait is exponential for one memory, and more regular in a queue: a gamma distribution.
     lifetime, shape = hardware.communication_time, 1 + other_memories
     decay = (1 + 2 * wait / (shape * lifetime)) ** -shape
     # The inner halves then wait for the replies, and the outer halves for the outcome.
     decay *= math.exp(-2 * (2 * delay + duration) / lifetime)
     werner = left.werner * right.werner * decay * (1 - hardware.swap_error)
-    return _Span(mean, variance, werner, left.delay + right.delay, left.hops + right.hops)
+    ends_ready, _ = _maximum(left, right, pooling, (left.left_saving, right.right_saving))
+    return _Span(
+        mean=mean,
+        shape=1 / max(variance / mean**2, _TINY),
+        werner=werner,
+        delay=left.delay + right.delay,
+        hops=left.hops + right.hops,
+        left_saving=both_ready - left.mean + left.left_saving,
+        right_saving=both_ready - right.mean + right.right_saving,
+        inner_saving=both_ready - ends_ready,
+    )

@@ -7,6 +7,7 @@ import json
 import pytest
 
 import planner as pl
+from planner.formats.applicable import main_export
 
 pytestmark = pytest.mark.usefixtures("in_process")
 
@@ -220,3 +221,13 @@ def test_a_script_refuses_what_it_cannot_run(rigid, schedule, tmp_path):
     }
     with pytest.raises(pl.CapabilityError, match="no `epl`"):
         script_plan(pl.solve(pl.load(CHAIN, overrides=overrides)), tmp_path)
+
+
+def test_the_main_export_of_an_allocation_is_the_topology(tmp_path):
+    topology = {"links": [["a", "b"]], "qubit_budget": 60}
+    data = {"problem": "entanglement_scheduling", "name": "pair", "topology": topology}
+    result = pl.solve(data | {"workload": {"kind": "requests"}})
+    export = main_export(result)
+    (path,) = pl.export(result, export.format, tmp_path / export.file)
+    nodes = json.loads(path.read_text())["topology"]["nodes"]
+    assert sum(node["memo_size"] for node in nodes) == 60

@@ -158,3 +158,31 @@ def test_physics_without_a_model_is_refused(imported, station, formalism, word):
     links = [LINK | {"template": "station"}]
     with pytest.raises(pl.InputError, match=word):
         imported(formalism=formalism, qconnections=links, templates={"station": station})
+
+
+@pytest.mark.parametrize("coherence", [0.375, -1])
+def test_the_timetable_follows_the_links(imported, coherence):
+    """Two lanes on links of 91 Hz deliver over 60 Hz if a generation takes 14 to 19 ms."""
+    parts = chain(3, MemoryArray={"coherence_time": coherence})
+    data = imported({"link_rate": "91 Hz", "link_fidelity": 0.99, "memories": 4}, **parts)
+    assert (data["schema_version"], data["hardware"]["slot"]) == (1, "1 ms")
+    demand = {"from": "r0", "to": "r2", "min_fidelity": 0.8, "rate": "55 Hz"}
+    result = pl.solve({**data, "workload": {"demands": [demand]}})
+    assert result.plan.kind != "reservations"
+    assert result.metrics["goodput"] >= 55
+
+
+def test_the_import_names_the_option_for_reservations(imported, caplog):
+    data = imported({"link_rate": "100 Hz", "mode": "auto"}, **chain(3))
+    assert "mode=auto" not in caplog.text
+    demand = {"from": "r0", "to": "r2", "min_fidelity": 0.6, "rate": "55 Hz"}
+    assert pl.solve({**data, "workload": {"demands": [demand]}}).plan.kind == "reservations"
+    imported()
+    assert "--option mode=auto" in caplog.text
+
+
+def test_equal_station_seeds_are_noted(imported):
+    parts = chain(3)
+    assert "its own `seed`" in str(imported(**parts).header)
+    parts["qconnections"][0]["seed"] = 1
+    assert "its own `seed`" not in str(imported(**parts).header)

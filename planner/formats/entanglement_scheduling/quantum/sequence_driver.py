@@ -164,6 +164,13 @@ class Simulation:
 class Receiver(RequestApp):
     """The application at a router, which records the pairs of the reservations that it made."""
 
+    def get_reservation_result(self, reservation: Any, result: bool) -> None:
+        """Report a refusal."""
+        super().get_reservation_result(reservation, result)
+        if not result:
+            demand = self.node.simulation.plan["reservations"][reservation.identity]["demand"]
+            sys.stderr.write(f"SeQUeNCe refused {demand}: too few free memories on its route.\n")
+
     def get_memory(self, info: Any) -> None:
         """Consume a pair if it is end to end."""
         simulation, reservation = self.node.simulation, self.memo_to_reservation.get(info.index)
@@ -318,6 +325,9 @@ def main(plan: Json) -> None:
     options = parser.parse_args()
     if not 0 < options.seconds < math.inf or options.seed < 0:
         parser.error("--seconds must be positive, and --seed must not be negative")
+    kind = "the timetable, in full cycles," if "steps" in plan else "the reservations"
+    extent = f"{len(plan['memories'])} routers for {options.seconds:.3g} s"
+    sys.stderr.write(f"Simulating {kind} on {extent}; --seconds changes the time.\n")
     simulation = (Timetable if "steps" in plan else Reservations)(plan, options.seed)
     seconds = simulation.run(options.seconds)
     lines = [

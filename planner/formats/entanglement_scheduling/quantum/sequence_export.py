@@ -21,6 +21,8 @@ from planner.models.entanglement_scheduling.reservations.candidates import nodes
 from planner.results.result import Result
 
 log = logging.getLogger(__name__)
+LOW_TARGET = 0.01
+"""`RequestApp` does not release pairs below its target fidelity, and refuses a target of zero."""
 SCOPE = (
     "These requests are for SeQUeNCe's default protocols, without timetable, distillation or "
     "decoherence: compare with `estimated_rate_hz`. To carry out the plan, export to `run.py`."
@@ -87,4 +89,6 @@ def _with_requests(
     for note in notes:
         log.warning("%s", note)
     requests = reservations.requests(network, windows)
+    if isinstance(plan, ReservationPlan):
+        requests = [each | {"fidelity": LOW_TARGET} for each in requests]
     return {"notes": notes, "topology": topology, "requests": requests}

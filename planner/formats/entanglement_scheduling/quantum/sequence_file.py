@@ -107,6 +107,7 @@ class QuantumConnection(_Part):
     distance: Distance
     attenuation: Attenuation
     type: Literal["meet_in_the_middle"] = "meet_in_the_middle"
+    seed: Any = 0
     template: str | None = None
 
 

@@ -1,5 +1,6 @@
 """From a SeQUeNCe topology file to an instance of entanglement scheduling."""
 
+import logging
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -27,8 +28,10 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.quantities import FREQUENCY
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
+from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED, LINK_SUCCESSES
+from planner.models.entanglement_scheduling.timing import RESOLUTION, ROUND_SLOTS
 
+log = logging.getLogger(__name__)
 ROUTERS = ("QuantumRouter", "DQCNode")
 NO_DECOHERENCE = 1e9
 """Seconds that stand for SeQUeNCe's unlimited coherence time."""
@@ -41,12 +44,13 @@ SLOWEST_LINK = 1e-4
 SHORTEST_SLOT = 1e-6
 """Seconds."""
 DEFAULT_LOAD = 0.05
-"""Pairs per slot that the random demands request together."""
+"""Share of the median link's rate that the random demands request together."""
 DEFAULT_FIDELITY = 0.6
 
 _COMMENTS = {
+    "mode": "`auto` takes the better of a timetable and reservations, which often serve more.",
     "topology": "Memories are communication qubits. Link rates are estimates for one memory pair.",
-    "hardware": "The slot is assumed. `swap` and `swap_error` reproduce SeQUeNCe's swaps.",
+    "hardware": "The slot suits the links. `swap` and `swap_error` reproduce SeQUeNCe's swaps.",
     "workload": "The file has no demands: replace these random ones with your own.",
 }
 
@@ -76,9 +80,10 @@ def read(source: Path, options: Options) -> InstanceData:
     ]
     lifetimes = (each.lifetime(topology.is_bell_diagonal) for each in memories.values())
     coherence = min(NO_DECOHERENCE, *lifetimes)
-    slot, link_success = _timing(links, coherence)
+    wait = median_low(1 / link.rate for link in links)
+    slot, link_success = _timing(links, wait, coherence)
     operation = max(SHORTEST_SLOT, SWAP_MESSAGES * max(each.delay for each in links))
-    load = f"{DEFAULT_LOAD / slot:g} Hz"
+    load = f"{DEFAULT_LOAD / max(wait, slot):.2g} Hz"
     # A link that is slower than the longest period would make the whole instance invalid.
     links = [each for each in links if -math.expm1(-each.rate * slot * MAX_PERIOD) > LINK_SUCCESS]
     values = {
@@ -86,6 +91,7 @@ def read(source: Path, options: Options) -> InstanceData:
         "schema_version": 1,
         "name": source.stem,
         "source": f"{source.name} (SeQUeNCe topology)",
+        "mode": options.choice("mode", ("auto", "reservations", "timetable"), "timetable"),
         "topology": {
             "kind": "graph",
             "storage_qubits": 0,
@@ -110,6 +116,8 @@ def read(source: Path, options: Options) -> InstanceData:
         notes.append(f"Routers without memories are left out: {', '.join(sorted(empty))}.")
     if unusable := sorted(f"{each.a}-{each.b}" for each in set(listed) - set(links)):
         notes.append(f"Links that generate (almost) no pairs are left out: {', '.join(unusable)}.")
+    if "mode" not in options:
+        log.warning("This file plans a timetable. `--option mode=auto` also tries reservations.")
     return InstanceData(values, header=notes, comments=_COMMENTS)
 
 
@@ -139,15 +147,18 @@ def _figures(link: RouterLink) -> dict[str, Any]:
     return {"length": f"{link.length / 1e3:.12g} km", "capabilities": [capability]}
 
 
-def _timing(links: Sequence[RouterLink], coherence: float) -> tuple[float, float]:
-    """Return a slot, a power of ten in seconds, and `link_success` for generations of a few slots.
+def _timing(links: list[RouterLink], wait: float, coherence: float) -> tuple[float, float | str]:
+    """Return a round slot and `link_success` for a typical `wait` for a pair, in seconds.
 
     A signal crosses any link within one slot.
     """
-    wait, longest = median_low(1 / link.rate for link in links), LONGEST_GENERATION * coherence
+    longest = LONGEST_GENERATION * coherence
     signal = max(link.length for link in links) / FIBRE_SPEED
-    slot = 10.0 ** math.ceil(math.log10(max(min(wait / 3, longest / 10), signal, SHORTEST_SLOT)))
-    return slot, min(LINK_SUCCESS, max(round(-math.expm1(-longest / wait), 6), 1e-6))
+    # Round slots are about a factor of two apart.
+    shortest = max(min(wait, 2 * longest) / (2 * RESOLUTION), signal, SHORTEST_SLOT)
+    slot = next((each for each in ROUND_SLOTS if each >= shortest), shortest)
+    success = max(round(-math.expm1(-longest / wait), 6), 1e-6)
+    return slot, "auto" if success >= LINK_SUCCESSES[0] else success
 
 
 def _swaps(
@@ -183,6 +194,9 @@ def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int)
         "Absent keys take SeQUeNCe's defaults: memory `efficiency` 1 and `frequency` 80 MHz, "
         "detector `efficiency` 0.9, `success_rate` 0.5, swap success 1 and degradation 0.95."
     )
+    yield "Rates assume the slower direction: a request from the router whose name sorts later."
+    if len({str(link.seed) for link in topology.qconnections}) < len(topology.qconnections):
+        yield "Give each of `qconnections` its own `seed`: equal ones inflate SeQUeNCe's rates."
     if topology.is_bell_diagonal:
         yield "Bell-diagonal states have no degradation, and depolarise in 3/4 of `coherence_time`."
     if any(min(each.gate_fidelity, each.measurement_fidelity) < 1 for each in routers):
