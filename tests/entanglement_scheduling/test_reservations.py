@@ -131,16 +131,16 @@ def test_a_reservation_has_the_fewest_memories_that_keep_the_margin(rate, memori
 
 @pytest.mark.parametrize("qubits", [6, 200])
 def test_more_qubits_do_not_lose_a_demand_whose_fidelity_falls_with_its_memories(qubits):
-    rates = {"a": 100, "c": 20}
+    rates = {"a": 100, "c": 24}
     links = [{"a": a, "b": "b", "fidelity": 0.97, "rate": f"{x} Hz"} for a, x in rates.items()]
     fields = {
         "topology": {"links": links, "length": "10 km", "communication_qubits": qubits},
         "hardware": {"communication_time": "0.2 s"},
-        "workload": {"demands": [{"from": "a", "to": "c", "rate": "5 Hz", "min_fidelity": 0.707}]},
+        "workload": {"demands": [{"from": "a", "to": "c", "rate": "5 Hz", "min_fidelity": 0.75}]},
     }
     instance, hops = pl.load(HEAD | fields), [Hop(x, 0.97, 1e4) for x in rates.values()]
     promised = [predict(hops, m, instance.hardware).promised().fidelity for m in (1, 2, 100)]
-    assert [each >= 0.707 for each in promised] == [False, True, False]
+    assert [each >= 0.75 for each in promised] == [False, True, False]
     assert [each.memories for each in pl.solve(instance).plan.reservations] == [2]
 
 

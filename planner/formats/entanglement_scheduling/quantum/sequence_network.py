@@ -10,9 +10,10 @@ import networkx as nx
 from planner.formats.entanglement_scheduling.quantum.sequence_file import DEGRADATION, PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_links import fit_detectors
 from planner.models.base.errors import CapabilityError
+from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.network import Network
-from planner.models.entanglement_scheduling.rates.asynchronous import asynchronous_rate
+from planner.models.entanglement_scheduling.reservations.physics import Hop, predict
 
 DELAY_SHARE = 0.02
 """Classical delay as a share of the mean time between pairs or, if shorter, the coherence time.
@@ -55,9 +56,9 @@ class SimulatedNetwork:
 
     def rate(self, route: Sequence[int]) -> float:
         """Return the estimated pairs per second of one lane."""
-        rates = [self.graph.edges[hop]["rate"] for hop in pairwise(route)]
-        qubits = [1, *(2 for _ in route[1:-1]), 1]
-        return asynchronous_rate(rates, qubits, self.physics.swap_success) or 0.0
+        hops = [Hop(self.graph.edges[hop]["rate"], 1, 0) for hop in pairwise(route)]
+        hardware = Hardware.model_construct(swap=0, swap_success=self.physics.swap_success)
+        return predict(hops, 1, hardware).rate
 
     def fidelity(self, route: Sequence[int]) -> float:
         """Return a fidelity that pairs reach in every version of SeQUeNCe."""
