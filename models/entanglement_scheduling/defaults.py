@@ -8,6 +8,8 @@ from planner.models.entanglement_scheduling.timing import MAX_DEMANDS, derived_s
 SWAP_TIME = 1e-3
 """Seconds for gates, readout and signalling in a metropolitan network."""
 MAX_ROUTED_LINKS = 200
+MAX_ROUTING_WORK = 200_000
+"""Demands times links up to which reservations get alternative routes."""
 
 
 def _never(_: Fields) -> bool:
@@ -15,12 +17,25 @@ def _never(_: Fields) -> bool:
     return False
 
 
-def _has_alternative_routes(instance: Fields) -> bool:
-    """Return whether the links outnumber a tree's, and the instance is small enough to try them."""
-    links, workload = instance.topology.graph().links, instance.workload
+def _meshed_links(instance: Fields) -> int:
+    """Return the number of links if they outnumber a tree's, and otherwise zero."""
+    links = instance.topology.graph().links
     linked = {node for link in links for node in (link.a, link.b)}
+    return len(links) if len(linked) <= len(links) else 0
+
+
+def _has_alternative_routes(instance: Fields) -> bool:
+    workload = instance.workload
     has_few_demands = workload.kind == "demands" and len(workload.demands) <= MAX_DEMANDS
-    return has_few_demands and 0 < len(linked) <= len(links) <= MAX_ROUTED_LINKS
+    return has_few_demands and 0 < _meshed_links(instance) <= MAX_ROUTED_LINKS
+
+
+def _reservation_routes(instance: Fields) -> str | None:
+    is_decided = "routes" in instance.protocols.model_fields_set or instance.mode == "timetable"
+    if is_decided or instance.workload.kind != "demands" or _has_alternative_routes(instance):
+        return None
+    work = len(instance.workload.demands) * _meshed_links(instance)
+    return "auto" if 0 < work <= MAX_ROUTING_WORK else None
 
 
 DEFAULTS = (
@@ -30,6 +45,12 @@ DEFAULTS = (
             "timetable" if instance.limits.periods or instance.limits.wrap else "auto"
         ),
         meaning="the better of a timetable and standing reservations",
+        matters=_never,
+    ),
+    Default(
+        path="protocols.reservation_routes",
+        value=_reservation_routes,
+        meaning="alternative routes for reservations in a large meshed network",
         matters=_never,
     ),
     Default(

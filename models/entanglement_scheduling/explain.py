@@ -18,7 +18,10 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
 )
 from planner.models.entanglement_scheduling.reasons.rejected import rejection_reasons
 from planner.models.entanglement_scheduling.requests.evaluate import explain_allocation
-from planner.models.entanglement_scheduling.reservations.output import explain_reservations
+from planner.models.entanglement_scheduling.reservations.output import (
+    explain_reservations,
+    rejection,
+)
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
@@ -47,9 +50,12 @@ def explain(
 ) -> list[Reason]:
     """Return the binding constraints of the bound, and the reason for each rejection."""
     view = instance.view
+    rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
+    unserved = (j for j in rejected if instance._allows_reservations and not view.candidates_of(j))
     return _outdated_reasons(view, plan) or [
         *_binding_constraints(view, certificate),
         *rejection_reasons(view, plan),
+        *(rejection(view, demand, np.zeros_like(view.network.minimum)) for demand in unserved),
     ]
 
 

@@ -101,6 +101,7 @@ METRICS = {
         is_complete=True,
     ),
     "memories": Measure(meaning="Communication qubits that reservations hold.", names=_nodes),
+    "memories_held": Measure(meaning="The sum of `memories`.", is_main=True),
     "utilisation": Measure(meaning="Utilisation of each node's qubits.", names=_nodes),
     "busiest_pool": Measure(
         meaning="Node with the most utilised communication (C) or storage (S) qubits."

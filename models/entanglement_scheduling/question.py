@@ -41,13 +41,15 @@ def question(view: View) -> Iterator[tuple[str, str]]:
     yield "noise", f"coherence time {coherence}; swap success {success}, error {error}"
     generation = f"link success {hardware.link_success or 'after the mean wait'}"
     generation = marked(generation, "hardware.link_success")
+    most = instance.protocols.routes
     if instance.mode == "reservations":
+        most = instance.protocols.reservation_routes or most
+        yield "fidelity", "a mean; give SeQUeNCe's RequestApp a low target, or it can stall"
         yield "timing", f"standing reservations on communication qubits, swap {duration('swap')}"
     else:
         yield "timing", f"slot {duration('slot')}, swap {duration('swap')}, {generation}"
     rates = "delivered pairs" if instance.limits.rates == "delivered" else "attempts"
     pairs = marked(f"{rates} at their {instance.protocols.fidelity} fidelity", "protocols.fidelity")
-    most = instance.protocols.routes
     routes = "alternative routes" if most == "auto" else f"{counted(most, 'route')} each"
     yield "demands", f"{count:,} for {pairs}, {marked(routes, 'protocols.routes')}; {goal}"
 

@@ -168,7 +168,7 @@ def solve_loaded(
 
     def search(given: Instance, asked: Request) -> Search:
         begun = time.perf_counter()
-        instance = prepared(given, limit, begun - start)
+        instance = prepared(given, asked.budget.time_limit, begun - start)
         preparing = 0.0 if instance is given else time.perf_counter() - begun
         chosen, choice = picked or choose_method(problem, instance, method)
         check_options(problem, chosen, asked.options)

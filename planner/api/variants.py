@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from planner.api.anytime import FIRST_SHARE
+from planner.api.anytime import CUTOFF, FIRST_SHARE
 from planner.api.previous import Previous, improves
 from planner.api.request import Request
 from planner.api.stages import ALIKE, Stage
@@ -44,6 +44,10 @@ def best_variant(
     is_unbeatable = figures.status == "optimal" and figures.bound_scope is None
     if is_unbeatable or first.stage.is_defective or first.stage.stopped_by == "interrupt":
         return first
+    is_hard = first.stage.feasible and not (figures.status == "optimal" and figures.bound_verified)
+    if limit is None and is_hard:
+        # No cutoff ends the preparation of an instance, which can take minutes at this size.
+        asked = replace(asked, budget=replace(budget, time_limit=first.stage.solving + CUTOFF))
 
     def relay(progress: Progress, answer: Answer | None) -> None:
         # A listener keeps the last plan in case the worker is lost, so it gets no worse one.
@@ -69,9 +73,12 @@ def _beside(winner: Search, loser: Stage, name: str) -> Search:
         stage.answer,
         baselines={**stage.answer.baselines, **({} if value is None else {name: value})},
         stopped_by=loser.stopped_by or stage.stopped_by,
+        reasons=stage.answer.reasons + (loser.answer.reasons if stage.answer.infeasible else ()),
         failures=stage.answer.failures + loser.answer.failures,
     )
     found = "no plan" if value is None else "no better plan"
+    if (bound := loser.figures(ALIKE).bound) is not None:
+        found += f"; that search has a bound of {bound:,g}"
     notes = (*stage.notes, f"auto also tried `{name}`, and found {found}.")
     stage = replace(stage, answer=answer, notes=notes, solving=stage.solving + loser.solving)
     return winner._replace(stage=stage)

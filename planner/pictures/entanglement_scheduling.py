@@ -173,7 +173,7 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     figure, panels = canvas(rows=min(count, MOST_LANES), columns=1 + is_known, sharey=True)
     size = 1 if count <= MOST_LANES else 0.5
     attempted = "attempts; ideal fidelity" if is_known else "attempts"
-    marks = (("requested", "|", INK, 13), (attempted, "o", BLUE, 8), ("delivered", "D", ORANGE, 5))
+    marks = (("requested", "|", INK, 13), (attempted, "o", BLUE, 8), ("predicted", "D", ORANGE, 5))
     for axes, columns in zip(panels, ((asked, attempts, achieved), fidelities), strict=False):
         for values, (label, marker, paint, points) in zip(columns, marks, strict=True):
             if np.isfinite(values).any():
@@ -196,7 +196,7 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         measure_axis(rates.yaxis, "demands", "1", at)
     caption = (
         f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')}{scheduled}, "
-        f"with {text(asked.sum())} pairs/s requested in all"
+        f"with {text(asked @ admitted)} of the {text(asked.sum())} pairs/s requested"
     )
     table = [
         {
@@ -209,13 +209,13 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     ]
     if is_known:
         measure_axis(panels[1].xaxis, "fidelity", "1", fidelities)
-        caption += f"; on average {text(np.nansum(achieved))} pairs/s are delivered"
+        caption += f"; the model predicts that {text(np.nansum(achieved))} pairs/s are delivered"
         if below := int((fidelities[2] < fidelities[0] - 1e-9).sum()):
             caption += (
                 f", and decoherence takes {counted(below, 'demand')} below the requested fidelity"
             )
         for row, rate, fidelity in zip(table, achieved, fidelities[2], strict=False):
-            row |= {"delivered pairs/s": text(rate), "fidelity": text(fidelity)}
+            row |= {"predicted pairs/s": text(rate), "fidelity": text(fidelity)}
     return Picture("demands", "Rate and fidelity of each demand", f"{caption}.", figure, table)
 
 

@@ -20,7 +20,7 @@ STALE = "Its stored values are those of the version that solved it."
 _SCOPES = {
     "clusters filled in turn": "contiguous stage placement",
     "offered protocols": "candidate protocols",
-    "offered protocols and shortened periods": "candidate protocols and shortened periods",
+    "offered protocols and shortened periods": "candidate protocols and periods in a timetable",
     "uninterrupted tasks": "non-preemptive tasks",
     "plans that dispatch by rank": "a fixed job priority order",
     "every edge": "every edge kept",

@@ -30,6 +30,7 @@ from planner.solvers.entanglement_scheduling.reservations.greedy import (
     plain_plan,
 )
 from planner.solvers.entanglement_scheduling.sizes import estimate_intervals
+from planner.solvers.formulation import FORMULATION
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome, joined
 
 MAX_TASKS = 30
@@ -157,18 +158,30 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
         for demand in demands:
             candidates_of(view, demand)
         other = best_answer(view, EMPTY, plain_plan(view, demands)).objective
-    if other and other > outcome.value * (1 + COMBINATORIAL):
-        remarks.append(f"`--set mode={other_mode}` does better, with at least {other:,g}{unit}.")
-    elif other and other_mode in outcome.baselines:
-        remarks.append(f"The best plan found with `mode: {other_mode}` has {other:,g}{unit}.")
-    elif other and agrees(other, outcome.value):
-        remarks.append(f"`--set mode={other_mode}` does as well, and needs no common clock.")
+    remarks += _on_other_mode(view, outcome, other_mode, other)
     tight = plain_plan(view, demands, RATE_SHARE)
     is_better = value_of(view, tight) > max(outcome.value, other or 0) * (1 + COMBINATORIAL)
     if is_better and admits_mandatory(view, tight.demand):
         reached = f"{value_of(view, tight):,g}{unit}"
         remarks.append(f"With no margin on their rates, plain reservations may reach {reached}.")
+        if value_of(view, plain) <= outcome.value:  # The gain would rest on the margin alone.
+            parts = replace(parts, baselines=())
     return _with_remarks(parts, *remarks)
+
+
+def _on_other_mode(view: View, outcome: Outcome, mode: str, value: float | None) -> Iterator[str]:
+    reached = f"{value or 0:,g}{_UNITS[outcome.objective]}"
+    if value and value > outcome.value * (1 + COMBINATORIAL):
+        yield f"`--set mode={mode}` does better, with at least {reached}."
+    elif value and mode in outcome.baselines:
+        yield f"The best plan found with `mode: {mode}` has {reached}."
+    elif value and agrees(value, outcome.value):
+        yield f"`--set mode={mode}` does as well, and needs no common clock."
+    if outcome.metrics["admitted"] != len(view.demands):
+        if outcome.method == FORMULATION and view.instance.mode == "auto":
+            yield f"This method plans one mode; `auto` also tries `mode: {mode}`."
+        elif mode == "timetable":
+            yield "A better timetable is not ruled out."
 
 
 def _without_slots(view: View) -> View:

@@ -139,6 +139,9 @@ class Protocols(Record):
     routes: Annotated[int, Field(strict=True, ge=1, le=100), WHOLE] | Literal["auto"] = 1
     """Shortest paths to consider per demand. `auto` takes up to five routes: the best by length,
     noise, generation time and hops, then detours around these."""
+    reservation_routes: Literal["auto"] | None = None
+    """Replaces `routes` for standing reservations. Version 2 sets it if `routes` is not given, and
+    a meshed network is too large for the alternative routes of a timetable."""
     most: Annotated[int, Field(strict=True, ge=1, le=1_000), WHOLE] = 6
     """Most candidate protocols per demand; with `routes: auto`, per route."""
     fidelity: Literal["ideal", "decohered"] = "ideal"

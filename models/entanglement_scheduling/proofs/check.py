@@ -44,6 +44,7 @@ from planner.models.entanglement_scheduling.reasons.infeasible import (
     unserved_reasons,
 )
 from planner.models.entanglement_scheduling.reservations.bound import check_memories
+from planner.models.entanglement_scheduling.reservations.output import with_reservation_reasons
 from planner.models.entanglement_scheduling.view import View
 
 CLAIMS = {
@@ -254,6 +255,7 @@ def _check_infeasible(view: View, certificate: Infeasible) -> CheckedBound:
     if not holds or not all(view.demands[demand].mandatory for demand in named):
         where = f"`{certificate.kind}` does not show that there is no schedule"
         return refused("certificate-kind", where)
+    reasons = with_reservation_reasons(view, reasons)
     return CheckedBound(
         bounds={}, infeasible=True, reasons=reasons, scope=scope_of_bound(view, certificate)
     )
@@ -268,9 +270,9 @@ def _check_enumeration(
     if optimum.value is None:
         if certificate.value is not None:
             return refused("certificate-value", f"{certificate.value!r} claimed, there is no plan")
+        reasons = with_reservation_reasons(instance.view, exhausted_reasons(instance.view))
         return CheckedBound(bounds={}, source="enumeration", infeasible=True,
-                            scope=search_scope(instance.view),
-                            reasons=exhausted_reasons(instance.view))  # fmt: skip
+                            scope=search_scope(instance.view), reasons=reasons)  # fmt: skip
     if certificate.value is None:
         return refused("certificate-kind", "there is a feasible schedule")
     return CheckedBound(

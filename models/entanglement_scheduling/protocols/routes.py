@@ -1,7 +1,8 @@
 """Routes by Yen's k shortest paths (Management Science 17, 712, 1971) or the penalty method."""
 
 import heapq
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Literal
 
@@ -35,18 +36,34 @@ def routes_of(
     """Return the routes that a value of `protocols.routes` selects, the shortest first."""
     if most != "auto":
         return shortest_paths(network, source, target, most)
-    return _diverse_routes(_IdentityKey(network), source, target)
+    return _diverse_routes(_IdentityKey(network), source, target, frozenset(), AUTO_ROUTES)
+
+
+def reservation_routes(
+    network: Network, source: int, target: int, most: int | Literal["auto"], *, is_large: bool
+) -> list[Path]:
+    """Return the shortest route, then those selected among the repeaters that can swap."""
+    banned = frozenset(np.flatnonzero(network.communication < 2).tolist()) - {source, target}
+    rounds, ties = (2, 1) if is_large else (AUTO_ROUTES, AUTO_ROUTES)
+    paths = shortest_paths(network, source, target, ties if most == "auto" else most, banned)
+    if most == "auto":
+        length = {path: network.length[list(path)].sum() for path in paths}
+        tied = [path for path in paths if math.isclose(length[path], length[paths[0]])]
+        paths = _diverse_routes(_IdentityKey(network), source, target, banned, rounds) + tied
+    return list(dict.fromkeys(shortest_paths(network, source, target, 1) + paths))
 
 
 @lru_cache(maxsize=256)
-def _diverse_routes(key: _IdentityKey, source: int, target: int) -> list[Path]:
+def _diverse_routes(
+    key: _IdentityKey, source: int, target: int, banned: frozenset[int], rounds: int
+) -> list[Path]:
     network = key.network
     graph, first_round = _Graph(network), dict[Path, int]()
     for cost in _link_costs(network):
         paths: list[Path] = []
-        for turn in range(AUTO_ROUTES):
+        for turn in range(rounds):
             graph.length = cost.tolist()
-            if (found := graph.shortest(source, target, frozenset(), frozenset())) is None:
+            if (found := graph.shortest(source, target, banned, frozenset())) is None:
                 return []
             paths.append(path := found[-1])
             if len(path) <= len(paths[0]) + DETOUR_HOPS:
@@ -66,7 +83,9 @@ def _link_costs(network: Network) -> FloatArray:
         return np.array([network.length, noise, 1 / rate, np.ones(len(rate))])
 
 
-def shortest_paths(network: Network, source: int, target: int, most: int) -> list[Path]:
+def shortest_paths(
+    network: Network, source: int, target: int, most: int, banned: frozenset[int] = frozenset()
+) -> list[Path]:
     """Return up to `most` loopless paths, the shortest first; none between a node and itself.
 
     Of equally long paths the one of fewer links comes first, then that of earlier links.
@@ -74,11 +93,11 @@ def shortest_paths(network: Network, source: int, target: int, most: int) -> lis
     if source == target:
         return []
     graph = _graph(_IdentityKey(network))
-    first = graph.shortest(source, target, frozenset(), frozenset())
+    first = graph.shortest(source, target, banned, frozenset())
     accepted: list[tuple[float, int, Path]] = [] if first is None else [first]
     candidates: list[tuple[float, int, Path]] = []
     while accepted and len(accepted) < most:
-        for detour in graph.spur_paths(accepted, source, target):
+        for detour in graph.spur_paths(accepted, source, target, banned):
             if detour not in candidates and detour not in accepted:
                 heapq.heappush(candidates, detour)
         if not candidates:
@@ -130,7 +149,11 @@ class _Graph:
         return tuple(reversed(links))
 
     def spur_paths(
-        self, accepted: list[tuple[float, int, Path]], source: int, target: int
+        self,
+        accepted: list[tuple[float, int, Path]],
+        source: int,
+        target: int,
+        banned: frozenset[int],
     ) -> list[tuple[float, int, Path]]:
         """Return the shortest deviation from the last accepted path at each of its nodes."""
         _, _, latest = accepted[-1]
@@ -140,7 +163,7 @@ class _Graph:
             taken = frozenset(
                 path[index] for _, _, path in accepted if path[:index] == root and len(path) > index
             )
-            spur = self.shortest(node, target, frozenset(passed), taken)
+            spur = self.shortest(node, target, banned.union(passed), taken)
             if spur is not None:
                 spur_length, spur_hops, spur_path = spur
                 length = sum(self.length[edge] for edge in root) + spur_length
@@ -162,17 +185,7 @@ def neighbours(network: Network) -> list[list[tuple[int, int]]]:
 
 def is_connected(network: Network, source: int, target: int) -> bool:
     """Return whether links lead from one node to another."""
-    reached, frontier = {source}, {source}
-    while frontier and target not in reached:
-        frontier = set(_neighbours(network, frontier)) - reached
-        reached |= frontier
-    return target in reached
-
-
-def _neighbours(network: Network, nodes: set[int]) -> Iterator[int]:
-    inside = np.isin(network.ends, list(nodes))
-    yield from network.ends[inside[:, 0], 1].tolist()
-    yield from network.ends[inside[:, 1], 0].tolist()
+    return source == target or bool(shortest_paths(network, source, target, 1))
 
 
 def search_order(

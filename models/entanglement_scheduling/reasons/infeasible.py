@@ -47,7 +47,8 @@ def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reas
     # Certificates without a period come from versions that rounded the suggested rate to nearest.
     message = why_unserved(view, certificate.demand, round_down=certificate.period is not None)
     message += _period_hint(view)
-    return (Reason(code="unserved", constraint=demand.field, where=demand.name, message=message),)
+    where = view.described(certificate.demand)
+    return (Reason(code="unserved", constraint=demand.field, where=where, message=message),)
 
 
 def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
@@ -66,7 +67,7 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
         Reason(
             code="demands-conflict",
             constraint="limits.jitter" if is_strict else one.field,
-            where=f"{one.name} and {other.name}",
+            where=f"{view.described(first)} and {view.described(second)}",
             message=(
                 f"Both are mandatory, and no schedule contains both. {how}, or make one optional."
                 f"{_hints(view)}"
@@ -85,7 +86,7 @@ def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
     table = alternatives_of(view)
     cost = table.cost(duals)
     users = {int(j) for j, dual_cost in zip(table.demand, cost, strict=True) if dual_cost > 0}
-    names = [view.demands[j].name for j in sorted(users) if view.demands[j].mandatory]
+    names = [view.described(j) for j in sorted(users) if view.demands[j].mandatory]
     shown = ", ".join(names[:_SHOWN]) + (", ..." if len(names) > _SHOWN else "")
     return (
         Reason(
@@ -102,7 +103,7 @@ def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
 
 def exhausted_reasons(view: View) -> tuple[Reason, ...]:
     """Return the reason for infeasibility that was proved by enumeration."""
-    names = [demand.name for demand in view.demands if demand.mandatory]
+    names = [view.described(j) for j, demand in enumerate(view.demands) if demand.mandatory]
     shown = ", ".join(names[:_SHOWN]) + (", ..." if len(names) > _SHOWN else "")
     return (
         Reason(

@@ -9,7 +9,7 @@ import numpy as np
 
 from planner.models.entanglement_scheduling.demands import DemandSpec
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.network import compile_network
+from planner.models.entanglement_scheduling.network import all_settings
 from planner.models.entanglement_scheduling.protocols.routes import is_connected
 from planner.models.entanglement_scheduling.view import View
 
@@ -23,7 +23,7 @@ SEPARABLE_FIDELITY = 0.5
 """Werner states up to this fidelity are not entangled."""
 MIN_RATE_SHARE = 1e-6
 """Share of the requested rate below which no rate is tried."""
-LINK_SUCCESSES = (0.98, 0.85, 0.63)
+LINK_SUCCESSES = (0.98, 0.85, 0.63, 0.45, 0.3, 0.15)
 """Shorter generations fail more often, but their pairs wait less."""
 
 
@@ -61,12 +61,16 @@ def lower_fidelities(demand: DemandSpec) -> list[float]:
     ]
 
 
+def rounded_down(value: float) -> float:
+    """Return three significant digits that do not exceed a value."""
+    return float(Context(prec=3, rounding=ROUND_FLOOR).create_decimal(str(value)))
+
+
 def highest_rate(demand: DemandSpec, is_served: Callable[[DemandSpec], bool]) -> float | None:
     """Return a lower rate of three digits at which a demand is served, by bisection."""
-    digits = Context(prec=3, rounding=ROUND_FLOOR)
     served, unserved = 0.0, demand.requested_rate
     while unserved > MIN_RATE_SHARE * demand.requested_rate:
-        middle = float(digits.create_decimal(repr((served + unserved) / 2)))
+        middle = rounded_down((served + unserved) / 2)
         if middle <= served:
             break
         if is_served(replace(demand, request=replace(demand.request, rate=middle))):
@@ -76,18 +80,20 @@ def highest_rate(demand: DemandSpec, is_served: Callable[[DemandSpec], bool]) ->
     return served or None
 
 
-def helpful_link_success(view: View, is_served: Callable[[View], object]) -> list[str]:
-    """Return the first other `link_success` under which a demand is served, as text, if any."""
-    instance = view.instance
+def serving_link_success(view: View, is_served: Callable[[View], object]) -> float | None:
+    """Return the first `link_success` under which a demand is served, if any."""
     for success in LINK_SUCCESSES if view.counts_pairs else ():
-        if success != instance.hardware.link_success:
-            hardware = instance.hardware.model_copy(update={"link_success": success})
-            settings = compile_network(instance.model_copy(update={"hardware": hardware})).settings
-            even = view.network.even and replace(view.network.even, settings=settings)
-            network = replace(view.network, settings=settings, even=even)
-            if is_served(replace(view, network=network)):
-                return [f"`hardware.link_success` {success:g}"]
-    return []
+        settings = all_settings(view.instance._with_chosen("hardware", link_success=success))
+        even = view.network.even and replace(view.network.even, settings=settings)
+        if is_served(replace(view, network=replace(view.network, settings=settings, even=even))):
+            return success
+    return None
+
+
+def helpful_link_success(view: View, is_served: Callable[[View], object]) -> list[str]:
+    """Return `serving_link_success` as text, if there is one."""
+    success = serving_link_success(view, is_served)
+    return [f"`hardware.link_success` {success:g}"] if success else []
 
 
 def more_protocols(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:

@@ -3,15 +3,12 @@
 from planner.models.entanglement_scheduling.demands import DemandSpec
 from planner.models.entanglement_scheduling.evaluation.shortfalls import link_name
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.plan import Link
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     all_candidates,
 )
-from planner.models.entanglement_scheduling.protocols.chain import nodes_on
 from planner.models.entanglement_scheduling.protocols.routes import is_connected, routes_of
-from planner.models.entanglement_scheduling.rates.asynchronous import asynchronous_rate
 from planner.models.entanglement_scheduling.rates.lane_periods import choose_periods
 from planner.models.entanglement_scheduling.rates.period_search import reference_for
 from planner.models.entanglement_scheduling.rates.periods import rate_to_request
@@ -95,7 +92,7 @@ def why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str
         return slow + _settings_hint(view, demand)
     longer = _candidates(view, demand, demand.min_fidelity)
     if longer and view.counts_pairs:
-        return _why_no_lanes(view, demand, longer, between)
+        return _why_no_lanes(view, demand, between)
     if longer:
         shortest = min(candidate.shape.length for candidate in longer)
         message = (
@@ -112,7 +109,7 @@ def why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str
             f"No candidate protocol {between} reaches a fidelity of {demand.min_fidelity:g}"
             f"{reached}. Lower `min_fidelity`, or give better links under `hardware.capabilities`"
         )
-    return message + _settings_hint(view, demand)
+    return message + _settings_hint(view, demand) + _link_success_hint(view)
 
 
 def _slow_link(view: View, demand: DemandSpec) -> str:
@@ -130,9 +127,7 @@ def _slow_link(view: View, demand: DemandSpec) -> str:
     return ""
 
 
-def _why_no_lanes(
-    view: View, demand: DemandSpec, candidates: list[CandidateProtocol], between: str
-) -> str:
+def _why_no_lanes(view: View, demand: DemandSpec, between: str) -> str:
     """Return why protocols that reach the fidelity do not deliver the rate."""
     rules = view.instance.protocols
     if (reference := reference_for(view, demand, rules)) is not None:
@@ -144,37 +139,22 @@ def _why_no_lanes(
     rate = highest_rate(demand, lambda slower: reference_for(view, slower, rules) is not None)
     more = "raise `topology.qubit_budget`" if view.network.spare else "add qubits"
     if rate is None and demand.request.confidence is not None:
-        message = f"No rate reaches this confidence. Lengthen `window`, lower `confidence`, {more}"
+        message = f"No rate reaches this confidence. Lower it, lengthen `window`, or {more}"
     elif rate is None:
-        message = f"Almost every attempt fails. Lower `min_fidelity`, {more}"
+        message = f"Almost every attempt fails. Lower `min_fidelity`, or {more}"
     else:
         message = (
             f"Even without other demands, a timetable on these qubits delivers at most {rate:g} "
-            f"pairs per second {between} at this quality, on one route. Ask for no more, {more}"
+            f"pairs per second {between} at this quality, on one route. Ask for no more, or {more}"
         )
-    best = max(candidates, key=lambda candidate: candidate.quality.success / candidate.shape.length)
-    return message + _settings_hint(view, demand) + _asynchronous_hint(view, demand, best)
+    return message + _settings_hint(view, demand) + _link_success_hint(view)
 
 
-def _asynchronous_hint(view: View, demand: DemandSpec, candidate: CandidateProtocol) -> str:
-    """Return a sentence on the rate of a candidate's route without a timetable, if it has one."""
-    network = view.network
-    rates = {
-        operation.link: network.settings[operation.link][operation.setting].rate
-        for operation in candidate.protocol.operations
-        if isinstance(operation, Link)
-    }
-    qubits = network.communication[
-        nodes_on(network, list(candidate.path), demand.ends_and_fidelity[0])
-    ]
-    rate = asynchronous_rate(list(rates.values()), qubits.tolist(), network.physics.swap_success)
-    if rate is None:
+def _link_success_hint(view: View) -> str:
+    if not view.counts_pairs:
         return ""
-    shown = f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}"
-    return (
-        " Without a timetable, swapping as soon as both pairs exist, an estimated "
-        f"{shown} pairs per second arrive, with no guarantee of fidelity or timing."
-    )
+    success = view.instance.hardware.link_success or "unset"
+    return f" This holds with `hardware.link_success` {success}; a lower one can raise fidelity."
 
 
 def _candidates(view: View, demand: DemandSpec, fidelity: float) -> list[CandidateProtocol]:

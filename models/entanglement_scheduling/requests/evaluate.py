@@ -129,9 +129,9 @@ def allocation_table(instance: EntanglementScheduling, plan: AllocationPlan) -> 
 def explain_allocation(
     instance: EntanglementScheduling, plan: AllocationPlan, _: object
 ) -> Iterator[Reason]:
-    """Yield the three routers that refuse the most load."""
+    """Yield the three routers that refuse the largest share of first tries."""
     view, (_, _, refused, _) = instance.view, allocation_table(instance, plan).columns
-    for node in np.argsort(-refused.values * view.traffic.load, kind="stable")[:3]:
+    for node in np.argsort(-refused.values, kind="stable")[:3]:
         if share := refused.values[node]:
             message = (
                 f"With {plan.memories[node]:,} memories it refuses {100 * share:.3g} % of first "

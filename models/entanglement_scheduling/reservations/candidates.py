@@ -12,11 +12,13 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.plan import Reservation
 from planner.models.entanglement_scheduling.protocols.physics import parameter
-from planner.models.entanglement_scheduling.protocols.routes import Path, routes_of
+from planner.models.entanglement_scheduling.protocols.routes import Path, reservation_routes
 from planner.models.entanglement_scheduling.reservations.physics import Delivery, Hop, predict
 from planner.models.entanglement_scheduling.view import View
 
 SCOPE = "standing reservations on the candidate routes"
+FULL_ROUTING_WORK = 10_000
+"""Demands times links above which `auto` searches for fewer routes."""
 MAX_SETTINGS = 16
 """Combinations of link settings on a route up to which all are tried."""
 MAX_SPLITS, SPLIT_STEPS, SPLIT_ROUTES = 40, 4, 5
@@ -76,10 +78,15 @@ class Route:
             for settings in _settings_to_try(view, links, self.min_fidelity)
             for step in ((1, -1) if len(links) > 2 else (1,))
         ]
-        held, network = memories_held(view, self.variants[:1]), view.network
-        self.most = _first(lambda m: not network.affords(m * held), network.communication.max()) - 1
+        self.most = self.most_beside(0)
         """Most memories that the qubits allow without other reservations."""
         self._known: dict[tuple[int, int], Delivery] = {}
+
+    def most_beside(self, held: IntArray | int) -> int:
+        """Return the most memories that fit beside those held at each node."""
+        own, network = memories_held(self.view, self.variants[:1]), self.view.network
+        limit = network.communication.max()
+        return _first(lambda m: not network.affords(held + m * own), limit) - 1
 
     def _promise(self, variant: int, memories: int) -> Delivery:
         if (key := (variant, memories)) not in self._known:
@@ -153,7 +160,9 @@ def routes_for(view: View, demand: int) -> list[Route]:
     """Return the routes that `protocols.routes` selects, the shortest first."""
     if demand not in view.known_routes:
         source, target, _ = view.demands[demand].ends_and_fidelity
-        paths = routes_of(view.network, source, target, view.instance.protocols.routes)
+        most = view.instance.protocols.reservation_routes or view.instance.protocols.routes
+        is_large = len(view.demands) * len(view.network.ends) > FULL_ROUTING_WORK
+        paths = reservation_routes(view.network, source, target, most, is_large=is_large)
         view.known_routes[demand] = [Route(view, demand, links) for links in paths]
     return view.known_routes[demand]
 

@@ -61,6 +61,7 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
         "delivered_rate": [each.rate for each in deliveries],
         "fidelity_decohered": [each.fidelity for each in deliveries],
         "memories": held.tolist(),
+        "memories_held": int(held.sum()),
         **allocation_metrics(view, held),
     }
     # A bound also covers reservations that hold at least the memories of some candidate.

@@ -1,5 +1,6 @@
 """Standing reservations as a table, and the reasons for rejections."""
 
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -10,6 +11,12 @@ from planner.models.base.readable import counted
 from planner.models.base.table import Column, Table
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
+from planner.models.entanglement_scheduling.rates.period_search import reference_for
+from planner.models.entanglement_scheduling.reasons.relaxations import (
+    SEPARABLE_FIDELITY,
+    rounded_down,
+    serving_link_success,
+)
 from planner.models.entanglement_scheduling.reservations.candidates import (
     candidates_of,
     memories_held,
@@ -18,6 +25,7 @@ from planner.models.entanglement_scheduling.reservations.candidates import (
     routes_for,
 )
 from planner.models.entanglement_scheduling.reservations.evaluate import route_violations
+from planner.models.entanglement_scheduling.timing import MAX_DEMANDS, is_tunable
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
@@ -48,7 +56,7 @@ def reservation_table(instance: EntanglementScheduling, plan: ReservationPlan) -
         Column("memories", np.array([each.memories for each in rows])),
         Column("requested", view.rate[demands], "ebit/s"),
         Column("predicted", rate, "ebit/s"),
-        Column("fidelity", fidelity),
+        Column("fidelity", fidelity, label="mean fidelity"),
     ]
     return Table.of("reservations", columns)
 
@@ -66,7 +74,21 @@ def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:
         return {}
     held = memories_held(view, plan.reservations)
     rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
-    return {demand: _rejection(view, demand, held) for demand in rejected}
+    return {j: rejection(view, j, held, _timetable_hint(view, j)) for j in rejected}
+
+
+def _timetable_hint(view: View, demand: int) -> str:
+    """Return whether a timetable serves a demand that reservations do not serve even alone."""
+    spec, rules = view.demands[demand], view.instance.protocols
+    is_quick = len(view.demands) <= MAX_DEMANDS and is_tunable(view.instance)
+    if not is_quick or candidates_of(view, demand):
+        return ""
+    if success := serving_link_success(view, lambda other: reference_for(other, spec, rules)):
+        return (
+            " A timetable serves it alone: `--set mode=timetable "
+            f"--set hardware.link_success={success:g} --set '{spec.field}.mandatory=true'`."
+        )
+    return " No timetable was found for it either."
 
 
 def mandatory_reasons(view: View) -> tuple[Reason, ...]:
@@ -74,10 +96,32 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
     own = {j: candidates_of(view, j) for j, spec in enumerate(view.demands) if spec.mandatory}
     unserved = [j for j in own if not own[j]] or list(own)[-1:]
     held = sum((own[j][0].held for j in own.keys() - unserved), memories_held(view, ()))
-    return tuple(_rejection(view, demand, held) for demand in unserved)
+    return tuple(rejection(view, demand, held) for demand in unserved)
 
 
-def _rejection(view: View, demand: int, held: IntArray) -> Reason:
+def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:
+    """Add to the causes of an infeasible timetable those of reservations, if these are allowed."""
+    if not view.instance._allows_reservations:
+        return reasons
+    fit_alone = all(candidates_of(view, j) for j, spec in enumerate(view.demands) if spec.mandatory)
+    return mandatory_reasons(view) + reasons if fit_alone else reasons + mandatory_reasons(view)
+
+
+def _lower_targets(view: View, demand: int, held: IntArray) -> str:
+    """Return sentences on the rate and on the fidelity at which a demand fits the free qubits."""
+    spec, text = view.demands[demand], ""
+    free = [(route, m) for route in routes_for(view, demand) if (m := route.most_beside(held))]
+    if rate := max((route.rate(memories) for route, memories in free), default=0):
+        text += f" It fits at {rounded_down(rate):g} pairs per second."
+    promises = (predicted(view, each, m).promised() for route, m in free for each in route.variants)
+    fidelity = max((each.fidelity for each in promises if each.rate >= spec.rate), default=0)
+    if fidelity > SEPARABLE_FIDELITY:
+        text += f" It fits with `min_fidelity` {rounded_down(fidelity):g}."
+    return text
+
+
+def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason:
+    """Return what gives a demand a reservation beside the memories (nodes,) that are held."""
     spec, network, routes = view.demands[demand], view.network, routes_for(view, demand)
     tried = f"Standing reservations on {counted(len(routes), 'candidate route')}"
     needs = [each.held for each in candidates_of(view, demand)] + [
@@ -88,20 +132,16 @@ def _rejection(view: View, demand: int, held: IntArray) -> Reason:
     lack = min(
         (np.maximum(held + need - network.minimum, 0) for need in needs), key=np.sum, default=None
     )
+    reason = partial(Reason, code="reservation-rejected", where=view.described(demand))
     if not routes:
         field, message = "topology.links", "No links join its nodes."
     elif lack is None and any(route.rate(MAX_MEMORIES) for route in routes):
         field, message = f"{spec.field}.rate", f"{tried} need over {MAX_MEMORIES:,} memories."
     elif lack is None:
-        best = max(
-            predicted(view, each, route.most).promised().fidelity
-            for route in routes
-            for each in route.variants
-        )
-        field = f"{spec.field}.min_fidelity"
-        message = f"{tried} promise a fidelity of at most {best:.4f}. Only a timetable distils."
+        field, message = f"{spec.field}.min_fidelity", f"{tried} miss its fidelity."
     elif lack.sum() <= network.spare:
-        field, message = spec.field, "It fits beside this plan; `auto` would admit more."
+        message = f"{tried} can serve it: `--set mode=reservations --method auto` plans them."
+        return reason(constraint=spec.field, message=message)
     elif view.instance.topology.qubit_budget:
         field, budget = "topology.qubit_budget", (network.minimum + lack).sum()
         message = f"{tried} need a budget of {budget} qubits to add it."
@@ -109,5 +149,6 @@ def _rejection(view: View, demand: int, held: IntArray) -> Reason:
         field = "topology.communication_qubits"
         more = ", ".join(f"{lack[node]} at {network.names[node]}" for node in np.flatnonzero(lack))
         message = f"{tried} need more communication qubits to add it: {more}."
-    where = view.described(demand)
-    return Reason(code="reservation-rejected", constraint=field, where=where, message=message)
+    if routes and len(network.ends) >= len(network.names):
+        hint += " A larger `protocols.routes` may find another route."
+    return reason(constraint=field, message=message + _lower_targets(view, demand, held) + hint)

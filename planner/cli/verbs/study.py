@@ -251,7 +251,10 @@ def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
     elif versions:
         show.wrapped(f"stored by planner {', '.join(versions)}")
     for scope in sorted({row.bound_scope for row in found.rows if row.bound_scope}):
-        show.wrapped(f"bounds are valid for {plans_with(scope)}")
+        others = any(row.bound is not None and row.bound_scope != scope for row in found.rows)
+        count = sum(row.bound_scope == scope for row in found.rows)
+        cases = f"in {count:,} of {len(found.rows):,} cases, " if others else ""
+        show.wrapped(f"{cases}bounds are valid for {plans_with(scope)}")
     show_sheet(sheet)
     for topic, lines in findings(found).items():
         show.line()

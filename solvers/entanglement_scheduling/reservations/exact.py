@@ -93,13 +93,18 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     if (final := initial_solution(instance, run)) is not None:
         return final
     view, greedy = instance.view, run.incumbent or Answer()
+    # The root's bound comes first, in case the ILP leaves no time.
+    knapsack = Knapsack(view)
+    root = _certify(knapsack, np.inf, run.part(0.5))
+    run.report("solve", answer=replace(greedy, certificate=root))
     part = run.part(ILP_SHARE, ILP_SECONDS if run.remaining() is None else None)
     solved = solve_model(_build(instance), partial(evaluate_reservations, instance), part)
     best = best_answer(view, greedy.plan, solved.plan)
     reasons = mandatory_reasons(view) if solved.infeasible else ()
     answer = replace(solved, plan=best.plan, objective=best.objective, reasons=reasons, notes=())
-    run.report("solve", answer=answer, bound=answer.solver_bound)
-    return replace(answer, certificate=_certify(Knapsack(view), best.objective, run.part(0.5)))
+    run.report("solve", answer=replace(answer, certificate=root), bound=answer.solver_bound)
+    tree = _certify(knapsack, best.objective, run.part(0.5))
+    return replace(answer, certificate=min(root, tree, key=lambda proof: proof.value))
 
 
 class _Leaf(NamedTuple):

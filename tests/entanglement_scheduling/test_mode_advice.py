@@ -1,0 +1,153 @@
+"""What an answer says about routes, both modes and its limits; each suggestion is carried out."""
+
+import re
+import shlex
+from dataclasses import replace
+
+import pytest
+
+import planner as pl
+from planner.api import variants
+from planner.cli import main
+from planner.formats.applicable import main_export
+from planner.solvers.contract import Answer, Run
+from planner.solvers.entanglement_scheduling.reservations import exact
+
+pytestmark = pytest.mark.usefixtures("in_process")
+GRID = "ab bc de ef ad be cf"
+
+
+def network(links, qubits, *demands, fidelity=0.97, **hardware):
+    """Return links of 100 Hz, and demands given as (ends, rate, fidelity)."""
+    listed = [
+        {"from": a, "to": b, "rate": f"{rate} Hz", "min_fidelity": least}
+        for (a, b), rate, least in demands
+    ]
+    edges = [{"a": a, "b": b, "fidelity": fidelity, "rate": "100 Hz"} for a, b in links.split()]
+    return {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "topology": {"links": edges, "communication_qubits": qubits, "storage_qubits": 0},
+        "hardware": {"communication_time": "1 s", "link_success": 0.85} | hardware,
+        "workload": {"demands": listed},
+    }
+
+
+def messages(result):
+    return [reason.message for reason in pl.explain(result).reasons]
+
+
+@pytest.mark.parametrize(("corners", "rules"), [(1, {}), (1, {"routes": 1}), (2, {})])
+def test_reservations_take_a_tied_route_around_small_repeaters(corners, rules):
+    qubits = dict.fromkeys("bcde", 4) | dict.fromkeys("af", corners)
+    others = [("ad", 90, 0.8), ("cf", 90, 0.8)]
+    data = network(GRID, qubits, ("cd", 50, 0.8), *others) | {"protocols": rules}
+    assert pl.solve(data, "reservations").value == 230
+
+
+def test_many_demands_keep_their_detours_unless_routes_are_given(tmp_path):
+    qubits = dict.fromkeys("abcd", 26)
+    data = network("ab bc cd da", qubits, *[("ac", 1, 0.8)] * 26)
+    result = pl.solve(data)
+    result.save(tmp_path / "result.json")
+    assert pl.verify(tmp_path / "result.json")
+    assert result.value == pl.solve(pl.load(data).data()).value == 26
+    single = pl.solve(result, "reservations", overrides=["protocols.routes=1"])
+    assert single.value == 13
+    assert "`protocols.routes`" in messages(single)[0]
+
+
+def test_both_modes_explain_a_demand_that_neither_serves():
+    data = network("ab bc", 4, ("ac", 100, 0.88), communication_time="100 ms")
+    result = pl.solve(data)
+    timed, reserved = messages(result)
+    assert "`hardware.link_success` 0.85" in timed
+    assert "in a timetable" in result.summary
+    fidelity = re.search(r"fits with `min_fidelity` (0\.\d+)", reserved)[1]
+    assert pl.solve(data, overrides=[f"workload.demands[0].min_fidelity={fidelity}"]).value == 100
+
+
+def test_infeasibility_leads_with_the_mode_that_serves_each_demand_alone():
+    data = network("ah bh ch dh", 4, ("ab", 100, 0.85), ("cd", 50, 0.85))
+    result = pl.solve(data, overrides=["workload.demands[*].mandatory=true"])
+    assert "2 at h" in result.headline
+    assert [each.where for each in result.why] == ["c-d (50 Hz)", "a-b (100 Hz)"]
+    assert "Ask for no more, or add qubits" in result.why[1].message
+    assert pl.verify(result)
+
+
+def test_short_generations_are_suggested_for_short_coherence():
+    data = network("ab", 4, ("ab", 20, 0.88), communication_time="30 ms") | {"mode": "timetable"}
+    success = re.search(r"write `hardware.link_success` (0\.\d+)", messages(pl.solve(data))[0])[1]
+    assert float(success) < 0.63
+    assert pl.solve(data, overrides=[f"hardware.link_success={success}"]).value == 20
+
+
+def test_no_gain_is_claimed_that_rests_on_the_margin():
+    data = network("ab", 2, ("ab", 98, 0.8), ("ab", 90, 0.8), ("ab", 10, 0.8))
+    result = pl.solve(data, "reservations")
+    assert result.value == 100
+    assert "higher" not in result.headline
+    assert "may reach 188" in result.headline
+    (message,) = messages(pl.solve(network("ab", 1, ("ab", 98, 0.8)), "reservations"))
+    assert "fits at 95 pairs per second" in message
+
+
+def test_only_a_reachable_fidelity_gets_the_command_for_a_timetable():
+    demands = ("ab", 2, 0.91), ("ab", 1, 0.9999), ("ab", 150, 0.8)
+    data = network("ab", 2, *demands, fidelity=0.9, communication_time="10 s")
+    reachable, beyond = messages(pl.solve(data, "reservations"))
+    assert "No timetable" in beyond
+    overrides = shlex.split(re.search(r"`(--set .*)`", reachable)[1])[1::2]
+    assert 0 in pl.solve(data, overrides=overrides).plan.demand
+
+
+def test_an_answer_names_the_mode_that_its_proof_leaves_open():
+    data = network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8))
+    result = pl.solve(data)
+    assert "A better timetable is not ruled out" in result.headline
+    assert "a bound of 10." in result.notes[-1]
+    assert "with 80 of the 90 pairs/s requested" in pl.report(result)
+    assert "`auto` also tries `mode: reservations`" in pl.solve(data, "formulation").headline
+    budgeted = pl.solve(data, "formulation", overrides=["topology.qubit_budget=3"])
+    assert "`auto` also tries `mode: timetable`" in budgeted.headline
+
+
+def test_the_root_bound_outlasts_an_ilp_that_uses_all_the_time(monkeypatch):
+    monkeypatch.setattr(exact, "solve_model", lambda _, __, run: run.stop() or Answer())
+    data = network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8)) | {"mode": "reservations"}
+    assert exact.solve(pl.load(data), Run()).certificate.value == 80
+
+
+def test_a_gap_in_the_reservations_limits_the_time_of_the_timetable(monkeypatch):
+    solve = exact.solve
+    monkeypatch.setattr(exact, "solve", lambda *given: replace(solve(*given), certificate=None))
+    monkeypatch.setattr(variants, "CUTOFF", 0)
+    result = pl.solve(network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8)))
+    assert (result.value, result.bound, result.stopped_by) == (80, 80, "time")
+
+
+def test_the_command_line_names_the_mean_the_memories_and_the_scope(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "link.yaml").write_text(str(network("ab", 2, ("ab", 10, 0.8))))
+    axes = {"workload.demands[0].rate": ["10 Hz", "150 Hz", "900 Hz"]}
+    (tmp_path / "study.yaml").write_text(str({"study": 1, "instance": "link.yaml", "axes": axes}))
+    main(["solve", "link.yaml"])
+    assert "RequestApp a low target" in capsys.readouterr().out
+    main(["study", "run", "study.yaml", "--workers", "1"])
+    shown = capsys.readouterr().out
+    assert "in 1 of 3 cases, bounds are valid" in shown
+    assert "memories held" in shown
+
+
+def test_random_requests_offer_their_topology_and_name_the_worst_routers():
+    topology = {
+        "links": [list(ends) for ends in ("ab", "bc", "cd", "da", "de")],
+        "qubit_budget": 60,
+    }
+    workload = {"kind": "requests", "callers": [{"size": [2, 6], "duration": "10 s"}]}
+    result = pl.solve(network("ab", 1) | {"topology": topology, "workload": workload})
+    assert main_export(result)[:2] == ("sequence", "export.json")
+    frame = result.to_frame()
+    worst = frame.nlargest(3, frame.columns[2])["router"].tolist()
+    assert [each.where for each in pl.explain(result).reasons] == worst
