@@ -78,7 +78,7 @@ def _beside(winner: Search, loser: Stage, name: str) -> Search:
     )
     found = "no plan" if value is None else "no better plan"
     if (bound := loser.figures(ALIKE).bound) is not None:
-        found += f"; that search has a bound of {bound:,g}"
+        found += f"; its candidates have a bound of {bound:,g}"
     notes = (*stage.notes, f"auto also tried `{name}`, and found {found}.")
     stage = replace(stage, answer=answer, notes=notes, solving=stage.solving + loser.solving)
     return winner._replace(stage=stage)

@@ -72,7 +72,7 @@ def test_failing_swaps_make_a_mandatory_rate_infeasible():
     # Five slots of generation and one of swapping; without a timetable, half of 2 / 3 of the links.
     assert math.floor(100 * 0.5 * (1 - math.exp(-99.2542 * 0.05)) ** 2 / 0.06) == 821
     assert "at most 8.21 pairs per second" in result.why[0].message
-    assert "an estimated 33 pairs per second" in result.why[0].message
+    assert "hold for `hardware.link_success` 0.99" in result.why[0].message
     shorter = pl.solve(routers(hardware={"swap_success": 0.5, "link_success": 0.85}, **demand))
     expected = 0.5 * (1 - math.exp(-99.2542 * 0.02)) ** 2 / 0.03
     assert shorter.metrics["delivered_rate"] == pytest.approx([expected])

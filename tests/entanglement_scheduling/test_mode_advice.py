@@ -8,7 +8,7 @@ import pytest
 
 import planner as pl
 from planner.api import variants
-from planner.cli import main
+from planner.cli.main import main
 from planner.formats.applicable import main_export
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.reservations import exact
@@ -106,7 +106,7 @@ def test_an_answer_names_the_mode_that_its_proof_leaves_open():
     data = network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8))
     result = pl.solve(data)
     assert "A better timetable is not ruled out" in result.headline
-    assert "a bound of 10." in result.notes[-1]
+    assert "a bound of 10." in result.provenance.notes[-1]
     assert "with 80 of the 90 pairs/s requested" in pl.report(result)
     assert "`auto` also tries `mode: reservations`" in pl.solve(data, "formulation").headline
     budgeted = pl.solve(data, "formulation", overrides=["topology.qubit_budget=3"])
@@ -132,9 +132,11 @@ def test_the_command_line_names_the_mean_the_memories_and_the_scope(tmp_path, mo
     (tmp_path / "link.yaml").write_text(str(network("ab", 2, ("ab", 10, 0.8))))
     axes = {"workload.demands[0].rate": ["10 Hz", "150 Hz", "900 Hz"]}
     (tmp_path / "study.yaml").write_text(str({"study": 1, "instance": "link.yaml", "axes": axes}))
-    main(["solve", "link.yaml"])
+    with pytest.raises(SystemExit, match="0"):
+        main(["solve", "link.yaml"])
     assert "RequestApp a low target" in capsys.readouterr().out
-    main(["study", "run", "study.yaml", "--workers", "1"])
+    with pytest.raises(SystemExit, match="0"):
+        main(["study", "run", "study.yaml", "--workers", "1"])
     shown = capsys.readouterr().out
     assert "in 1 of 3 cases, bounds are valid" in shown
     assert "memories held" in shown

@@ -154,7 +154,7 @@ def _link_success_hint(view: View) -> str:
     if not view.counts_pairs:
         return ""
     success = view.instance.hardware.link_success or "unset"
-    return f" This holds with `hardware.link_success` {success}; a lower one can raise fidelity."
+    return f" These limits hold for `hardware.link_success` {success}; try other values."
 
 
 def _candidates(view: View, demand: DemandSpec, fidelity: float) -> list[CandidateProtocol]:
