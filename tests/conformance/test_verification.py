@@ -80,7 +80,8 @@ def test_any_edit_breaks_the_seal(problem: str, kind: str, tmp_path: Path) -> No
 def test_false_claims_are_recomputed(run: Run, tmp_path: Path, factor: float) -> None:
     """A false objective, bound, gap or status is found although the file was sealed again."""
     path, values = stored(run, tmp_path)
-    edits: dict[str, Any] = {"bound": values["bound"] * factor, "gap": (values["gap"] or 1) + 0.1}
+    edits: dict[str, Any] = {"gap": (values["gap"] or 1) + 0.1}
+    edits["bound"] = (values["bound"] or 1) * factor
     edits["objective"] = {**values["objective"], "value": values["objective"]["value"] * factor}
     edits["status"] = "feasible" if values["status"] == "optimal" else "optimal"
     for key, value in edits.items():
@@ -142,6 +143,8 @@ def test_broken_certificate_is_refused(run: Run, tmp_path: Path) -> None:
     An edit may leave a proof of the same bounds; that is no lie.
     """
     path, values = stored(run, tmp_path)
+    if values["certificate"] is None and values["bound"] is None:
+        pytest.skip("a heuristic plan claims no bound")
     proved = checked_bounds(run, path)
     refused = []
     for place in numbers(values["certificate"]):

@@ -69,7 +69,7 @@ def test_failing_swaps_make_a_mandatory_rate_infeasible():
     demand = {"min_fidelity": 0.75, "rate": "10 Hz", "mandatory": True}
     result = pl.solve(routers(hardware={"swap_success": 0.5}, **demand))
     assert (result.status, bool(pl.verify(result))) == ("infeasible", True)
-    # Five slots of generation and one of swapping; without a timetable, half of 2 / 3 of the links.
+    # Five slots of generation and one of swapping.
     assert math.floor(100 * 0.5 * (1 - math.exp(-99.2542 * 0.05)) ** 2 / 0.06) == 821
     assert "at most 8.21 pairs per second" in result.why[0].message
     assert "hold for `hardware.link_success` 0.99" in result.why[0].message

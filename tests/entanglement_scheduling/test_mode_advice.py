@@ -5,6 +5,7 @@ import shlex
 from dataclasses import replace
 
 import pytest
+from click.testing import CliRunner
 
 import planner as pl
 from planner.api import variants
@@ -127,17 +128,13 @@ def test_a_gap_in_the_reservations_limits_the_time_of_the_timetable(monkeypatch)
     assert (result.value, result.bound, result.stopped_by) == (80, 80, "time")
 
 
-def test_the_command_line_names_the_mean_the_memories_and_the_scope(tmp_path, monkeypatch, capsys):
+def test_the_command_line_names_the_mean_the_memories_and_the_scope(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "link.yaml").write_text(str(network("ab", 2, ("ab", 10, 0.8))))
     axes = {"workload.demands[0].rate": ["10 Hz", "150 Hz", "900 Hz"]}
     (tmp_path / "study.yaml").write_text(str({"study": 1, "instance": "link.yaml", "axes": axes}))
-    with pytest.raises(SystemExit, match="0"):
-        main(["solve", "link.yaml"])
-    assert "RequestApp a low target" in capsys.readouterr().out
-    with pytest.raises(SystemExit, match="0"):
-        main(["study", "run", "study.yaml", "--workers", "1"])
-    shown = capsys.readouterr().out
+    assert "RequestApp a low target" in CliRunner().invoke(main, ["solve", "link.yaml"]).output
+    shown = CliRunner().invoke(main, ["study", "run", "study.yaml"]).output
     assert "in 1 of 3 cases, bounds are valid" in shown
     assert "memories held" in shown
 

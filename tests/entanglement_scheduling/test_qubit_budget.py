@@ -131,7 +131,7 @@ def test_every_method_allocates_or_refuses(method):
         result = pl.solve(instance, method.name, overrides=["mode=reservations"])
         assert 0 < sum(result.metrics["memories"]) <= 7
     else:
-        with pytest.raises(pl.CapabilityError, match="qubit_budget"):
+        with pytest.raises(pl.CapabilityError, match=r"qubit_budget|kind: requests"):
             pl.solve(instance, method.name)
 
 

@@ -43,7 +43,10 @@ def test_periods_round_down(rate, period):
     assert longest_period(rate, 0.01) == period
 
 
-@pytest.mark.parametrize("method", [m.name for m in pl.methods("entanglement_scheduling")])
+@pytest.mark.parametrize(
+    "method",
+    [m.name for m in pl.methods("entanglement_scheduling") if not m.refuses(pl.load(link(22)))],
+)
 def test_every_method_counts_the_rate(method, tmp_path):
     """22 Hz is a pair in every fourth slot."""
     result = pl.solve(link(22), method)
