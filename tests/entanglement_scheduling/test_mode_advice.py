@@ -72,6 +72,7 @@ def test_infeasibility_leads_with_the_mode_that_serves_each_demand_alone():
     data = network("ah bh ch dh", 4, ("ab", 100, 0.85), ("cd", 50, 0.85))
     result = pl.solve(data, overrides=["workload.demands[*].mandatory=true"])
     assert "2 at h" in result.headline
+    assert "It fits" not in result.why[0].message  # The other demand holds all of h.
     assert [each.where for each in result.why] == ["c-d (50 Hz)", "a-b (100 Hz)"]
     assert "Ask for no more, or add qubits" in result.why[1].message
     assert pl.verify(result)
