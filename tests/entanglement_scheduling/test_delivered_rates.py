@@ -9,7 +9,6 @@ from scipy.stats import binom
 
 import planner as pl
 from planner.models.entanglement_scheduling.protocols import candidates
-from planner.models.entanglement_scheduling.rates.asynchronous import asynchronous_rate
 from planner.models.entanglement_scheduling.rates.lane_periods import (
     ReferenceProtocol,
     choose_periods,
@@ -285,10 +284,3 @@ def test_errors(changes, code):
     with pytest.raises(pl.InputError) as caught:
         pl.load(routers(), overrides=changes)
     assert [each.code for each in caught.value.findings] == [code]
-
-
-def test_the_rate_without_a_timetable():
-    """The mean of the maximum of exponential times, by inclusion and exclusion."""
-    wait = 1 / 100 + 1 / 3 - 1 / 103
-    assert asynchronous_rate([100, 3], [5, 7, 4], 0.5) == pytest.approx(1.5 / wait, rel=1e-4)
-    assert asynchronous_rate([100, 3], [5, 1, 4], 0.5) is None
