@@ -202,15 +202,12 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
     elif not diagnosis.corrected.violations:
         yield "change", list(map(str, diagnosis.assumed_settings))
     if repair and best and len(repair.changes or ()) < len(best.changes or ()):
-        yield "or only", [*_changes(diagnosis, repair), _outcome(repair)]
+        yield "or only", [*_changes(diagnosis, repair), _speed(repair.result, repair.slowdown)]
     for remedy in diagnosis.remedies:
         title = remedy.label + " (changes the training result)" * remedy.changes_training
-        lines = [title, _outcome(remedy), *_changes(diagnosis, remedy, is_marked=False)]
+        speed = _speed(remedy.result, remedy.slowdown)
+        lines = [title, speed, *_changes(diagnosis, remedy, is_marked=False)]
         yield "faster with" if diagnosis.summary.result.value else "fits with", lines
-
-
-def _outcome(proposal: Proposal) -> str:
-    return "; ".join(filter(None, [_speed(proposal.result), proposal.slowdown]))
 
 
 def training_instance(result: Result) -> HeterogeneousTraining:
@@ -223,13 +220,14 @@ def error_of(result: Result) -> float:
     return shown.expected_error(result.metrics) or _USUAL_ERROR
 
 
-def _speed(result: Result) -> str:
+def _speed(result: Result, slowdown: str = "") -> str:
     seconds, rate = cast("float", result.value), words.tokens_per_second(result)
     likely = shown.error_words(result.metrics, lambda ratio: words.rounded(result, ratio * seconds))
     line = f"{words.rounded(result, seconds)} s per step{likely}, {rate} tokens/s"
     line += f", {figure(result, 'peak_memory') / GIB:.1f} GiB per GPU"
-    uses_host = result.metrics.get("host_memory") and figure(result, "host_memory") >= GIB
-    return f"{line}, {words.host_memory(result)}" if uses_host else line
+    if result.metrics.get("host_memory") and figure(result, "host_memory") >= GIB:
+        line += f", {words.host_memory(result)}"
+    return f"{line}; {slowdown}" if slowdown else line
 
 
 def layout_words(instance: HeterogeneousTraining, given: object) -> str:

@@ -202,6 +202,13 @@ def test_the_default_accumulation_of_swift_follows_the_given_gpus(read, tmp_path
     assert "batch 16 x 512" in str(pl.diagnose(tmp_path / "job.sh", "H100:4"))
 
 
+def test_the_verdict_names_a_missing_export_and_holds_no_json(read, tmp_path):
+    read(f"NPROC_PER_NODE=2\n{SWIFT} --fsdp fsdp2 --prediction_loss_only true")
+    verdict = pl.diagnose(tmp_path / "job.sh", "H100:2").verdict
+    assert verdict.startswith("`NPROC_PER_NODE` has no effect without `export`")
+    assert "with `--accelerator_config` fits" in verdict
+
+
 def test_files_are_found_after_cd(read, tmp_path):
     (tmp_path / "a/b").mkdir(parents=True)
     (tmp_path / "a/b/ds.json").write_text(FILES["ds.json"].replace("2", "3"))
