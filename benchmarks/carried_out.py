@@ -221,7 +221,9 @@ def report(*, quick: bool, repeats: int) -> str:
     suites = [check.suite for problem in chosen for check in CHECKS[problem]]
     if quick:
         suites = [suite for suite in suites if DEFINITIONS["suites"][suite].get("ci")]
-    kept = recorded() if "PROBLEMS" in os.environ else {}
+    known = {check.suite for checks in CHECKS.values() for check in checks}
+    earlier = recorded() if "PROBLEMS" in os.environ else {}
+    kept = {suite: figures for suite, figures in earlier.items() if suite in known}
     return tabulate(kept | {suite: measure(suite) for suite in dict.fromkeys(suites)})
 
 

@@ -210,6 +210,7 @@ else:
             schemes: _abc.Sequence[_typing.Literal["published", "pareto"]] | _input.Array = ...,
             distillation: _abc.Sequence[_typing.Literal["bbpssw", "dejmps", "epl"]] | _input.Array = ...,
             routes: int | _typing.Literal["auto"] = ...,
+            reservation_routes: _typing.Literal["auto"] | None = ...,
             most: int = ...,
             fidelity: _typing.Literal["ideal", "decohered"] = ...,
         ) -> None: ...

@@ -468,6 +468,8 @@ else:
             quantised_experts: bool = ...,
             sharded_loading: bool = ...,
             family_activations: bool | None = ...,
+            wide_adapters: bool = ...,
+            fused_deltanet: bool = ...,
             samples: float | str | None = ...,
             epochs: float = ...,
             steps: float | str | None = ...,

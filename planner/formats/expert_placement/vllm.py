@@ -43,6 +43,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     view = instance.view
     rows = maps.placement_of(result, view).reshape(view.layers, -1)
     maps.need_whole_model(view)
+    log.warning("%s: install this package next to vLLM and set `PLANNER_REBALANCE=1`.", MODELS)
     if path.suffix.lower() == ".npz":
         archive, (layers, _) = io.BytesIO(), maps.decoder_rows(view, options)
         np.savez_compressed(archive, phys2log=rows, layer_ids=layers, world_size=view.gpus)
@@ -53,6 +54,5 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     else:
         written = maps.save(result, view, path, json_text(rows.tolist()) + "\n", maps.from_json)
         log.warning("vLLM does not read this JSON list. Export to a file that ends in `.npz`.")
-    log.warning("%s: install this package next to vLLM and set `PLANNER_REBALANCE=1`.", MODELS)
     state_balance(view, result.plan, "In vLLM", "even")
     return written
