@@ -356,6 +356,7 @@ def test_activations(precision, q):
         "expert_inputs": 3 * q * 8 * 2,
         "expert_inner": 3 * 4 * 4,
         "expert_activated": 3 * q * 4,
+        "further": 0,
     }
     assert found._asdict() == {name: 12 * size for name, size in per_token.items()}
 

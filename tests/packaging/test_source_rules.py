@@ -26,6 +26,7 @@ WRITERS = {
     "planner/studies/store.py": 1,  # A lock file.
     "planner/cli/failures.py": 1,  # The null device.
     "planner/formats/expert_placement/maps.py": 1,  # A scratch file that is read back.
+    "planner/formats/expert_placement/vllm.py": 1,  # A buffer in memory.
     "solvers/engines/cbc.py": 1,  # Scratch files of the solver.
     "solvers/engines/cbc_files.py": 2,
 }

@@ -22,14 +22,11 @@ def test_pages_are_up_to_date(generated: dict[Path, str]) -> None:
     assert not stale, "run `python -m planner.reference`"
 
 
-def test_deprecated_fields_and_formats_are_left_out(generated: dict[Path, str]) -> None:
+def test_deprecated_fields_are_left_out(generated: dict[Path, str]) -> None:
     made = {path.name: text for path, text in generated.items()}
     page = made["expert_placement.md"]
     assert "- `held_back` (" in page
     assert "- `risk` (" not in page
-    assert "### vllm-ascend\n" in page
-    assert "### vllm\n" not in page
-    assert "#vllm)" not in made["formats.md"]
 
 
 def test_every_field_format_option_and_code_is_listed(generated: dict[Path, str]) -> None:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 MEMORY_TOLERANCE = 0.1
 """ECC, or GB for GiB, changes a GPU's size by up to 7 %; two sizes of one model differ by more."""
 
-_VARIANTS = "PCIE|NVL|ADA|MAX"
+_VARIANTS = "PCIE|NVL|ADA|MAX|SUPER| TI"
 """Words that tell the cards of one model apart, in the catalog and for nvidia-smi."""
 
 TRIAL_ARGUMENTS = (
@@ -173,7 +173,7 @@ def _signature(gpu: "Gpu") -> dict[str, object]:
         most = max(gpu.memory, *(card.memory for card in cards)) * (1 + MEMORY_TOLERANCE)
         # With other links, the name of one card may have been borrowed for another.
         if all(card.link_bandwidth == gpu.link_bandwidth for card in cards):
-            variant = next(iter(re.findall(_VARIANTS, keys[0].upper())), "plain")
+            variant = next(iter(re.findall(_VARIANTS, keys[0].upper().replace("-", " "))), "plain")
     least, most = round(gpu.memory * (1 - MEMORY_TOLERANCE) / 2**20), round(most / 2**20)
     return {"model": model, "variant": variant, "least_mib": least, "most_mib": most}
 
