@@ -63,10 +63,11 @@ def projections_of(model: Transformer, matrices: list[Tensor]) -> tuple[Projecti
     has_router = any(tensor.kind == "router" for tensor in matrices)
     if has_router and model.settings and model.settings.router.shared_gate:
         matrices = [*matrices, Tensor("router.shared_gate", (1, model.hidden), None, "router")]
+    kinds = {"router.weight": family["router"], "experts": "experts"}
     found: dict[str, Projection] = {}
     for tensor in matrices:
         path = f"{family['blocks'][tensor.kind]}.{_entry(family['matrices'], tensor)}"
-        kind = _entry({"router.weight": family["router"], "experts": "experts"}, tensor) or "linear"
+        kind: Any = _entry(kinds, tensor) or "linear"
         source, *targets = _entry(_ROLES, tensor)
         outputs, inputs = tensor.shape[-2:]
         each = Projection(path, kind, tuple(targets), source, inputs, outputs, int(bool(targets)))

@@ -122,7 +122,8 @@ def evaluator(
         raise CapabilityError(
             f"plans of `{loaded.problem}` have no array form; give `evaluate` a plan or its table"
         )
-    form: Any = resolve(entry).for_instance(loaded)
+    declared: Any = resolve(entry)
+    form = declared.for_instance(loaded)
     if not form.needs_plan:
         return Evaluator(loaded, form(loaded))
     loaded, plan = prepared_with_plan(solve(loaded) if around is None else around, loaded)

@@ -149,9 +149,8 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
         remarks.append("Plain reservations reject a mandatory demand.")
     elif plain.reservations:
         schedulers = [each for each in parts.baselines if each.plan]
-        usual = Baseline(
-            name="plain reservations", method="plain_reservations", value=value_of(view, plain)
-        )
+        name = "plain reservations" + (" on an even allocation" if view.network.even else "")
+        usual = Baseline(name=name, method="plain_reservations", value=value_of(view, plain))
         parts = replace(parts, baselines=[usual, *schedulers])
     other = outcome.baselines.get(other_mode)
     if other is None and other_mode == "reservations":

@@ -78,7 +78,7 @@ class ChernoffBound:
             self.beta[layers] = np.maximum(beta[is_stale], self.beta[layers])
             self.read(layers[:, None], gpus)
             self.update(layers[:, None], gpus, normalise=True)
-        return layers
+        return np.asarray(layers)
 
     def vectors(self, layers: IntArray, experts: IntArray, shares: FloatArray) -> Float32Array:
         """Return the vectors of replicas that take `shares` of the tokens of `experts`."""

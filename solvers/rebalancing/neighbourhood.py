@@ -202,7 +202,7 @@ class Neighbourhood:
     def _fetches(self, layers: IntArray, gpus: IntArray, experts: IntArray) -> Float32Array:
         """Return the moves for GPUs to receive experts: 0, 1, or infinity if they may not."""
         cells = (layers * self.slots.shape[1] + gpus) * self._experts + experts
-        return FETCHES.take(self._entry.take(cells))
+        return np.asarray(FETCHES.take(self._entry.take(cells)))
 
     def _best(
         self, growth: Float32Array, moves: Float32Array

@@ -125,7 +125,7 @@ def descend(
 def _partners(state: Neighbourhood, layers: IntArray, source: IntArray, count: int) -> IntArray:
     """Return [n, m]: at most `count` other GPUs of each source's node, the least busy ones."""
     size, source = state.slots.shape[1] // state.rules.nodes, source[:, None]
-    others = source // size * size + (source + np.arange(1, size)) % size
+    others: IntArray = source // size * size + (source + np.arange(1, size)) % size
     if count >= size - 1:
         return others
     order = state.bound.terms[layers[:, None], others].argsort(kind="stable")

@@ -36,7 +36,7 @@ def test_reservations_that_serve_everything_need_no_timetable(monkeypatch):
     monkeypatch.delattr(instance_module, "search_periods")
     result = pl.solve(DUMBBELL)
     assert (result.value, result.status, result.bound_scope) == (8, "optimal", None)
-    assert "4.0x higher than plain reservations (2)" in result.headline
+    assert "4.0x higher than plain reservations on an even allocation (2)" in result.headline
     assert pl.verify(result)
     assert pl.evaluate(DUMBBELL, result).value == 8
 

@@ -79,4 +79,4 @@ class ReplicaDemand:
             forgone = np.sort(self.credits(peaks, multipliers))[:, :absent].sum(axis=1)
             bounds, fewest = np.minimum(bounds, peaks[-1].sum(axis=0) + forgone), most + 1
         operations = len(self.steps) + 2 * self.spare + self.shape[1] + 8
-        return bounds * (1 - operations * np.finfo(float).eps)
+        return np.asarray(bounds * (1 - operations * np.finfo(float).eps))

@@ -135,9 +135,9 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
         text = f"this is the first of {len(found)} training commands; `--define command=2` is next"
         reader.premise(text)
         # Any other may be the first to run, except a later round of the same loop.
-        for other, _ in found[1:] if conditions else ():
-            if (other.place.line, other.spelled) != (command.place.line, command.spelled):
-                command.written = _either(command.written, other.written, conditions)
+        for rival, _ in found[1:] if conditions else ():
+            if (rival.place.line, rival.spelled) != (command.place.line, command.spelled):
+                command.written = _either(command.written, rival.written, conditions)
     reader.remarks += command.remarks
     return command
 
