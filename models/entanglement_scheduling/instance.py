@@ -107,7 +107,9 @@ class EntanglementScheduling(Fields):
         if self._allows_reservations and "reservations" in (self.mode, stored.get("mode")):
             return self._with_fields(mode="reservations")
         if self.hardware.link_success == "auto":
-            success = stored.get("hardware", {}).get("link_success") or tuned_link_success(self)[0]
+            success = stored.get("hardware", {}).get("link_success")
+            if success in (None, "auto"):  # Only a timetable stores a choice.
+                success = tuned_link_success(self)[0]
             return self._with_chosen("hardware", link_success=success)._prepared_as(stored)
         periods = stored.get("limits", {}).get("periods", ())
         needs_periods = self.limits.rates == "delivered" and self.limits.periods is None

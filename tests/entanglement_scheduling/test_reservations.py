@@ -236,3 +236,37 @@ def test_the_end_far_from_a_slow_link_requests_the_reservation():
     instance = triangle(("a", "d", 3), links=links, communication_qubits=2)
     result = pl.solve(instance, overrides={"hardware.swap_success": 0.5})
     assert result.to_frame()["route"].tolist() == ["d > c > b > a"]
+
+
+@pytest.mark.parametrize("change", [{"mode": "timetable"}, {"limits.jitter": "zero"}])
+def test_a_result_is_checked_against_an_instance_that_needs_a_timetable(change):
+    instance = pl.load(triangle(("a", "b", 50)), overrides={"mode": "auto"})
+    result = pl.solve(instance, "reservations")
+    found = pl.evaluate(pl.load(instance, overrides=change), result)
+    assert [each.code for each in found.violations] == ["mode-mismatch"]
+
+
+def test_the_suggested_rate_uses_several_routes():
+    links = [[end, middle] for end in "ab" for middle in "xyz"]
+
+    def solved(rate):
+        return pl.solve(triangle(("a", "b", rate), links=links, communication_qubits=3))
+
+    rate = float(str(pl.explain(solved(900))).partition("fits at ")[2].split()[0])
+    assert len(solved(rate).plan.reservations) == 3
+    assert solved(1.02 * rate).value == 0
+
+
+def test_a_route_names_its_choice_among_parallel_links():
+    slow = {"a": "b", "b": "a", "fidelity": 0.95, "rate": "1 Hz"}
+    links = [slow, ["a", "b"], ["b", "c"]]
+    result = pl.solve(triangle(("a", "c", 30), links=links, communication_qubits=2))
+    assert result.to_frame()["route"].tolist() == ["a > b > c via links[1]"]
+
+
+def test_arrays_keep_parallel_links_apart():
+    instance = triangle(("a", "b", 150), links=[["a", "b"]] * 2, communication_qubits=2)
+    both = tuple(Reservation(demand=0, links=(k,), settings=(0,), memories=1) for k in (0, 1))
+    plan = ReservationPlan(reservations=both)
+    score = pl.evaluator(instance, around=plan)
+    assert score.plan(score.array(plan)) == plan

@@ -171,24 +171,27 @@ def candidates_of(view: View, demand: int) -> list[Candidate]:
     """Return the undominated candidates that fit on their own, the smallest first."""
     if demand not in view.known_reservations:
         rate = view.demands[demand].requested_rate
-        routes = [x for x in routes_for(view, demand) if x.fewest(0, x.most) <= x.most]
-        groups = (
-            group
-            for count in range(1, SPLIT_ROUTES + 1)
-            for group in itertools.combinations(
-                routes[:SPLIT_ROUTES] if count > 1 else routes, count
-            )
-        )
-        covers = (cover for group in groups for cover in _covers(group, rate))
-        found = (Candidate(cover, memories_held(view, cover)) for cover in covers)
-        fitting = (each for each in found if view.network.affords(each.held))
-        kept: list[Candidate] = []
-        first = itertools.islice(fitting, len(routes) + MAX_SPLITS)
-        for each in sorted(first, key=lambda each: each.held.sum()):
-            if not any((other.held <= each.held).all() for other in kept):
-                kept.append(each)
-        view.known_reservations[demand] = kept
+        view.known_reservations[demand] = candidates_at(view, demand, rate)
     return view.known_reservations[demand]
+
+
+def candidates_at(view: View, demand: int, rate: float) -> list[Candidate]:
+    """Return the candidates that a demand would have if it requested this rate."""
+    routes = [x for x in routes_for(view, demand) if x.fewest(0, x.most) <= x.most]
+    groups = (
+        group
+        for count in range(1, SPLIT_ROUTES + 1)
+        for group in itertools.combinations(routes[:SPLIT_ROUTES] if count > 1 else routes, count)
+    )
+    covers = (cover for group in groups for cover in _covers(group, rate))
+    found = (Candidate(cover, memories_held(view, cover)) for cover in covers)
+    fitting = (each for each in found if view.network.affords(each.held))
+    kept: list[Candidate] = []
+    first = itertools.islice(fitting, len(routes) + MAX_SPLITS)
+    for each in sorted(first, key=lambda each: each.held.sum()):
+        if not any((other.held <= each.held).all() for other in kept):
+            kept.append(each)
+    return kept
 
 
 def _covers(routes: Sequence[Route], rate: float) -> Iterator[tuple[Reservation, ...]]:

@@ -18,6 +18,7 @@ from planner.models.entanglement_scheduling.reasons.relaxations import (
     serving_link_success,
 )
 from planner.models.entanglement_scheduling.reservations.candidates import (
+    candidates_at,
     candidates_of,
     memories_held,
     nodes_of,
@@ -39,8 +40,11 @@ MAX_MEMORIES = 5_000
 
 
 def route_name(view: View, reservation: Reservation) -> str:
-    """Return `a > west > b`, from the node that requests the reservation."""
-    return " > ".join(view.network.names[node] for node in nodes_of(view, reservation))
+    """Return `a > west > b`, from the requesting node, with the choice among parallel links."""
+    name = " > ".join(view.network.names[node] for node in nodes_of(view, reservation))
+    ends = np.sort(view.network.ends, axis=1)
+    parallel = [f"links[{k}]" for k in reservation.links if (ends == ends[k]).all(axis=1).sum() > 1]
+    return f"{name} via {', '.join(parallel)}" if parallel else name
 
 
 def reservation_table(instance: EntanglementScheduling, plan: ReservationPlan) -> Table:
@@ -107,12 +111,28 @@ def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[R
     return mandatory_reasons(view) + reasons if fit_alone else reasons + mandatory_reasons(view)
 
 
+def _split_rate(view: View, demand: int, held: IntArray) -> float:
+    """Return the rate from filling the routes greedily; zero if no candidate would reach it."""
+    rates, filled = [], held
+    for route in routes_for(view, demand):
+        memories = route.most_beside(filled)
+        if rate := route.rate(memories):
+            rates.append(rate)
+            filled = filled + memories_held(view, [route.reserve(memories)])
+    if len(rates) < 2 or sum(rates) >= view.demands[demand].requested_rate:
+        return 0.0
+    total = rounded_down(sum(rates))
+    candidates = candidates_at(view, demand, total)
+    return total if any(view.network.affords(held + each.held) for each in candidates) else 0.0
+
+
 def _lower_targets(view: View, demand: int, held: IntArray) -> str:
     """Return sentences on the rate and on the fidelity at which a demand fits the free qubits."""
     spec, text = view.demands[demand], ""
     free = [(route, m) for route in routes_for(view, demand) if (m := route.most_beside(held))]
     if rate := max((route.rate(memories) for route, memories in free), default=0):
-        text += f" It fits at {rounded_down(rate):g} pairs per second."
+        rate = max(rounded_down(rate), _split_rate(view, demand, held))
+        text += f" It fits at {rate:g} pairs per second."
     promises = (predicted(view, each, m).promised() for route, m in free for each in route.variants)
     fidelity = max((each.fidelity for each in promises if each.rate >= spec.rate), default=0)
     if fidelity > SEPARABLE_FIDELITY:
@@ -144,11 +164,11 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
         return reason(constraint=spec.field, message=message)
     elif view.instance.topology.qubit_budget:
         field, budget = "topology.qubit_budget", (network.minimum + lack).sum()
-        message = f"{tried} need a budget of {budget} qubits to add it."
+        message = f"{tried} can add it with a budget of {budget} qubits."
     else:
         field = "topology.communication_qubits"
         more = ", ".join(f"{lack[node]} at {network.names[node]}" for node in np.flatnonzero(lack))
-        message = f"{tried} need more communication qubits to add it: {more}."
+        message = f"{tried} can add it with more communication qubits: {more}."
     if routes and len(network.ends) >= len(network.names):
         hint += " A larger `protocols.routes` may find another route."
     return reason(constraint=field, message=message + _lower_targets(view, demand, held) + hint)
