@@ -147,7 +147,7 @@ class StartSlots(ArrayForm):
 
     def _parse(self, plan: EntanglementPlan) -> tuple[Timetable, dict[int, Protocol]]:
         if not isinstance(plan, SchedulePlan):
-            raise CapabilityError("start slots cannot describe a preempted plan; use `evaluate`")
+            raise CapabilityError(f"plans of the kind `{plan.kind}` need `evaluate` here")
         parsed = parse_plan(self._view, plan)
         if parsed.rows is None:
             raise CapabilityError(

@@ -144,6 +144,18 @@ def test_more_qubits_do_not_lose_a_demand_whose_fidelity_falls_with_its_memories
     assert [each.memories for each in pl.solve(instance).plan.reservations] == [2]
 
 
+def test_each_route_of_a_demand_must_reach_its_fidelity_and_the_mean_counts_pairs():
+    instance = triangle(("a", "b", 10), communication_qubits=10)
+    direct = Reservation(demand=0, links=(0,), settings=(0,), memories=9)
+    detour = Reservation(demand=0, links=(2, 1), settings=(0, 0), memories=1)
+    strict = pl.load(instance, overrides={"workload.demands[0].min_fidelity": 0.92})
+    found = evaluate(strict, ReservationPlan(reservations=(direct, detour)))
+    assert [each.code for each in found.violations] == ["fidelity-too-low"]
+    # The detour takes 15 + 1 ms per pair, and its swap leaves a fidelity of about 0.9.
+    mean = (900 * 0.95 + 62.5 * 0.9) / 962.5
+    assert found.metrics["fidelity_decohered"] == pytest.approx([mean], abs=0.001)
+
+
 def test_a_loss_to_the_margin_is_reported():
     result = pl.solve(triangle(("a", "b", 98)))
     assert result.value == 0

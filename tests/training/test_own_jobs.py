@@ -8,8 +8,9 @@ import yaml
 from click.testing import CliRunner
 
 import planner as pl
+from planner.api.training.caution import Caution
 from planner.cli.main import main
-from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.configuration import Remark, Supplied
 from planner.formats.frameworks.reading import read_configuration
 from planner.models.base.errors import InputError
 
@@ -165,6 +166,14 @@ def test_no_edit_depends_on_an_unpriced_setting(saved):
     found = pl.diagnose(saved(packed | {"torch_compile": True}), "H100:1")
     assert found.verdict.startswith("Time may differ")
     assert found.recommended is None
+
+
+def test_no_speedup_is_allowed_if_the_time_is_uncertain(saved):
+    packed = FACTORY | {"packing": True, "per_device_train_batch_size": 1}
+    found = pl.diagnose(saved(packed), "H100:1")
+    doubt = Remark(kind="unpriced", text="its kernels are not priced", affects=("time",))
+    assert Caution(found.current, []).allows_speedup(found.recommended)
+    assert not Caution(found.current, [doubt]).allows_speedup(found.recommended)
 
 
 def edited(settings, changes):

@@ -28,7 +28,7 @@ def evaluated(micro_batch=2, recompute="none", **job):
 
 
 @pytest.mark.parametrize(("batch", "data", "passes"), [(1, 1, 1), (8, 1, 2), (2, 4, 1), (2, 4, 8)])
-@pytest.mark.parametrize("sharding", ["none", "parameters"])
+@pytest.mark.parametrize("sharding", ["none", "gradients", "parameters"])
 def test_padded_length_agrees_with_sampled_batches(batch, data, passes, sharding):
     lengths = 100 + np.random.default_rng(0).exponential(100, (4000, passes, data, batch))
     padded = lengths.max(axis=3)
