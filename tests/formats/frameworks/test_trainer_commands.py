@@ -14,6 +14,7 @@ MODEL = "--model_name_or_path Qwen/Qwen3-8B"
 ARGUMENTS = f"{MODEL} --per_device_train_batch_size 2 --bf16 True"
 LENGTH = "--model_max_length 512"
 OWN = f"torchrun train.py {ARGUMENTS} {LENGTH}"
+NO_STAGE = OWN.replace("torchrun", "accelerate launch --config_file no_stage.yaml")
 TRL = f"trl sft {ARGUMENTS}"
 SWIFT = "swift sft --model Qwen/Qwen3-8B --max_length 512"
 KEYS = "model_name_or_path: Qwen/Qwen3-8B\nper_device_train_batch_size: 2\nbf16: true\n"
@@ -23,6 +24,8 @@ FILES = {
     "axolotl.yml": "base_model: Qwen/Qwen3-8B\nmicro_batch_size: 2\n",
     "ds.json": '{"zero_optimization": {"stage": 2}}',
     "launch.yaml": "distributed_type: DEEPSPEED\nnum_processes: 4\ndeepspeed_config.zero_stage: 3",
+    "no_stage.yaml": "distributed_type: DEEPSPEED",
+    "no_zero.json": '{"bf16": {"enabled": true}}',
     "common.sh": f'COMMON="{ARGUMENTS} {LENGTH}"',
 }
 
@@ -97,6 +100,13 @@ def test_a_script_is_the_job_of_its_yaml(read, script, keys):
             OWN.replace("torchrun", "accelerate launch --use_deepspeed --zero_stage 3"),
             {"sharding": "parameters"},
         ),
+        (OWN.replace("torchrun", "accelerate launch --use_deepspeed"), {"sharding": "gradients"}),
+        (NO_STAGE, {"sharding": "gradients"}),
+        (NO_STAGE.replace("launch", "launch --zero_stage 0"), {"sharding": "none"}),
+        (f"{NO_STAGE} --deepspeed no_zero.json", {"sharding": "none"}),
+        (f"{OWN} --wandb_config absent.json", {"sequence": 512}),
+        ("lmf train factory.yaml dataset=a,b,c max_samples=10", {"samples": 30}),
+        (f"{OWN} --dataset a,b,c --max_samples 10", {"samples": 10}),
         (OWN.replace("Qwen/", "$MODELS/") + " --output_dir $(date)", {"sequence": 512}),
         (SWIFT, {"micro_batch": 1, "micro_batches": 16, "rank": 8, "recompute": "full"}),
         (f"NPROC_PER_NODE=3 {SWIFT}", {"micro_batches": 6, "gpus": 3}),
@@ -124,6 +134,8 @@ def test_each_program_has_its_own_names_and_defaults(read, script, expected):
     [
         (f"{OWN} --gradient_accumulation_steps $STEPS", "--define STEPS=VALUE"),
         (f"{OWN} --use_lora", "--define lora_r="),
+        (f"{OWN} --ds_config_path ds.json", "--define deepspeed="),
+        (f"lmf train {MODEL} \\\n # --seed 1 \\\n --fp16", "ends before --fp16"),
         (f"{OWN} --deepspeed absent.json", "is missing"),
         (f"{OWN} --deepspeed {{", "no valid JSON"),
         (f"if [ $A = 1 ]; then\n{TRL} --use_peft\nelse\n{TRL}\nfi", "--define A=VALUE"),
@@ -182,6 +194,7 @@ def test_definitions_choose_the_command_and_replace_variables_and_arguments(read
         SWIFT,
         "llamafactory-cli train factory.yaml per_device_train_batch_size=8",
         OWN.replace("torchrun", "accelerate launch --use_deepspeed --zero_stage 1"),
+        NO_STAGE,
     ],
 )
 def test_an_edited_script_runs_the_wanted_layout(read, script, tmp_path):
@@ -224,6 +237,19 @@ def test_argparse_gets_only_the_flags_that_it_declares(read, tmp_path):
     assert text.startswith("The training loop of train.py")
     assert "the defaults of train.py" in text
     assert "liger" not in text
+
+
+@pytest.mark.parametrize(
+    ("classes", "takes_liger"),
+    [("OwnArguments", False), ("(OwnArguments, TrainingArguments)", True), ("[Derived]", True)],
+)
+def test_a_parser_of_own_dataclasses_gets_no_flags_of_trainer(read, tmp_path, classes, takes_liger):
+    (tmp_path / "train.py").write_text(
+        "class OwnArguments:\n    seed: int = 0\n"
+        "class Derived(TrainingArguments): ...\n"
+        f"HfArgumentParser({classes}).parse_args_into_dataclasses()"
+    )
+    assert ("kernels" in read(OWN).improvements) == takes_liger
 
 
 def test_the_defaults_of_an_own_program_are_read_from_its_source(read, tmp_path):

@@ -47,7 +47,7 @@ class Command(NamedValues):
             is_file = re.fullmatch(r"|--(\w+_)?(config|cfg|yaml)(.file|.path)?", flag)
             if not flag and "--per" in arguments and not re.search(r"\.(ya?ml|json)", value):
                 self.remark("unresolved", "the first argument is not read", command, affects=_BOTH)
-            elif is_file and not re.search("accelerat|fsdp|d(eep)?s|data|lora|peft|model", flag):
+            elif is_file and not re.search(COMMANDS["other_config"], flag):
                 self._put(CONFIG, flag, value)
             elif _name(flag).startswith("no_") and value == "true":
                 self._put(_name(flag).removeprefix("no_"), flag, "false")

@@ -84,7 +84,11 @@ def _run_length(settings: Settings) -> dict[str, float]:
         return found
     if not {"samples", "epochs"} <= found.keys():
         return {}
-    settings.remark("assumed", SAMPLE_LIMIT, settings.name("samples"))
+    limits_each_dataset = settings.program == "LLaMA-Factory"
+    datasets = len(settings.value("dataset").split(",")) if limits_each_dataset else 1
+    found["samples"] *= datasets
+    scope = f"for each of {datasets} datasets; " if datasets > 1 else ""
+    settings.remark("assumed", scope + SAMPLE_LIMIT, settings.name("samples"))
     return found
 
 

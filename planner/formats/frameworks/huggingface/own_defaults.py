@@ -11,6 +11,9 @@ _UNREADABLE = (SyntaxError, ValueError, TypeError, RecursionError, MemoryError)
 
 def has_only_own_flags(source: str) -> bool:
     """Return whether a program stops at any flag that it does not declare itself."""
+    if parser := re.search(r"HfArgumentParser\(([^)]{1,500})\)", source):
+        # An imported or derived class may have the fields of `TrainingArguments`.
+        return all(f"class {name}:" in source for name in re.findall(r"[\w.]+", parser[1]))
     is_open = re.search("HfArgumentParser|TrlParser|parse_known_args", source)
     return ".add_argument(" in source and ".parse_args(" in source and not is_open
 

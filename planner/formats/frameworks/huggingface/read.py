@@ -220,6 +220,10 @@ def _deepspeed(settings: Settings) -> dict[str, Any]:
 def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
     """Return what is sharded, and add to the job whether that happens while it is loaded."""
     if job["framework"] == "deepspeed":
+        if settings.text("stage") is None and not settings.names("deepspeed"):
+            text = "without a stage or a DeepSpeed file, Accelerate uses ZeRO-2"
+            settings.remark("assumed", text, settings.written[settings.name("backend")])
+            return "gradients"
         return ZERO_STAGES[settings.count("stage", least=0, most=3) or 0]
     if settings.supplied.has_one_gpu:
         return "none"
@@ -257,7 +261,8 @@ def _has_master_weights(settings: Settings, job: dict[str, Any], sharding: Shard
         return not settings.is_on("half_state")
     is_half, has_autocast = settings.is_on("half_weights"), settings.is_on("autocast")
     if not (is_half or has_autocast):
-        settings.remark("unsupported", "training in 32 bits cannot be planned; set `bf16: true`")
+        text = "training in 32 bits cannot be planned; set `bf16: true`"
+        settings.remark("unsupported", settings.explained(text))
     if "adapter" in job:
         return True
     # Accelerate converts sharded weights to 32 bits, but Axolotl has its own set-up of FSDP2.
