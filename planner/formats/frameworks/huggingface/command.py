@@ -119,10 +119,10 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
         if COMMAND.search(each.value) and not re.match(r"\s*(--|\++ (echo|eval|\w+='))", each.value)
     ]
     found = [each for each in found if not re.match(COMMANDS["no_training"], each[0].name)]
-    for other, _ in shell.commands:
-        if other.value.lstrip().startswith("--"):
-            message = f"the command ends before {MARK.sub('', other.value).split()[0]}"
-            reader.remark("unresolved", f"{message}: a \\ is missing", other, affects=_BOTH)
+    for rest, _ in shell.commands:
+        if rest.value.lstrip().startswith("--"):
+            message = f"the command ends before {MARK.sub('', rest.value).split()[0]}"
+            reader.remark("unresolved", f"{message}: a \\ is missing", rest, affects=_BOTH)
     if not found:
         message = reader.explained(NO_COMMAND)
         source.stop("import-syntax", message, f"Give the script that starts the training, {TRACE}.")
