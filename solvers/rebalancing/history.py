@@ -44,8 +44,13 @@ def weighted_steps(windows: list[FloatArray]) -> tuple[FloatArray, float, int]:
         windows, drift = windows[:count], float(np.clip(usual / 2, MIN_DRIFT, DRIFT))
         if usual < MAX_TREND:
             decay = min(DECAYS, key=lambda decay: _backtest(mixes[:count], tokens[:count], decay))
-    steps, weights = np.concatenate(windows), np.cumprod([1] + [decay] * (len(windows) - 1))
-    steps *= weights.repeat([len(window) for window in windows])[:, None, None]
+    # The backtest sets only the mean: older windows still show how the traffic can vary.
+    slow, tested = (np.cumprod([1] + [x] * (len(windows) - 1)) for x in (DECAYS[0], decay))
+    steps = np.concatenate(windows)
+    steps *= slow.repeat([len(window) for window in windows])[:, None, None]
+    if decay != DECAYS[0]:
+        mean = sum(x * window.sum(axis=0) for x, window in zip(tested, windows, strict=True))
+        steps *= mean / steps.sum(axis=0).clip(np.finfo(float).tiny)
     return steps, drift, len(windows)
 
 
