@@ -30,6 +30,9 @@ SMALL_LAYER = 48
 """Up to these moves, or slots, per layer, the descent also tries other replica counts."""
 HYSTERESIS, LIMITED_HYSTERESIS = 0.01, 0.05
 """Minimum gain of a change in the replica counts, relative to the mean load of a GPU."""
+SMALL_REPLICA = 0.5
+"""Share of a GPU's mean load up to which swaps balance a replica. More replicas would cost moves,
+and engines that prefer a nearby replica split their tokens unevenly."""
 RANK = 8
 EFFORT = Effort(patience=2, partners=288, replaces=False)
 """The forecast and the search are smaller than in `solve`, because the engine waits."""
@@ -132,7 +135,8 @@ def _search(
     # A GPU keeps half of its moves for swaps.
     by_gpu = gpu_limit // 2 - spent if gpu_limit < per_gpu else None
     hysteresis = (HYSTERESIS if limit == np.inf else LIMITED_HYSTERESIS) * drift / DRIFT
-    start = apportion(forecast, start, rules.allowed, hysteresis, budget, by_gpu)
+    small = SMALL_REPLICA if rules.nodes == 1 else 0.0  # No swap relieves a whole node.
+    start = apportion(forecast, start, rules.allowed, hysteresis, budget, by_gpu, small)
     if per_gpu == 1:
         return start
     price = MOVE_PRICE * forecast.mean.sum(axis=1).mean() / gpus

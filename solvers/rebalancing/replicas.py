@@ -48,16 +48,18 @@ def apportion(
     hysteresis: float = 1e-9,
     max_moves: float = np.inf,
     gpu_moves: IntArray | None = None,
+    small: float = 0.0,
 ) -> IntArray:
     """Give the least needed redundant slot to the expert with the largest replicas, repeatedly.
 
     GPUs receive only experts that they lack and are `allowed` [L, G, E]. The larger replica of the
     two experts must shrink by `hysteresis` times a GPU's mean load. At most `max_moves` slots
-    change, and `gpu_moves` [L, G] on each GPU.
+    change, and `gpu_moves` [L, G] on each GPU. Replicas below `small` times that load stay whole.
     """
     (count, gpus, per_gpu), experts = placed.shape, allowed.shape[2]
     load = forecast.mean + RISK * np.sqrt(forecast.variance)
-    min_gain = hysteresis * forecast.mean.sum(axis=1) / gpus
+    gpu_load = forecast.mean.sum(axis=1) / gpus
+    min_gain = hysteresis * gpu_load
     slots, layers = placed.reshape(count, -1).copy(), np.arange(count)
     counts, is_open = tally(slots, experts), allowed & ~holds(placed, experts)
     left = np.full((count, gpus), np.inf) if gpu_moves is None else gpu_moves.astype(float)
@@ -68,9 +70,10 @@ def apportion(
     size, grown = load / counts, size_without_one(load, counts)
     by_slot = size[layers[:, None, None], placed]
     tie_break = TIE_BREAK * (by_slot.sum(axis=2, keepdims=True) - by_slot).reshape(slots.shape)
-    while max_moves >= 1 and len(
-        layers := np.flatnonzero(size.max(axis=1) - grown.min(axis=1) > min_gain)
-    ):
+    while max_moves >= 1:
+        threshold = np.maximum(grown.min(axis=1) + min_gain, small * gpu_load)
+        if not len(layers := np.flatnonzero(size.max(axis=1) > threshold)):
+            break
         taker = size[layers].argmax(axis=1)
         cost = grown.take(slots[layers] + experts * layers[:, None])
         is_worthwhile = cost < (size[layers, taker] - min_gain[layers])[:, None]

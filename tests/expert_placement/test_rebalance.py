@@ -12,6 +12,7 @@ from repeats import repeated
 import planner as pl
 from planner.solvers.expert_placement.load.greedy import eplb
 from planner.solvers.rebalancing.forecast import Forecast
+from planner.solvers.rebalancing.history import weighted_steps
 from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
 from planner.solvers.rebalancing.policy import preserve_slots
 from planner.solvers.rebalancing.replicas import apportion
@@ -302,3 +303,18 @@ def test_forced_moves_go_to_the_best_gpus(make, seed):
     )
     best = min(balance(steps, np.array([rows]), 2) for rows in ([2, 0, 3, 1], [2, 1, 3, 0]))
     assert pl.solve(instance, "quick").value == pytest.approx(best * steps.sum() / 2)
+
+
+@pytest.mark.parametrize(("hot", "replicas"), [(5, 1), (12, 2)])
+def test_only_an_expert_that_swaps_cannot_balance_gets_a_new_replica(hot, replicas):
+    loads = np.ones((1, 63))
+    loads[0, 20] = hot  # A GPU's mean load is about 17.
+    new = pl.rebalance(loads, np.arange(64)[None] % 63, gpus=4)
+    assert np.count_nonzero(new == 20) == replicas
+
+
+def test_a_forecast_that_follows_a_trend_keeps_the_variation_of_older_windows():
+    windows = [1e6 * np.array([[[1 + x, 1 - x]]]) for x in (0.3, 0.2, 0.1, 0)]
+    steps, _, _ = weighted_steps(windows)
+    assert steps[..., 0].sum() / steps.sum() == pytest.approx(0.65, abs=0.002)
+    assert steps[-1].sum() / steps[0].sum() == pytest.approx(0.7**3, rel=0.1)
