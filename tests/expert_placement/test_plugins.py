@@ -188,18 +188,18 @@ def test_calls_under_a_limit_go_on_until_all_layers_are_balanced():
 
 
 def test_a_slow_trend_is_followed_but_noise_is_averaged(searched):
-    def latest_weight(offsets):
+    def forecast(offsets):
         state = Balancer(LOG)
         for offset in offsets:
             state.place(window(100 + offset, 100 - offset, 1, 1), CONTIGUOUS, *TWO_GPUS)
         steps = searched.call_args.args[0]
-        return steps[0].sum() / steps.sum()
+        return 202 * steps[..., 0].sum() / steps.sum() - 100
 
-    assert latest_weight([0, 5, 10, 15, 20]) > 0.9
-    assert latest_weight([0, 15, 30, 45, 60]) > 0.9
-    assert latest_weight([0, 8, 0, 8, 0]) < 0.5
+    assert forecast([0, 5, 10, 15, 20]) > 19.5
+    assert forecast([0, 15, 30, 45, 60]) > 58.5
+    assert 3 < forecast([0, 8, 0, 8, 0]) < 4
     # After a jump, only the two windows since then count, however noisy they are.
-    assert latest_weight([-90, -78, 78, 90]) == pytest.approx(1 / 1.7)
+    assert forecast([-90, -78, 78, 90]) == pytest.approx((90 + 0.7 * 78) / 1.7)
 
 
 RANK = """
