@@ -197,7 +197,7 @@ def test_a_slow_trend_is_followed_but_noise_is_averaged(searched):
 
     assert forecast([0, 5, 10, 15, 20]) > 19.5
     assert forecast([0, 15, 30, 45, 60]) > 58.5
-    assert 3 < forecast([0, 8, 0, 8, 0]) < 4
+    assert forecast([0, 8, 0, 8]) == pytest.approx(8 / 1.7)  # Each window counts 0.7 of the next.
     # After a jump, only the two windows since then count, however noisy they are.
     assert forecast([-90, -78, 78, 90]) == pytest.approx((90 + 0.7 * 78) / 1.7)
 
