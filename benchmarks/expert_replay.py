@@ -9,7 +9,7 @@ and CPU time. A ratio above 1 is a loss.** No GPU is involved, and each case run
 topoplan runs as in its plug-ins. The EPLB of vLLM and of SGLang, and vLLM-Ascend's STAIR, run their
 own code with its defaults on the last window, as in their engines. "With history", vLLM's EPLB and
 STAIR get all the windows that ours keeps, equally weighted. Our search was tuned on other layers
-of the same recordings.
+of the same recordings; two rules were also checked on all layers of shifting traffic on 32 GPUs.
 
 - **Traffic**: 23 layers of DeepSeek-V3/R1, with 33, 9, 2 and 1 slots per GPU. A window is one of
   eight recordings that SGLang published (sgl-project/sglang#6353), each the total of a run, with
