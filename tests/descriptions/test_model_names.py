@@ -94,14 +94,14 @@ def test_every_entry_has_a_source_and_the_size_in_its_name():
     # Names round the size: Qwen2.5-7B has 7.6 billion parameters. These are further off.
     rounded = {"gemma-7b": 8.5, "gemma-2-2b": 2.6, "mixtral-8x7b": 46.7, "mixtral-8x22b": 141}
     rounded["gemma-2b"] = 2.5
+    rounded |= {"qwen2-vl-2b": 1.5, "qwen3-vl-2b": 1.7}  # These names count the vision encoder.
     rounded["deepseek-r1-distill-qwen-1.5b"] = 1.78  # Its output layer is not tied.
     assert all(entry["source"] for entry in CATALOG.values())
     for name in SHAPED:
         billions = Transformer.named(name).parameters / 1e9
         if name.endswith("b"):
             stated = rounded.get(name) or float(name.rpartition("-")[2][:-1])
-            encoder = 0.5 if "-vl-" in name else 0  # Such a name counts the vision encoder too.
-            assert billions == pytest.approx(stated, rel=0.1, abs=max(0.25, encoder)), name
+            assert billions == pytest.approx(stated, rel=0.1, abs=0.25), name
 
 
 def test_classes_of_hierarchical_sharding_hold_every_parameter():

@@ -6,12 +6,11 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import combinations, groupby, islice, permutations
+from itertools import groupby, islice, permutations
 from pathlib import Path
 from typing import Any, cast
 
 from planner.api.evaluate import evaluate
-from planner.api.interrupts import held
 from planner.api.request import request
 from planner.api.training.caution import Caution, unless_launcher_decides
 from planner.api.training.diagnosis_record import Diagnosis, Proposal
@@ -25,9 +24,9 @@ from planner.api.training.question import (
     read_tokens,
     without_notes,
 )
+from planner.api.training.repair import admitted, find_repair
 from planner.api.training.summary.records import TrainingSummary
 from planner.api.training.train import train, with_notes
-from planner.api.training.trials import open_choices
 from planner.formats.accounting import note
 from planner.formats.frameworks import reading
 from planner.formats.frameworks.configuration import Change, Configuration, Setup, Supplied
@@ -35,7 +34,7 @@ from planner.formats.frameworks.megatron.run_table import run_table
 from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides, parse_overrides
 from planner.loading.documents.paths import format_path
-from planner.models.base.errors import InputError, StoppedError, refuse
+from planner.models.base.errors import InputError, refuse
 from planner.models.descriptions.job import DATA_OPTIONS, TRAINER_FRAMEWORKS, RunLength
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.accuracy import needs_fp16
@@ -45,8 +44,7 @@ from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layer
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.method import quick_search
-from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
+from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
 
 _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
 _DATA = (*DATA_OPTIONS, *RunLength.model_fields, "sequence_variation", "packing", "fused_deltanet")
@@ -57,16 +55,6 @@ _TIE = 0.005
 _POOL_ORDERS = 24
 _ORDER_MARGIN = 0.1
 """The user's order of the pools stays unless another is closer to the log by this share."""
-_CHOICES = (
-    ("micro_batch",),
-    ("recompute",),
-    ("sharding", "shard_group"),
-    ("expert", "expert_tensor"),
-    ("tensor", "expert_tensor", "data", "shard_group"),
-    ("pipeline", "interleave", "data"),
-    ("context", "data", "shard_group"),
-)
-"""What a user would change in one step, each with the fields of `search` that follow from it."""
 
 
 def diagnose(
@@ -141,7 +129,7 @@ def diagnose(
     own = _measurements(current, outcome) if outcome and can_start else []
     runs = [("measurements", [x for x in earlier if x not in own] + own)] if earlier or own else []
     own_job = _own_job(replace(posed, overrides=posed.changes + runs), configuration, plan)
-    corrected = _admitted(own_job, plan) if can_start else current
+    corrected = admitted(own_job, plan) if can_start else current
 
     wishes = {name: value for name in _JOB_ARGUMENTS if (value := arguments.pop(name, None))}
     _check_wishes(configuration, wishes)
@@ -157,7 +145,7 @@ def diagnose(
     regret = caution.regret(summary.result)
     repair = None
     if fastest and corrected.violations:
-        repair = _repair(configuration, own_job, caution, run, may_slow=regret > 1)
+        repair = find_repair(configuration, own_job, caution, run, may_slow=regret > 1)
 
     propose = partial(_proposal, configuration, current, caution)
     remedies = [
@@ -332,62 +320,13 @@ def _evaluated(posed: Question, plan: PipelinePlan) -> Result:
     return evaluate(instance, plan)
 
 
-def _admitted(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:
-    """Return the result of a plan on an open search, which is widened where it lacks the plan."""
-    view, result = instance.view, evaluate(instance, plan)
-    allowed = open_choices(view) | {"tensor": view.tensors, "interleave": view.search.interleave}
-    allowed |= {"context": view.ranges.contexts, "expert_tensor": view.ranges.expert_tensors}
-    wider = {
-        f"search.{name}": list(dict.fromkeys([*allowed.get(name, ()), *values]))
-        for name, values in pinned_fields(plan).items()
-        if any(each.constraint == f"search.{name}" for each in result.violations)
-    }
-    with without_notes():
-        return evaluate(instance, plan, overrides=wider) if wider else result
-
-
 def _reopened(preferred: TrainingSummary, asked: TrainingSummary) -> TrainingSummary:
     """Return the summary of a narrowed search, with its plan on the instance that was asked."""
     if (plan := cast("PipelinePlan", preferred.result.plan)) == asked.result.plan:
         return asked
-    fields = {"result": _admitted(training_instance(asked.result), plan)}
+    fields = {"result": admitted(training_instance(asked.result), plan)}
     is_interrupted = preferred.result.stopped_by == "interrupt"
     return with_notes(preferred.model_copy(update=fields), is_interrupted=is_interrupted)
-
-
-def _repair(
-    found: Configuration, job: HeterogeneousTraining, caution: Caution, run: Run, *, may_slow: bool
-) -> Result | None:
-    """Return a small change that fits: batch or checkpointing, else a fused loss, else sharding."""
-    repair = _smallest_repair(job, caution.plan, run)
-    if repair and not may_slow and caution.regret(repair) > 1:
-        repair = None
-    is_simple = repair and cast("PipelinePlan", repair.plan).sharding == caution.plan.sharding
-    if is_simple or found.improvements.get("loss") != "fused":
-        return repair
-    with without_notes():
-        job = load_instance(job, overrides={"job.loss": "fused", "job.kernels": "fused"})
-    fused = _admitted(job, caution.plan)
-    return repair if fused.violations else fused
-
-
-def _smallest_repair(
-    instance: HeterogeneousTraining, plan: PipelinePlan, run: Run
-) -> Result | None:
-    """Return the fastest feasible plan that differs in one of the `_CHOICES`, or else in two."""
-    pinned = pinned_fields(plan)
-    rounds = [combinations(_CHOICES, count) for count in (1, 2)]
-    if instance.view.training.uses_trainer:  # Sharding takes more edits than both other choices.
-        rounds[:0] = [combinations(_CHOICES[:2], count) for count in (1, 2)]
-    with held(run.stop), suppress(StoppedError):
-        for alternatives in rounds:
-            found = []
-            for choices in alternatives:
-                kept = {name: tuple(pinned[name]) for name in set(pinned).difference(*choices)}
-                found.append(quick_search(narrowed(instance, kept), run, steps=0))
-            if feasible := {each.objective: each.solution for each in found if each.solution}:
-                return _admitted(instance, feasible[min(feasible)])
-    return None
 
 
 def _setup(result: Result) -> Setup:
