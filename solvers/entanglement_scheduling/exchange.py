@@ -12,7 +12,7 @@ from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.network import apportion
 from planner.models.entanglement_scheduling.plan import AllocationPlan
-from planner.models.entanglement_scheduling.requests.evaluate import HOUR
+from planner.models.entanglement_scheduling.requests.evaluate import per_hour
 from planner.models.entanglement_scheduling.requests.loss_network import equilibrium
 from planner.models.entanglement_scheduling.requests.traffic import Traffic
 from planner.solvers.contract import Answer, Run
@@ -45,7 +45,7 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
                     break
                 plan = AllocationPlan(routers=network.names, memories=memories)
                 answer, best = Answer(plan=plan), value
-                run.report("exchange", answer=answer, objective=HOUR * value)
+                run.report("exchange", answer=answer, objective=float(per_hour(value)))
         return answer
     return Answer(plan=answer.plan, stopped_by=run.stopping(), deterministic=False)
 

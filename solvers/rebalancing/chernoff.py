@@ -101,7 +101,7 @@ class ChernoffBound:
         self.load[layers, gpus] = self.forecast.mean[layers[..., None], experts] * shares
 
     def update(self, layers: IntArray, gpus: IntArray, *, normalise: bool = False) -> None:
-        """Sum some GPUs anew. `normalise` takes whole layers, and makes their largest term 1."""
+        """Recompute some GPUs' terms. `normalise` takes whole layers, and makes the largest 1."""
         at, beta, pace = (layers, gpus), self.beta[layers], 1 / self.speed[gpus]
         replica = self.replica[at]
         rest = np.einsum("...ck->...k", replica)[..., None, :] - replica
