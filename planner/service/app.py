@@ -27,6 +27,8 @@ INPUT_ERRORS = {
 
 STATIC = Path(__file__).with_name("static")
 
+_PROBE_INTERVAL = 0.1
+"""Seconds between the trial writes of `/healthz`, which anyone can request."""
 _SEE = "`/v1/openapi.json` describes every route."
 _ERRORS = {
     400: "The body is not JSON, or the host is not this server.",
@@ -83,7 +85,7 @@ class _Application(FastAPI):
 
 def _healthz(request: Request) -> Response:
     service: Service = request.app.state.service
-    is_down = service.runner.is_closing or service.jobs.store_error()
+    is_down = service.runner.is_closing or service.jobs.store_error(_PROBE_INTERVAL)
     return Response(status_code=503 if is_down else 200)
 
 

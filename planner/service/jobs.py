@@ -2,6 +2,7 @@
 
 import json
 import logging
+import math
 import secrets
 import sqlite3
 import threading
@@ -76,6 +77,8 @@ class Jobs:
         self._held: dict[str, tuple[Job, Row | None]] = {}
         """Jobs that have ended, with their results, until the store takes them."""
         self._error: Trouble | None = None
+        self._probed = -math.inf
+        """The monotonic time of the last trial write."""
         # Every request waits for the lock, so do not wait long for another process.
         self._db.execute("PRAGMA busy_timeout = 1000")
         tables.reconcile(self._db, settings.data)
@@ -239,11 +242,18 @@ class Jobs:
                 del self._held[job.id]
                 self._prune(job.id)
 
-    def store_error(self) -> Trouble | None:
-        """Return why the store is unusable, if it is gone or a trial write fails."""
+    def store_error(self, max_age: float = 0.0) -> Trouble | None:
+        """Return why the store is unusable, if it is gone or a trial write fails.
+
+        A trial of the last `max_age` seconds is not repeated.
+        """
         if self._store.path and not self._store.path.exists():  # SQLite would not notice.
-            return store_unusable("its file is gone").trouble
+            fix = "Stop the server, restore its folder from a backup, and start it again."
+            return store_unusable("its file is gone", fix).trouble
         with self.lock, suppress(Refusal):
+            if time.monotonic() - self._probed < max_age:
+                return self._error
+            self._probed = time.monotonic()
             self.store_held()
             for size in (_PROBE_BYTES, 8) if self._error else (8,):
                 probe = secrets.token_bytes(size)  # SQLite may skip a write that changes nothing.
@@ -302,7 +312,9 @@ class Jobs:
         except sqlite3.DatabaseError as error:
             if type(error) not in (sqlite3.OperationalError, sqlite3.DatabaseError):
                 raise  # The other kinds are errors in our statements.
-            refusal = store_unusable(error)
+            is_locked = getattr(error, "sqlite_errorname", "").startswith("SQLITE_BUSY")
+            fix = "Close the program that writes to the server's `jobs.db`, and try again."
+            refusal = store_unusable(error, fix if is_locked else None)
             if self._error is None:
                 log.error("%s. %s", refusal, refusal.trouble.fix)
             self._error = refusal.trouble

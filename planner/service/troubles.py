@@ -47,9 +47,9 @@ class Refusal(PicklableError):
         )
 
 
-def store_unusable(cause: object) -> Refusal:
+def store_unusable(cause: object, fix: str | None = None) -> Refusal:
     """Return the answer to a request that the server's disk cannot serve now."""
-    fix = "Free space on the server's disk and try again; a restart repairs a damaged store."
+    fix = fix or "Free space on the server's disk and try again; a restart repairs a damaged store."
     return Refusal(503, "store-unusable", f"the server cannot use its store: {cause}", fix)
 
 

@@ -6,11 +6,13 @@ import mmap
 import operator
 import runpy
 import shutil
+import sqlite3
 import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import httpx
 import pytest
@@ -90,7 +92,8 @@ def test_a_user_name_grants_nothing_and_is_never_the_token(tmp_path):
             assert client.get(client.start(instance=CHAIN)).json()["user"] == label
 
 
-def test_healthz_follows_the_store_without_token_or_host(tmp_path):
+def test_healthz_follows_the_store_without_token_or_host(tmp_path, monkeypatch):
+    monkeypatch.setattr("planner.service.app._PROBE_INTERVAL", 0)
     with served(tmp_path, token=TOKEN) as client:
         jobs = client.service.jobs
         for read_only, status in (("OFF", 200), ("ON", 503), ("OFF", 200)):
@@ -126,7 +129,23 @@ def test_health_fails_once_the_store_is_deleted(tmp_path):
     with served(tmp_path) as client:
         (tmp_path / "jobs.db").unlink()
         assert client.get("/healthz").status_code == 503
-        assert "its file is gone" in client.get("/v1/health").text
+        error = client.get("/v1/health").json()["error"]
+        assert "its file is gone" in error["detail"]
+        assert "backup" in error["fix"]
+
+
+def test_frequent_probes_share_a_trial_write_and_see_the_failures_of_others(tmp_path, monkeypatch):
+    monkeypatch.setattr("planner.service.app._PROBE_INTERVAL", float("inf"))
+    with served(tmp_path) as client, closing(sqlite3.connect(tmp_path / "jobs.db")) as other:
+        db = client.service.jobs._db
+        before = db.total_changes
+        assert [client.get("/healthz").status_code for _ in range(3)] == [200] * 3
+        assert db.total_changes == before + 1
+
+        db.execute("PRAGMA busy_timeout = 0")
+        other.execute("BEGIN IMMEDIATE")
+        assert "Close the program" in client.get("/v1/health").json()["error"]["fix"]
+        assert client.get("/healthz").status_code == 503
 
 
 @linux
