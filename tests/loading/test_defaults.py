@@ -107,6 +107,20 @@ def test_a_field_of_another_section_is_suggested_before_a_similar_name(section, 
 
 
 @pytest.mark.parametrize(
+    ("key", "meant"),
+    [("tensor", "search.tensor"), ("micro_batch", "search.micro_batch"), ("tokns", "tokens")],
+)
+def test_a_choice_of_the_search_under_job_is_answered_with_its_field(key, meant):
+    job = {"sequence": 2048, "global_batch": 64}
+    cluster = {"base": "dgx_h100", "nodes": 1}
+    data = {"problem": "heterogeneous_training", "cluster": cluster, "model": "llama-3.2-1b"}
+    (written,) = pl.check(data | {"job": job | {key: 2}})
+    (overridden,) = pl.check(data | {"job": job}, overrides={f"job.{key}": 2})
+    assert written.fix == f"Did you mean `{meant}`?"
+    assert overridden.fix.endswith(f"{meant}`?")
+
+
+@pytest.mark.parametrize(
     ("typo", "meant"), [("budget.nodes", "budget.node"), ("topology.node", "topology.nodes")]
 )
 def test_a_plural_is_not_taken_for_the_field_of_another_section(typo, meant):

@@ -18,7 +18,9 @@ from planner.loading.shared.keys import is_shared, shared_paths
 from planner.loading.shared.sources import Descriptions, check_cluster, with_file_inlined
 from planner.loading.validation.records import validate_record
 from planner.loading.validation.spelling import respelled
+from planner.loading.validation.wording import misplaced_field
 from planner.loading.words import choices, fold
+from planner.models.base.errors import Finding, InputError
 from planner.models.base.sidecar import SidecarReader
 from planner.models.descriptions.expansion import Expansion, ExpansionError
 
@@ -42,7 +44,10 @@ def expanded(
     for path in paths:
         document = with_file_inlined(document, path, sidecars)
     written = document.data
-    described = _validated(document, {str(path[0]) for path in paths})
+    try:
+        described = _validated(document, {str(path[0]) for path in paths})
+    except InputError as error:
+        raise InputError(_with_own_field(each, problem) for each in error.findings) from None
 
     own = {key: value for key, value in written.items() if (key,) not in paths}
     given = own
@@ -125,6 +130,14 @@ def _validated(document: Document, keys: set[str]) -> Descriptions:
         message = "the values of a `cluster` have units"
         raise document.error("one-of", ("units",), message, "Leave out `units: normalised`.")
     return described
+
+
+def _with_own_field(finding: Finding, problem: Problem) -> Finding:
+    """Answer an unknown key of `job` with the problem's own field, such as `search.tensor`."""
+    if finding.code not in ("unknown-key", "override-path") or not finding.path.startswith("job."):
+        return finding
+    meant = misplaced_field(problem.model_package().Instance, parse_path(finding.path)[0], {})
+    return dataclasses.replace(finding, fix=f"Did you mean `{meant}`?") if meant else finding
 
 
 def _merged(derived: Any, own: Any, path: Path, replaced: list[Path]) -> Any:

@@ -173,12 +173,12 @@ def _unknown_key(failure: FieldFailure, model: type[BaseModel], data: object) ->
 
 
 def misplaced_field(model: type[BaseModel], path: Path, data: object) -> str:
-    """Return the path of the field that an unknown key names in another given section, or ""."""
+    """Return the path of the field that an unknown key names in another section, or ""."""
     key, beside = str(path[-1]), field_names(kinds_at(model, path[:-1], data))
     # Deeper keys describe their own entry, and `node` beside the field `nodes` is a typo.
     if len(path) != 2 or any(key in name or key == f"{name}s" for name in beside):
         return ""
-    sections = (name for name in Kind(model).fields if has(data, name))
+    sections = sorted(Kind(model).fields, key=lambda name: not has(data, name))  # Given ones first.
     owners = (name for name in sections if key in field_names(kinds_at(model, (name,), data)))
     return next((f"{name}.{key}" for name in owners), "")
 
