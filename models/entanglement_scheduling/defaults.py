@@ -3,7 +3,12 @@
 from planner.models.base.defaults import Default
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.link_settings import TELECOM_LOSS
-from planner.models.entanglement_scheduling.timing import MAX_DEMANDS, derived_slot, is_tunable
+from planner.models.entanglement_scheduling.timing import (
+    FINE_RESOLUTION,
+    MAX_DEMANDS,
+    derived_slot,
+    is_tunable,
+)
 
 SWAP_TIME = 1e-3
 """Seconds for gates, readout and signalling in a metropolitan network."""
@@ -36,6 +41,11 @@ def _reservation_routes(instance: Fields) -> str | None:
         return None
     work = len(instance.workload.demands) * _meshed_links(instance)
     return "auto" if 0 < work <= MAX_ROUTING_WORK else None
+
+
+def _fine_slot(instance: Fields) -> float | None:
+    is_free = "slot" not in instance.hardware.model_fields_set and is_tunable(instance.corrected())
+    return derived_slot(instance, FINE_RESOLUTION) if is_free else None
 
 
 DEFAULTS = (
@@ -87,6 +97,12 @@ DEFAULTS = (
         path="hardware.distillation",
         value=lambda instance: instance.hardware.swap,
         meaning="a distillation as fast as a swap",
+        matters=_never,
+    ),
+    Default(
+        path="hardware.fine_slot",
+        value=_fine_slot,
+        meaning="a shorter slot where rounding rejects demands",
         matters=_never,
     ),
     Default(

@@ -17,7 +17,7 @@ from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.question import question, unused, unused_by_requests
 from planner.models.entanglement_scheduling.rates.period_search import search_periods
-from planner.models.entanglement_scheduling.timing import tuned_link_success
+from planner.models.entanglement_scheduling.timing import tuned_timing
 from planner.models.entanglement_scheduling.validation import find_issues
 from planner.models.entanglement_scheduling.view import View, compile_view
 
@@ -85,7 +85,7 @@ class EntanglementScheduling(Fields):
         return unused_by_requests(workload) if workload.kind == "requests" else unused(self)
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
-        """Choose `link_success` and `limits.periods`, so that no later search can change them."""
+        """Choose the timing and `limits.periods`, so that no later search can change them."""
         if self.mode == "reservations" or self.workload.kind == "requests":
             return self
         if "view" in vars(self) and self.hardware.link_success == "auto":  # Tuned for the view.
@@ -93,8 +93,8 @@ class EntanglementScheduling(Fields):
         tuned, trial_periods = self, None
         with stop_when(is_over):
             if self.hardware.link_success == "auto":
-                success, trial_periods = tuned_link_success(self)
-                tuned = self._with_chosen("hardware", link_success=success)
+                timing, trial_periods = tuned_timing(self)
+                tuned = self._with_chosen("hardware", **timing)
             if self.limits.rates != "delivered" or self.limits.periods is not None:
                 return tuned
             periods, is_complete = search_periods(tuned)
@@ -107,10 +107,13 @@ class EntanglementScheduling(Fields):
         if self._allows_reservations and "reservations" in (self.mode, stored.get("mode")):
             return self._with_fields(mode="reservations")
         if self.hardware.link_success == "auto":
-            success = stored.get("hardware", {}).get("link_success")
-            if success in (None, "auto"):  # Only a timetable stores a choice.
-                success = tuned_link_success(self)[0]
-            return self._with_chosen("hardware", link_success=success)._prepared_as(stored)
+            hardware = stored.get("hardware", {})
+            timing = {"link_success": hardware.get("link_success")}
+            if timing["link_success"] in (None, "auto"):  # Only a timetable stores a choice.
+                timing = tuned_timing(self)[0]
+            elif self.hardware.fine_slot and hardware.get("slot") == hardware.get("fine_slot", ""):
+                timing["slot"] = self.hardware.fine_slot
+            return self._with_chosen("hardware", **timing)._prepared_as(stored)
         periods = stored.get("limits", {}).get("periods", ())
         needs_periods = self.limits.rates == "delivered" and self.limits.periods is None
         fits = len(periods) == count_demands(self) and math.lcm(*periods) <= self.limits.hyperperiod

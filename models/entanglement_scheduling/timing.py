@@ -23,13 +23,17 @@ from planner.models.entanglement_scheduling.view import compile_view
 ROUND_SLOTS = [float(f"{digit}e{power}") for power in range(-9, 5) for digit in (1, 2, 5)]
 RESOLUTION = 10
 """Slots that the fastest generation and a swap take together, at least."""
+FINE_RESOLUTION = 50
+"""The same for `hardware.fine_slot`."""
+FINE_SUCCESSES = (0.75, 0.8, 0.85, 0.7)
+"""Tried with that slot; routes of two to three links deliver most in this range."""
 LATENCY_SLOT = 1e-4
 """Latencies count slots, and are comparable only if the slot is independent of the hardware."""
 MAX_DEMANDS, MAX_LINKS = 24, 32
 """Sizes up to which settings are compared by trial schedules."""
 
 
-def derived_slot(instance: Fields) -> float:
+def derived_slot(instance: Fields, resolution: int = RESOLUTION) -> float:
     """Return a round slot that resolves the fastest link, and keeps periods within their limit."""
     if not isinstance(instance.workload, Demands):
         return instance.hardware.slot  # Tasks and random rates are defined in slots.
@@ -42,7 +46,7 @@ def derived_slot(instance: Fields) -> float:
     generation = 1 / max([min(rates), *link_rates])
     # A demand between neighbours needs no swap, and may be faster than one.
     attempt = generation + min(instance.hardware.swap, 1 / max(rates))
-    wanted = LATENCY_SLOT if instance.objective == "latency" else attempt / RESOLUTION
+    wanted = LATENCY_SLOT if instance.objective == "latency" else attempt / resolution
     shortest = 1 / (min(rates) * instance.limits.hyperperiod)
     allowed = [slot for slot in ROUND_SLOTS if slot >= shortest] or ROUND_SLOTS[-1:]
     return max((slot for slot in allowed if slot <= wanted), default=allowed[0])
@@ -53,20 +57,26 @@ def is_tunable(instance: Fields) -> bool:
     return isinstance(instance.workload, Demands) and instance.limits.rates == "delivered"
 
 
-def tuned_link_success(instance: Fields) -> tuple[float, list[int] | None]:
-    """Return the `link_success` and periods with which first fit admits most without distillation.
+def tuned_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
+    """Return the hardware fields and periods with which first fit admits most without distillation.
 
     Long generations suit routes of many links, and short ones suit short coherence times. If
     `protocols.time_limit` interrupts the trials, the best finished one is returned.
     """
-    scores, periods, swap_only = {}, {}, _without_distillation(instance)
+    trials = [{"link_success": success} for success in LINK_SUCCESSES]
+    fine = instance.hardware.fine_slot
+    if fine and fine < instance.hardware.slot and instance.limits.periods is None:
+        trials += [{"link_success": success, "slot": fine} for success in FINE_SUCCESSES]
+    ranks, periods, swap_only = {}, {}, _without_distillation(instance)
     with suppress(StoppedError):
-        for success in LINK_SUCCESSES if is_tunable(instance) else ():
-            scores[success], periods[success] = _trial(swap_only, link_success=success)
-            if scores[success].admitted == count_demands(instance):
+        for number, settings in enumerate(trials if is_tunable(instance) else ()):
+            score, periods[number] = _trial(swap_only, **settings)
+            # More slots make the search slower, so the fine slot loses a tie in value.
+            ranks[number] = (score.mandatory, score.value, "slot" not in settings, score)
+            if score.admitted == count_demands(instance):
                 break
-    best = max(scores, key=scores.__getitem__, default=LINK_SUCCESSES[0])
-    return best, periods.get(best)
+    best = max(ranks, key=ranks.__getitem__, default=0)
+    return trials[best], periods.get(best)
 
 
 def slot_advice(instance: Fields, value: float = -math.inf) -> str:

@@ -159,6 +159,7 @@ else:
             self,
             *,
             slot: _input.Quantity = ...,
+            fine_slot: _input.Quantity | None = ...,
             swap: _input.Quantity = ...,
             distillation: _input.Quantity = ...,
             swap_success: float | str = ...,

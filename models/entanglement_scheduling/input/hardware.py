@@ -84,6 +84,9 @@ class Hardware(NamedRecord):
     slot: Slot = 0.01
     """Length of a time slot, from a nanosecond to 100,000 s. For listed demands, version 2
     defaults to about a tenth of the fastest generation and a swap."""
+    fine_slot: Slot | None = None
+    """A shorter slot that `link_success: auto` also tries, and takes if it admits more. Without a
+    `slot`, version 2 defaults to about a fifth of the default slot."""
     swap: Positive = 0.01
     """Duration of an entanglement swap, rounded up to slots (at most a million). Version 2
     defaults to 1 ms."""
