@@ -161,6 +161,9 @@ class Recipe(Record):
     """Whether FSDP, the loss and TorchTitan's recomputation are priced as the launch files for
     Megatron-LM 0.21 and TorchTitan 0.4 run them. True for files; unset in older results. If false,
     Trainer's FSDP keeps the embedding and the output layer in one unit, as FSDP1 did."""
+    even_shards: bool | None = None
+    """TorchTitan: whether FSDP's shards must divide the feed-forward widths, as in version 0.4.
+    True for files with `as_exported`; unset in older results."""
     native_loss: bool | None = None
     """Megatron-LM: whether it uses its own cross-entropy. That of Transformer Engine (2.19 or
     later) needs less memory. True for files; unset in older results."""

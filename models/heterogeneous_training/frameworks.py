@@ -64,6 +64,8 @@ def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[
     if layout.framework == "torchtitan":
         yield from _kernel_rules("TorchTitan", model, sequence, layout)
         yield from _torchtitan_rules(model, layout)
+        if layout.recipe.even_shards:
+            yield from even_shard_rules(model, layout)
     if layout.recipe.uses_trainer:
         yield from _trainer_rules(model, layout)
 
@@ -267,3 +269,28 @@ def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         if layout.sharding == "none":
             text = "in TorchTitan, EP above TP needs FSDP"
             yield Rule(layout.expert > layout.tensor, "search.sharding", text)
+
+
+def even_shard_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules of weights that TorchTitan 0.4 shards along a dimension that FSDP cannot pad.
+
+    FSDP pads only the first dimension, along which gate and up projections or experts are stacked.
+    """
+    if layout.sharding == "none":
+        return
+    field, gpus = "search.shard_group", layout.shards * layout.tensor
+    for name, width in {
+        "the feed-forward width": model.feed_forward_layers and model.effective_feed_forward,
+        "the width of the shared experts": model.moe_layers and model.shared_feed_forward,
+    }.items():
+        if width:
+            text = f"in TorchTitan, shard group x TP must divide {name} ({width})"
+            yield Rule(width % gpus != 0, field, text)
+    if model.experts and model.moe_layers:
+        for width in (model.effective_expert_feed_forward, model.hidden):
+            yield Rule(
+                (gpus > model.experts) & (width * layout.expert % gpus != 0),
+                field,
+                "in TorchTitan with more shards than experts, shard group x TP / EP must divide "
+                f"each dimension of an expert ({width})",
+            )

@@ -74,6 +74,8 @@ class HeterogeneousTraining(Fields):
             can_straddle = has_racks or bool(self.model and self.model.experts)
             names = _ON_FOR_FILES + ("uneven_domains",) * can_straddle
             names += ("family_activations",) * self.training.uses_trainer
+            if self.training.framework == "torchtitan" and self.training.as_exported is not False:
+                names += ("even_shards",)
             unset = [name for name in names if getattr(self.training, name) is None]
             if unset:
                 changes["training"] = self.training.model_copy(update=dict.fromkeys(unset, True))

@@ -450,6 +450,7 @@ else:
             outer_sharding: bool | None = ...,
             megatron_fsdp_margin: float | str | None = ...,
             as_exported: bool | None = ...,
+            even_shards: bool | None = ...,
             native_loss: bool | None = ...,
             adapter: _Adapter | _input.Fields | None = ...,
             frozen_precision: _typing.Literal["bf16", "nf4", "int8"] = ...,

@@ -50,6 +50,7 @@ OTHER_VALUES = {
     "quantised_experts": True,
     "sharded_loading": True,
     "family_activations": False,
+    "even_shards": False,
     "wide_adapters": True,
     "fused_deltanet": False,
 }
@@ -58,6 +59,7 @@ EVERYWHERE = {
     "wide_adapters": "the export says that TRL casts them, which needs less memory",
     "fused_deltanet": "describes the installed packages",
     "family_activations": "changes the prices alone",
+    "even_shards": "restricts the search alone",
     "sequence_variation": "describes the data",
     "packing": "without `mean_sequence`, sequences are full anyway",
     "megatron_fsdp_margin": "changes the prices alone",

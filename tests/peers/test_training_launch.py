@@ -249,6 +249,38 @@ TINY = {
 TINY_EXPERTS = TINY | {"experts": 4, "experts_per_token": 2, "shared_feed_forward": 64}
 
 
+@needs("torchtitan", "0.4")
+def test_torchtitan_builds_exactly_the_shards_that_we_allow(run_worker, tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "planner.formats.heterogeneous_training.torchtitan.recipe_obstacles", lambda *_: ()
+    )
+    draw, allowed = random.Random(0), {}
+    while len(allowed) < 40:
+        model = TINY | {"hidden": draw.choice([64, 96]), "feed_forward": draw.choice([72, 96, 128])}
+        if is_sparse := draw.random() < 0.7:
+            model |= {"experts": draw.choice([4, 8]), "experts_per_token": 2}
+            model |= draw.choice([{}, {}, {"shared_feed_forward": draw.choice([48, 64])}])
+        plan = pipeline(
+            [4],
+            draw.choice([1, 2]),
+            data=draw.choice([2, 3, 6, 8, 12]),
+            context=draw.choice([1, 1, 2]),
+            expert=draw.choice([1, 2, 4]) if is_sparse else 1,
+            sharding=draw.choice(["none", "optimizer", "gradients", "parameters"]),
+            shard_group=draw.choice([None, None, 2]),
+        )
+        training = {"framework": "torchtitan", "global_batch": 48}
+        result = pl.evaluate(job(model, even_shards=False, **training), plan)
+        is_allowed = not pl.evaluate(job(model, **training), plan).violations
+        if not result.violations and is_allowed == len(allowed) % 2:  # Half of each kind.
+            (path,) = pl.export(result, "torchtitan", tmp_path / f"plan{len(allowed)}.py")
+            allowed[path] = is_allowed
+    run_worker("torchtitan_launch.py", *allowed)
+    for path, is_allowed in allowed.items():
+        error = json.loads(Path(f"{path}.report").read_text()).get("error", "")
+        assert not error if is_allowed else "uneven sharding" in error, path
+
+
 @needs("megatron-core", "0.21")
 def test_megatron_runs_an_iteration(run_worker, tmp_path):
     jobs = [

@@ -49,9 +49,14 @@ Decoder._parallelize = parallelize_and_tie
 
 def recipe_obstacles(job: TorchTitanJob, model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     """Yield what the prediction rests on and the recipe cannot set."""
+    from planner.models.heterogeneous_training.frameworks import even_shard_rules
+
     layout = job.layout
     yield from job.obstacles()
     yield from model_obstacles(model, sequence)
+    if uneven := next((rule for rule in even_shard_rules(model, layout) if rule.is_broken), None):
+        changes = ("training.framework=torchtitan", "training.even_shards=true")
+        yield Obstacle(f"uneven shards ({uneven.text})", changes)
     precision = layout.recipe.precision
     is_quantised = precision != "bf16"
     if precision == "fp8":
