@@ -14,6 +14,7 @@ from planner.models.entanglement_scheduling.demands import (
     has_fractional_periods,
 )
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.question import question, unused, unused_by_requests
 from planner.models.entanglement_scheduling.rates.period_search import search_periods
@@ -106,15 +107,17 @@ class EntanglementScheduling(Fields):
         """Reuse the choices of a stored result if they suit this instance, or make new ones."""
         if self._allows_reservations and "reservations" in (self.mode, stored.get("mode")):
             return self._with_fields(mode="reservations")
+        hardware, periods = stored.get("hardware", {}), stored.get("limits", {}).get("periods", ())
+        if periods and self.hardware.fine_slot and self.limits.periods is None:
+            # The user has left the slot to us, and the stored timetable counts in its own.
+            slot = (Hardware(slot=hardware["slot"]) if "slot" in hardware else Hardware()).slot
+            if slot != self.hardware.slot:
+                return self._with_chosen("hardware", slot=slot)._prepared_as(stored)
         if self.hardware.link_success == "auto":
-            hardware = stored.get("hardware", {})
             timing = {"link_success": hardware.get("link_success")}
             if timing["link_success"] in (None, "auto"):  # Only a timetable stores a choice.
                 timing = tuned_timing(self)[0]
-            elif self.hardware.fine_slot and hardware.get("slot") == hardware.get("fine_slot", ""):
-                timing["slot"] = self.hardware.fine_slot
             return self._with_chosen("hardware", **timing)._prepared_as(stored)
-        periods = stored.get("limits", {}).get("periods", ())
         needs_periods = self.limits.rates == "delivered" and self.limits.periods is None
         fits = len(periods) == count_demands(self) and math.lcm(*periods) <= self.limits.hyperperiod
         return self._with_periods(periods) if needs_periods and fits else self._prepared()

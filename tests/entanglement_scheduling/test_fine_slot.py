@@ -57,3 +57,12 @@ def test_the_longer_slot_wins_a_tie():
     result = pl.solve(data)
     assert (result.value, slot_of(result)) == (6, 2e-3)
     assert pl.evaluate(data, result).value == 6
+
+
+def test_a_timetable_keeps_its_slot_on_a_changed_instance():
+    result = pl.solve(chain(9.9))
+    pinned = {"hardware.link_success": result.instance.data["hardware"]["link_success"]}
+    faster = {f"topology.links[{link}].capabilities[0].rate": "200 Hz" for link in (0, 1)}
+    for changes in (pinned, faster):
+        evaluated = pl.evaluate(pl.load(chain(9.9), overrides=changes), result)
+        assert (slot_of(evaluated), evaluated.violations) == (2e-4, ())
