@@ -206,7 +206,7 @@ class Search(Record):
     """
     shard_group: Degrees | None = None
     """Size of an FSDP shard group (HSDP); by default all replicas, or a power of two that fills at
-    least an NVLink domain.
+    least an NVLink domain. With `even_shards` and a domain of another size, any power of two.
     """
     context: Degrees | None = None
     """Context-parallel (CP) degrees; by default the powers of two that leave each rank at least

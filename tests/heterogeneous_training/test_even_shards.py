@@ -43,3 +43,10 @@ def test_uneven_shards_get_flags_for_version_0_3_but_no_recipe(option, tmp_path)
     corrected = pl.solve(pl.load(instance, overrides={"training.even_shards": True}))
     assert corrected.plan.shard_group == 8
     assert pl.export(corrected, "torchtitan", tmp_path / "recipe.py")
+
+
+@pytest.mark.parametrize("gpus", [3, 6])
+def test_a_node_that_does_not_divide_the_width_leaves_no_gpu_idle(gpus):
+    instance = job("llama-3.2-1b", nodes=1, framework="torchtitan", global_batch=48)
+    instance["clusters"][0]["gpus_per_node"] = gpus
+    assert pl.solve(instance | {"search": {}}).metrics["gpus"] == gpus

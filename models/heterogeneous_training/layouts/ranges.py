@@ -156,6 +156,7 @@ class Ranges:
         self.shard_groups = sorted(set(search.shard_group or powers))
         domains = (view.clusters[index].gpus_per_domain for index in view.alive)
         self._smallest_domain = min(domains, default=1)
+        self._needs_even_shards = bool(view.training.even_shards)
         self._min_tensor = view.tensors[0] if "tensor" in search.per_stage else None
         has_chunks = Layout(recipe=view.training).follows_torchtitan
         chooses_chunks = has_chunks and view.training.loss_chunks is None
@@ -180,6 +181,8 @@ class Ranges:
         if self._search.shard_group is not None:
             return True
         group_gpus = shard_group * (self._min_tensor or tensor)
+        if self._needs_even_shards and self._smallest_domain.bit_count() > 1:
+            return True  # A domain of 6 or 72 GPUs rarely divides the model's widths.
         return (shard_group > 1) & (group_gpus >= self._smallest_domain)
 
     def offers_full_sharding(self, replicas: Values) -> Values:
