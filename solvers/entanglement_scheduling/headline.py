@@ -224,5 +224,6 @@ def _remark(view: View, admitted: int, outcome: Outcome) -> str:
         )
     may_admit_more = outcome.bound_scope and not view.is_rigid and admitted < len(view.demands)
     if may_admit_more and demand_values(view).sum() > NOTABLE_GAP * outcome.value:
-        sentences.append("Protocols other than the candidates might serve more.")
+        choices = "periods or protocols" if view.instance.limits.periods else "protocols"
+        sentences.append(f"Other {choices} might serve more.")
     return " ".join(sentences)

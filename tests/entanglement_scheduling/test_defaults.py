@@ -202,7 +202,7 @@ def test_explain_gives_the_solve_that_tests_one_more_qubit():
 @pytest.mark.exhaustive
 def test_the_headline_says_that_a_rejection_is_not_proved():
     data = contended()
-    assert "other than the candidates might serve more" in pl.solve(data).headline
+    assert "Other periods or protocols might serve more" in pl.solve(data).headline
     data["workload"]["demands"][1] = {"from": 0, "to": 2, "fidelity": 0.999, "rate": "100 Hz"}
     assert "might serve more" not in pl.solve(data).headline
 

@@ -71,11 +71,13 @@ def _affordable_lanes(shape: Shape, network: Network) -> int:
     return bisect_left(counts, True, key=lambda lanes: not network.affords(lanes * communication))
 
 
-def choose_periods(references: Sequence[ReferenceProtocol | None], limit: int) -> list[int]:
+def choose_periods(
+    references: Sequence[ReferenceProtocol | None], limit: int, tolerance: float = COST_TOLERANCE
+) -> list[int]:
     """Return a period for each demand; all divide one hyperperiod of at most `limit` slots.
 
     Of the hyperperiods that serve most demands, mandatory ones first, the shortest is taken whose
-    mean cost is within `COST_TOLERANCE` of the least. Unserved demands get it as their period.
+    mean cost is within `tolerance` of the least. Unserved demands get it as their period.
     """
     demands = Counter(reference for reference in references if reference is not None)
     needed = [
@@ -96,7 +98,7 @@ def choose_periods(references: Sequence[ReferenceProtocol | None], limit: int) -
         priority += count * fits * weight
         total_cost[fits] += count * cost[fits]
     mean_cost = np.where(priority == priority.max(), total_cost / np.maximum(served, 1), np.inf)
-    hyperperiod = 1 + int(np.argmax(mean_cost <= mean_cost.min() + COST_TOLERANCE))
+    hyperperiod = 1 + int(np.argmax(mean_cost <= mean_cost.min() + tolerance))
     periods = divisors[first[hyperperiod - 1] : first[hyperperiod]]
     chosen = {reference: cheapest_period(reference, periods) for reference in demands}
     return [

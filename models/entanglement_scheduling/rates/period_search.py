@@ -1,8 +1,8 @@
 """Heuristic search for `limits.periods` when rates count delivered pairs.
 
 Each demand gets a reference protocol, and `choose_periods` finds periods that waste few of its
-attempts. Under a jitter limit, sets of harmonic periods compete with these, and the set in which
-first-fit insertion admits most wins.
+attempts. If first-fit insertion rejects a demand, longer periods that waste even fewer compete with
+these, as do sets of harmonic periods under a jitter limit. The set in which it admits most wins.
 """
 
 from collections.abc import Sequence
@@ -36,6 +36,8 @@ MAX_TABLE_CELLS = 2_000_000
 """Largest table of pools and slots into which they are inserted."""
 FULL_LOAD = 0.9
 """Utilisation of a pool beyond which a timetable rarely exists."""
+MAX_STRETCH = 2
+"""Factor by which the hyperperiod may grow to admit more; it slows the search for a timetable."""
 
 
 def search_periods(
@@ -64,6 +66,9 @@ def search_periods(
             rerouted = compile_view(instance._with_periods(periods))
             if periods != default.period.tolist() and rerouted.hyperperiod <= longest:
                 default = max(default, rerouted, key=first_fit_score)
+        if trials:
+            limit_of_stretch = min(longest, MAX_STRETCH * default.hyperperiod)
+            default = _better_of(default, choose_periods(references, limit_of_stretch, tolerance=0))
         if not trials or all(demand.jitter is None for demand in default.demands):
             return default.period.tolist(), True
         # Strictly periodic demands meet at every multiple of the gcd of their periods, so periods
@@ -73,6 +78,17 @@ def search_periods(
         return max(views, key=lambda each: first_fit_score(each)[:2]).period.tolist(), True
     except StoppedError:
         return choose_periods(references, limit), False
+
+
+def _better_of(view: View, periods: list[int]) -> View:
+    """Return the view with other periods if first fit admits more in them, or else as it is."""
+    if periods == view.period.tolist():
+        return view
+    score = first_fit_score(view)
+    if score.admitted == len(view.demands):
+        return view
+    other = compile_view(view.instance._with_periods(periods))
+    return other if first_fit_score(other)[:2] > score[:2] else view
 
 
 def _rerouted(view: View, best: list[ReferenceProtocol | None]) -> list[ReferenceProtocol | None]:
