@@ -228,7 +228,10 @@ def test_several_values_are_read_as_people_mean_them(page):
         "500 MB,1 GB": ["500 MB", "1 GB"],
         "1,024; 4,194,304": ["1,024", "4,194,304"],
         "0,5 s": ["0,5 s"],
-        "1 024": ["1 024"],
+        "1 024": ["1024"],
+        "4 8 16": ["4", "8", "16"],
+        "800, 1 600 Gbit/s": ["800 Gbit/s", "1600 Gbit/s"],
+        "16 384; 32 768": ["16384", "32768"],
         "1 to 4 GB factor 2": {"from": "1 GB", "to": "4 GB", "factor": "2"},
     }
     read = """async texts => {
@@ -236,6 +239,14 @@ def test_several_values_are_read_as_people_mean_them(page):
       return texts.map(text => rangeOf(text) ?? valuesOf(text));
     }"""
     assert page.evaluate(read, list(texts)) == list(texts.values())
+
+
+def test_a_form_asks_whether_a_space_separates_values_or_thousands(page):
+    page.goto(f"{page.url.partition('#')[0]}#/ask/gossip_rates")
+    fill(page, {"Message size": "1 500 000 kB"})
+    click(page, "Compare all cases")
+    trouble = see(page, "[aria-invalid=true] + div .trouble")
+    assert trouble.strip().endswith("or several. Write 1500000 kB or 1 kB, 500000 kB.")
 
 
 @pytest.mark.exhaustive

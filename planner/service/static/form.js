@@ -3,7 +3,7 @@ import { html, useEffect, useState } from "./vendor/htm-preact.js";
 import { api, useOnce } from "./api.js";
 import { draftOf, edit, go, recall, remember, start } from "./drafts.js";
 import { FilePicker, Trouble, useAction, useWindow, words } from "./parts.js";
-import { rangeOf, valuesOf } from "./values.js";
+import { ambiguityOf, rangeOf, valuesOf } from "./values.js";
 
 const TRAINING = "ask/heterogeneous_training";
 
@@ -37,7 +37,13 @@ export function Form({ problem, job, request }) {
   const typed = (text) => rangeOf(text) ?? valuesOf(text);
   const read = (label) => (Object.keys(fields[label].choices).length ? shown[label] : typed(shown[label].join(", ")));
   const values = Object.fromEntries(labels.map((label) => [label, read(label)]));
-  const pose = () => api(`forms/${problem}`, { body: { values, files: form.files } });
+  function pose() {
+    for (const path of labels) {
+      const finding = ambiguityOf(shown[path].join(", "));
+      if (finding) throw { findings: [{ ...finding, path }] };
+    }
+    return api(`forms/${problem}`, { body: { values, files: form.files } });
+  }
   const faulty = error?.findings?.[0]?.path;
   useWindow("model", () => setForm(recall(key)));
   useEffect(() => document.querySelector("[aria-invalid=true]")?.focus(), [error]);

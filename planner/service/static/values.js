@@ -2,12 +2,26 @@
 const RANGE = /^([-+.\d][^,]*?)\s+to\s+([^,]+?)(?:,?\s+(step|factor|points)\s+(.+))?$/;
 export const AMOUNT = /^(\d+\.?\d*)((?:e[-+]?\d+)?\D*)$/i;
 const NUMBER_WITH_COMMAS = /^(\d+,\d+|\d{1,3}(,\d{3})+(\.\d+)?)\D*$/;
+const NUMBER_WITH_SPACES = /^\d{1,3}(\s\d{3})+(\.\d+)?\D*$/;
 
 /** Return the values of a list. `1,024` and `0,5 s` stay whole, so that the server asks what they mean. */
 export function valuesOf(text) {
-  const parts = text.trim().replace(/[\s,;]+$/, "").split(/\s*;\s*|\s*,\s+|(?<=\d)\s+(?=\d)(?!0\d)/);
+  const list = text.trim().replace(/[\s,;]+$/, "");
+  // Spaces separate values only where nothing else does; otherwise they stand between thousands.
+  const separator = /;|,\s/.test(list) ? /\s*;\s*|\s*,\s+/ : /(?<=\d)\s+(?=\d)(?!0\d)/;
+  const parts = list.split(separator).map(withoutDigitGroups);
   if (parts.some((part) => NUMBER_WITH_COMMAS.test(part))) return parts;
   return withUnits(parts.join()).split(/\s*,\s*/);
+}
+
+const withoutDigitGroups = (value) => value.replace(/(?<=\d)\s(?=\d{3}(?!\d))/g, "");
+
+/** Return an input error if a text such as `16 384` could be one number or several. */
+export function ambiguityOf(text) {
+  const [typed, values] = [text.trim(), valuesOf(text)];
+  if (values.length === 1 || !NUMBER_WITH_SPACES.test(typed)) return null;
+  const fix = `Write \`${withoutDigitGroups(typed)}\` or \`${values.join(", ")}\`.`;
+  return { message: `\`${typed}\` could be one value or several`, fix };
 }
 
 /** Return a range as a study has it, if the text is one. */
