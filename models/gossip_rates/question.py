@@ -22,7 +22,8 @@ def question(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
         extremes = (view.duration.min(), view.duration.max())
         times = " to ".join(dict.fromkeys(readable(float(time), DURATION) for time in extremes))
         duplex = fields._marked(f"{fields.duplex} duplex", "duplex")
-        yield "exchange", f"{readable(fields.message_size, SIZE)} in {times}, {duplex}"
+        turns = "; a worker makes one at a time" if fields.objective in SYNCHRONOUS else ""
+        yield "exchange", f"{readable(fields.message_size, SIZE)} in {times}, {duplex}{turns}"
     if fields.objective not in SYNCHRONOUS:
         yield "budget", ", ".join(_budgets(fields, view))
     elif view.min_eigenvalue is not None:

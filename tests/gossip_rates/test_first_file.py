@@ -8,6 +8,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.models.gossip_rates.fields import OBJECTIVES_OF
 from planner.pictures.gossip_rates import pictures
 from planner.results.headline import parts_of
@@ -91,3 +92,11 @@ def test_the_overview_ranks_the_edges():
     rows = dict(parts_of(result, pl.load(TEMPLATE)).overview)
     assert rows["highest rate"].startswith(f"{result.plan.rate.max():.3g}/s")
     assert rows["lowest rate"].startswith(f"{result.plan.rate.min():.3g}/s")
+
+
+@pytest.mark.parametrize(("algorithm", "is_stated"), [("dsgd", True), ("dadao", False)])
+def test_the_answer_says_that_synchronous_exchanges_take_turns(algorithm, is_stated):
+    topology = PATH["topology"] | {"bandwidth": "1 Gbit/s"}
+    data = PATH | {"topology": topology, "message_size": "1 MB", "algorithm": algorithm}
+    exchange = dict(answer_of(pl.solve(data)).question)["exchange"]
+    assert exchange.endswith("a worker makes one at a time") == is_stated
