@@ -85,8 +85,9 @@ class Cases:
 
 def _caveats(run: StudyRun) -> str:
     """Return what a reader must know of the cases, as the end of a sentence."""
+    words = {"optimal": "optimal by a solver-reported bound", "feasible": "not proved optimal"}
     counts = Counter(
-        "not proved optimal" if entry.holds else entry.status.replace("_", " ")
+        words[entry.status] if entry.holds else entry.status.replace("_", " ")
         for entry in run
         if not views.is_proved(entry)
     )

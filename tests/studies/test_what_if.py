@@ -129,6 +129,11 @@ def test_an_axis_that_leaves_the_instance_equal_is_never_best(write):
         assert "plain" not in run.headline + "".join(each.caption for each in pictures(run))
 
 
+def test_a_caption_tells_a_solver_reported_optimum_from_an_open_gap(write):
+    run = pl.study(write([10, 20], methods="oracle")).run(1)
+    assert "2 cases: 2 optimal by a solver-reported bound" in pictures(run)[0].caption
+
+
 def test_an_unused_field_decides_nothing(write, monkeypatch):
     def unused(instance):
         return [("numbers[*]", "it is unused")] if instance.choose == 2 else []
