@@ -117,6 +117,7 @@ def _trial(instance: Fields, **settings: float) -> tuple[FirstFit, list[int] | N
     is_large = count_demands(trial) > MAX_DEMANDS or size > MAX_LINKS
     if is_large or any(find_issues(trial, lambda: compile_view(trial))):
         return FirstFit(), None
-    periods, _ = search_periods(trial, harmonic_sets=2)
+    # A setting that needs a stretched cycle must not displace one that admits as much without.
+    periods, _ = search_periods(trial, harmonic_sets=2, may_stretch=False)
     view = compile_view(trial._with_periods(periods))
     return max(first_fit_score(view), first_fit_score(view, per_load=True)), periods

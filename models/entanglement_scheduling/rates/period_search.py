@@ -41,7 +41,7 @@ MAX_STRETCH = 2
 
 
 def search_periods(
-    instance: Fields, harmonic_sets: int = MAX_HARMONIC_SETS
+    instance: Fields, harmonic_sets: int = MAX_HARMONIC_SETS, *, may_stretch: bool = True
 ) -> tuple[list[int], bool]:
     """Return periods for delivered rates, and whether the search had time to finish.
 
@@ -66,7 +66,7 @@ def search_periods(
             rerouted = compile_view(instance._with_periods(periods))
             if periods != default.period.tolist() and rerouted.hyperperiod <= longest:
                 default = max(default, rerouted, key=first_fit_score)
-        if trials:
+        if trials and may_stretch:
             limit_of_stretch = min(longest, MAX_STRETCH * default.hyperperiod)
             default = _better_of(default, choose_periods(references, limit_of_stretch, tolerance=0))
         if not trials or all(demand.jitter is None for demand in default.demands):
