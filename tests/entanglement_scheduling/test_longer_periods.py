@@ -5,6 +5,7 @@ import math
 import pytest
 
 import planner as pl
+from planner.catalog import get
 
 SUCCESS = (1 - math.exp(-1)) ** 2
 """Both links of a demand succeed within their mean waiting time of ten slots."""
@@ -48,3 +49,9 @@ def test_the_longest_period_admits_one_more():
 def test_a_period_is_not_lengthened_for_nothing(demands):
     result = pl.solve(hub(demands, longest_period=78))
     assert (len(result.plan.demand), periods_of(result)) == (3, {75})
+
+
+def test_a_setting_that_needs_no_stretch_is_preferred():
+    # With a `link_success` of 0.85, all demands of the template fit only into 1,800 slots.
+    prepared = pl.load(get("entanglement_scheduling").template())._prepared()
+    assert prepared.view.hyperperiod < 200

@@ -247,6 +247,8 @@ def test_a_form_asks_whether_a_space_separates_values_or_thousands(page):
     click(page, "Compare all cases")
     trouble = see(page, "[aria-invalid=true] + div .trouble")
     assert trouble.strip().endswith("or several. Write 1500000 kB or 1 kB, 500000 kB.")
+    read = """async texts => texts.map((await import("./static/values.js")).ambiguityOf)"""
+    assert page.evaluate(read, ["512", "1 024 MB", "4 8 16", "800, 1 600"]) == [None] * 4
 
 
 @pytest.mark.exhaustive
