@@ -130,6 +130,8 @@ def packet_times(figures: Figures) -> Iterator[Row]:
         if "ecmp" in run:
             tuned = f"{run['tuned_ecmp']:.2f} with {run['tuned_queue_pairs']} queue pairs"
             practice = f"{run['ecmp']:.2f} with ECMP, {tuned}"
+        if "fully_pinned" in run:
+            practice += f", {run['fully_pinned']:.2f} fully pinned"
         yield Row(value, f"{run['predicted']:.2f}", f"{run['measured']:.2f}", practice)
 
 

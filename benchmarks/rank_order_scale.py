@@ -5,21 +5,13 @@ NICs' rate, or of a cloud's three uneven levels. Each runs `planner solve` in a 
 time includes start-up, loading and verification; the memory is sampled, and includes its workers.
 """
 
-import contextlib
-import json
-import subprocess
-import sys
-import tempfile
-import time
 from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import numpy as np
-import psutil
 
-import planner as pl
+from benchmarks._command import solve_by_command
 from benchmarks.driver import Case, Figure
 from benchmarks.rank_placement import JOBS, RADIX, RAILS
 
@@ -57,27 +49,6 @@ def cloud(nodes: int) -> dict[str, Any]:
 
 
 def _command(data: dict[str, Any], method: str) -> Figure:
-    with tempfile.TemporaryDirectory() as folder:
-        source, target = Path(folder, "tree.json"), Path(folder, "result.json")
-        source.write_text(json.dumps(data))
-        command = [
-            sys.executable,
-            "-m",
-            "planner",
-            "solve",
-            source,
-            "--method",
-            method,
-            "-o",
-            target,
-        ]
-        peak = 0
-        with psutil.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-            while process.poll() is None:
-                with contextlib.suppress(psutil.NoSuchProcess):
-                    family = (process, *process.children(recursive=True))
-                    peak = max(peak, sum(each.memory_info().rss for each in family))
-                time.sleep(0.05)
-        result = pl.Result.load(target)
+    result, peak = solve_by_command(data, method)
     below = "".join(f"; then {each.value:.4g}" for each in result.objectives[1:])
     return Figure.of(result, f"{peak / 1e6:.0f} MB{below}")

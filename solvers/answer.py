@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from planner.models.base.artefacts import Certificate, Plan
-from planner.models.base.evaluation import Reason
+from planner.models.base.evaluation import PlanWarning, Reason
 
 StopReason = Literal["time", "gap", "interrupt", "memory", "crash"]
 
@@ -58,6 +58,8 @@ class Answer:
     baselines: Mapping[str, float] = field(default_factory=dict)
     """Objectives of feasible baselines that the method solved on its way, by name."""
     notes: tuple[str, ...] = ()
+    warnings: tuple[PlanWarning, ...] = ()
+    """Warnings that no evaluator recomputes; `run_warnings` lists their codes."""
     trace: tuple[TracePoint, ...] = ()
     failures: tuple[str, ...] = ()
     """One sentence for each solver that crashed or ran out of memory on the way."""

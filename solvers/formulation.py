@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.artefacts import Plan
+from planner.models.base.artefacts import Certificate, Plan
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.method import Method
 
@@ -101,6 +101,8 @@ class Builder:
     """Returns quickly why there is no such model of an instance, or `None`."""
     needs_plan: Callable[[Any], bool] = lambda instance: False
     """Whether the model takes outer choices from a plan, which `build` gets after the instance."""
+    certificate: Callable[[Any], Certificate | None] = lambda instance: None
+    """Returns a bound on all plans of an instance, of which the model is a restriction."""
 
 
 def formulation_method(builders: Mapping[str, str]) -> Method:

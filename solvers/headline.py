@@ -31,6 +31,8 @@ class Outcome:
     baselines: Mapping[str, float | None] = field(default_factory=dict)
     """The objectives of the result's baselines, by name."""
     bound_scope: str | None = None
+    asked: str | None = None
+    """The method or scheme that the user named."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +71,8 @@ class Headline:
     """The words for a better and for a worse objective."""
     compared: float | None = None
     """The figure of the plan that is comparable with the baseline's, if not its objective."""
+    startup: float = 0.0
+    """Time outside the objective that the plan and its baselines all need; the gain counts it."""
     failures: Mapping[str, str] = field(default_factory=dict)
     """What to say of a baseline by the code of its violation: `does not fit in memory`."""
     remark: str = ""

@@ -74,11 +74,11 @@ class Choice:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contender:
-    """A named row of `compare`, as listed by a solver package's `contenders(instance)`."""
+    """One of a solver package's `SCHEMES`, which its hook `contender` adapts to an instance."""
 
     name: str
     meaning: str
-    """For the legend below the table."""
+    """For the legend of `compare`, and for lists of methods."""
     method: str = "auto"
     changes: Mapping[str, Any] = field(default_factory=dict)
     """Values by path; the row is the result for the instance with these changes."""
@@ -86,12 +86,8 @@ class Contender:
     """Options of the method; they override the user's."""
     is_relaxation: bool = False
     """Whether the changed instance allows the plans of all rows, so its bound holds for them."""
-    is_default: bool = False
-    """Whether it is run if no methods are named. If none is, all methods are run instead."""
-    follows: str | None = None
-    """The row after which it stands if no methods are named."""
     time_limit: float | None = None
-    """Seconds, unless the user gives a limit."""
+    """Seconds in `compare`, unless the user gives a limit."""
 
 
 def first_fit(methods: Sequence[Method], instance: Any) -> Choice | None:

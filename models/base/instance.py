@@ -154,6 +154,10 @@ class Instance(Record):
         """
         return self
 
+    def _outside_identity(self) -> Iterator[tuple[str, str]]:
+        """Yield the section and name of fields that change no plan, and that older studies lack."""
+        yield "topology", "protocol"
+
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Return the instance with the fields that take a search and that a result must store.
 

@@ -35,7 +35,7 @@ class SpineShares(ArrayForm):
     quantity = "the share of a flow that takes each spine; a flow's shares sum to 1"
 
     def __init__(self, instance: FlowSplitting) -> None:
-        self.view = view = instance.view
+        self.view = view = instance.view.fully_pinned
         if view.fabric is None:
             raise CapabilityError(
                 "a graph has no spine shares; give `evaluate` a plan or its table"

@@ -44,8 +44,6 @@ MAX_NAMED_LINKS = 3
 """Overloaded links that a warning names."""
 NOTABLE_STARTUP = 0.1
 """Start-up time, as a share of the completion time, above which it is worth a warning."""
-SHORT_STEP = 1e-6
-"""Seconds per step of a collective below which latency matters, even if none is given."""
 
 
 def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator[PlanWarning]:
@@ -115,7 +113,7 @@ def naming_warnings(topology: LeafSpine | Graph) -> Iterator[PlanWarning]:
 
 
 def omission_warnings(
-    instance: FlowSplitting, time: float | None, startup: float
+    instance: FlowSplitting, time: float | None, startup: float | None
 ) -> Iterator[PlanWarning]:
     """Yield warnings about delays that the completion `time` omits. Times are in seconds."""
     topology = instance.topology
@@ -127,15 +125,8 @@ def omission_warnings(
         yield _unlimited("topology.nic_rate", "NICs")
     if scale_up_rate(topology) == math.inf and any(map(_stays_in_a_server, steps)):
         yield _unlimited(scale_up_field(topology), "Links within a server")
-    count = sum(step.repeat for step in steps)
-    if instance.workload.collective and not startup and 0 < time < SHORT_STEP * count:
-        message = (
-            f"A step sends for only {readable(time / count, DURATION)}, so latency will dominate. "
-            "To estimate it, give that of one link, as in `--set topology.latency=1us`."
-        )
-        yield PlanWarning(code="startup-not-counted", field="topology.latency", message=message)
-    if startup > NOTABLE_STARTUP * time:
-        software = instance.workload.software_overhead * count
+    if startup and startup > NOTABLE_STARTUP * time and not instance.takes_nccl_startup:
+        software = instance.workload.software_overhead * sum(step.repeat for step in steps)
         field = "workload.software_overhead" if 2 * software > startup else "topology.latency"
         message = (
             f"The completion time excludes {readable(startup, DURATION)} of start-up time, "

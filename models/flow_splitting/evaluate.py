@@ -2,7 +2,7 @@
 
 Each step is evaluated by the module of `evaluation/` for the plan's kind. Its time is the larger of
 the NIC time and theta, the maximum of load / rate over the links. The completion time is the sum
-over steps, weighted by their repeats.
+over steps, weighted by their repeats. Where flows are left to ECMP, times are means over hashes.
 """
 
 import math
@@ -21,6 +21,7 @@ from planner.models.flow_splitting.caveats import (
 from planner.models.flow_splitting.evaluation.aggregated import evaluate_aggregated
 from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit, evaluate_tiered
 from planner.models.flow_splitting.evaluation.fluid import fluid_metrics
+from planner.models.flow_splitting.evaluation.hashed import evaluate_hashed, hashed_violations
 from planner.models.flow_splitting.evaluation.labels import name_each
 from planner.models.flow_splitting.evaluation.loads import BusiestLink, busiest_link, shared_loads
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext, StepOutcome
@@ -50,6 +51,7 @@ from planner.models.flow_splitting.plan import (
     Rule,
     RulePlan,
     TieredPlan,
+    uses_ecmp,
 )
 from planner.models.flow_splitting.plans.graph_plans import plan_of_step
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
@@ -88,6 +90,8 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         violation = Violation(code="plan-kind", constraint="plan.kind", where=where)
         return _malformed(context, violation)
     shape = list(shape_violations(plan))
+    if not shape and uses_ecmp(plan):
+        shape = hashed_violations(context, plan)
     if shape:
         return _malformed(context, *shape)
     plan_violations, steps = _outcomes(context, plan)
@@ -104,7 +108,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         evaluation = _utilisation_evaluation(instance, context, outcomes[0], violations)
     else:
         evaluation = _completion_time_evaluation(
-            instance, context, outcomes, violations or _over_budget(context, plan)
+            instance, context, outcomes, violations or _over_budget(instance, context, plan)
         )
     if violations or not (instance.workload.fluid or instance.workload.jobs):
         return evaluation
@@ -136,7 +140,12 @@ def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Vio
     return tuple(name_each("next-hop-conflict", "workload.routes", hops.conflicts, where))
 
 
-def _over_budget(context: EvaluationContext, plan: FlowPlan) -> tuple[Violation, ...]:
+def _over_budget(
+    instance: FlowSplitting, context: EvaluationContext, plan: FlowPlan
+) -> tuple[Violation, ...]:
+    if uses_ecmp(plan) and plan.queue_pairs > (instance.limits.parts_per_flow or math.inf):
+        field, where = "limits.parts_per_flow", f"{plan.queue_pairs} queue pairs per connection"
+        return (Violation(code="parts-over-budget", constraint=field, where=where),)
     if context.view.limits is None or isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
         return ()
     return tuple(
@@ -168,6 +177,8 @@ def _outcomes(
 ) -> tuple[list[Violation], Iterable[StepOutcome]]:
     """Return the violations of the plan as a whole, and the outcome of each step."""
     steps = context.steps
+    if uses_ecmp(plan):
+        return [], evaluate_hashed(context, plan)
     if isinstance(plan, GraphPlan):
         violations: list[Violation] = []
         if isinstance(plan, PathsByStepPlan):
@@ -299,16 +310,14 @@ def _completion_time_evaluation(
     thetas = [outcome.busiest.theta for outcome in outcomes]
     nics = [nic_time(context.view, step) for step in steps]
     times = [
-        None if theta is None else max(theta, nic or 0.0)
-        for theta, nic in zip(thetas, nics, strict=True)
+        None if theta is None else outcome.mean_time or max(theta, nic or 0.0)
+        for outcome, theta, nic in zip(outcomes, thetas, nics, strict=True)
     ]
     total, theta, nic = (weighted_sum(steps, values) for values in (times, thetas, nics))
     subflows = sum_counts([outcome.parts for outcome in outcomes])
     busiest = max((outcome.busiest for outcome in outcomes), key=lambda link: link.theta or 0.0)
-    startup = math.fsum(step.repeat * startup_time(instance, step) for step in steps)
-    # The latency of a graph depends on the paths, and is not computed.
-    has_startup = not instance.is_normalised and context.view.fabric is not None
-    alpha_beta = startup + total if has_startup and total is not None else None
+    startup = startup_time(instance, nic or 0.0)
+    alpha_beta = None if startup is None or total is None else startup + total
     metrics: dict[str, Metric] = {
         "theta": theta,
         "nic_time": nic,

@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Annotated, Any, ClassVar, Literal, Self
 
 from pydantic import Field
@@ -13,8 +14,15 @@ from planner.models.base.readable import counted
 from planner.models.base.record import Name
 from planner.models.flow_splitting.input.pins import PinError, Via, pin_error, with_pins
 from planner.models.flow_splitting.input.ranks import traffic_notes, with_nccl_traffic
-from planner.models.flow_splitting.input.workload import Job, Limits, Workload, nccl_algorithm
+from planner.models.flow_splitting.input.workload import (
+    NCCL_STARTUP,
+    Job,
+    Limits,
+    Workload,
+    nccl_algorithm,
+)
 from planner.models.flow_splitting.question import network_size, question_rows
+from planner.models.flow_splitting.traffic import LISTABLE
 from planner.models.flow_splitting.validation import find_issues
 from planner.models.flow_splitting.validation.limits import check_limits
 from planner.models.flow_splitting.view import View, compile_view
@@ -73,7 +81,27 @@ class FlowSplitting(Instance):
         view = compile_view(
             self.topology, self.workload, normalised=self.is_normalised, limits=self.limits
         )
+        if self.workload.routes == "per_target_or_ecmp" and self.why_not_hashed(view) is None:
+            return replace(view, splitting="free", may_hash=True)
         return with_pins(view, self.topology, self.pin) if self.pin else view
+
+    def why_not_hashed(self, view: View) -> str | None:
+        """Return what makes `per_target_or_ecmp` pin every target, or `None`."""
+        if self.is_infiniband:
+            return "InfiniBand has no ECMP"
+        if self.topology.kind != "leaf_spine" or (view.fabric and view.fabric.is_tiered):
+            return "ECMP is planned only on two tiers without planes"
+        if self.pin or self.limits.parts_per_step or self.limits.parts_per_host:
+            return "ECMP is not planned beside `pin`, or `limits` per host or step"
+        if any(len(step.traffic) > LISTABLE for step in view.steps):
+            return "there are too many flows to plan with ECMP"
+        return None
+
+    @property
+    def takes_nccl_startup(self) -> bool:
+        """Whether the workload is a collective whose start-up time the user has not described."""
+        is_given = self.workload.software_overhead or getattr(self.topology, "latency", 0.0)
+        return self.workload.collective is not None and not (is_given or self.is_normalised)
 
     @property
     def is_infiniband(self) -> bool:
@@ -82,6 +110,20 @@ class FlowSplitting(Instance):
         return topology.protocol == "ib" or (not topology.protocol and bool(topology.forwarding))
 
     def corrected(self) -> Self:
+        """Return the instance with NCCL's traffic and start-up costs."""
+        instance = self._with_nccl_traffic()
+        if self.workload.startup or not self.takes_nccl_startup:
+            return instance
+        workload = instance.workload.model_copy(update={"startup": NCCL_STARTUP})
+        return instance.model_copy(update={"workload": workload})
+
+    def _outside_identity(self) -> Iterator[tuple[str, str]]:
+        if self.workload.routes != "per_target_or_ecmp":
+            yield from super()._outside_identity()
+        if self.workload.startup == NCCL_STARTUP:
+            yield "workload", "startup"
+
+    def _with_nccl_traffic(self) -> Self:
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
         job, rails = workload.training, topology.rails
@@ -111,12 +153,14 @@ class FlowSplitting(Instance):
         return f"{network_size(self.topology)}; {counted(flows, 'flow')} in {times}"
 
     def _question(self) -> Iterator[tuple[str, str]]:
-        return question_rows(self.topology, self.workload, self.view, self._marked)
+        return question_rows(self)
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         workload = self.workload
-        if workload.routes == "per_target" and workload.splitting != "whole":
+        if workload.routes != "per_flow" and workload.splitting != "whole":
             yield "workload.splitting", "only `routes: per_flow` can split flows"
+        if not self.takes_nccl_startup and workload.startup != NCCL_STARTUP:
+            yield "workload.startup", "it is for a `collective` without other start-up times"
         if isinstance(self.topology, Graph):
             yield "workload.software_overhead", "start-up times are not computed on a graph"
 

@@ -5,7 +5,7 @@ Leaf-spine fabrics have the kinds `explicit`, `aggregated` and `rule`; fat-trees
 Flows are numbered as in `View.steps`. Traffic within one leaf takes no path and is omitted.
 """
 
-from typing import Literal
+from typing import Literal, TypeGuard
 
 import numpy as np
 from pydantic import Field
@@ -15,6 +15,10 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.record import Count, Record
 
 NO_LANES = np.zeros(0, dtype=np.int64)
+HASHED, HASHED_NAME = -1, "ECMP"
+"""The spine of a flow that is left to ECMP, in plans and in tables."""
+MAX_QUEUE_PAIRS = 128
+"""NCCL's limit per connection."""
 
 
 class ExplicitPlan(Plan):
@@ -34,6 +38,11 @@ class ExplicitPlan(Plan):
     """Which of the parallel links from the spine to the leaf; empty where there are none."""
     hashed: bool = Field(default=False, exclude_if=lambda is_hashed: not is_hashed)
     """Whether it is a sample of ECMP, in which subflows of one flow may share a path."""
+    queue_pairs: int = Field(
+        default=0, ge=0, le=MAX_QUEUE_PAIRS, exclude_if=lambda count: not count
+    )
+    """`NCCL_IB_QPS_PER_CONNECTION`, if flows are left to ECMP: those with the spine -1, and those
+    that are pinned to a failed link."""
 
 
 class TieredPlan(ExplicitPlan):
@@ -129,3 +138,16 @@ PLANS = (
     TieredPlan,
     PathsByStepPlan,
 )
+
+
+def uses_ecmp(plan: object) -> TypeGuard[ExplicitPlan]:
+    """Return whether a plan may leave flows to ECMP, so that its time is a mean over hashes."""
+    return isinstance(plan, ExplicitPlan) and plan.queue_pairs > 0
+
+
+def pinned_part(plan: ExplicitPlan) -> ExplicitPlan:
+    """Return the rows of a plan that name a spine."""
+    is_pinned = plan.spine != HASHED
+    names = ("step", "flow", "spine", "size", "up_lane", "down_lane")
+    columns = {name: getattr(plan, name) for name in names}
+    return ExplicitPlan(**{name: x[is_pinned] if len(x) else x for name, x in columns.items()})

@@ -1,6 +1,7 @@
 """Restates the network, the traffic and the routing of an instance in words."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -13,9 +14,13 @@ from planner.models.flow_splitting.input.ranks import (
     rank_ports,
 )
 from planner.models.flow_splitting.input.workload import Collective, Workload
-from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.servers import server_ports
+
+if TYPE_CHECKING:
+    from planner.models.flow_splitting.instance import FlowSplitting
 
 SPLITTING = {
     "free": "flows may be split in any proportion",
@@ -24,10 +29,10 @@ SPLITTING = {
 }
 
 
-def question_rows(
-    topology: LeafSpine | Graph, workload: Workload, view: View, marked: Callable[[str, str], str]
-) -> Iterator[tuple[str, str]]:
-    """Yield the rows of `Instance._question`; `marked` is `Instance._marked`."""
+def question_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
+    """Yield the rows of `Instance._question`."""
+    topology, workload = instance.topology, instance.workload
+    view, marked = instance.view, instance._marked
 
     def amount(value: float, dimension: Dimension) -> str:
         return readable(value, dimension) if view.unit == "s" else f"{value:g}"
@@ -46,6 +51,7 @@ def question_rows(
             "per leaf",
             f"up to {nics} of {amount(fabric.nic, LINK_RATE)}, uplinks {uplinks} in all",
         )
+        yield "wiring", ", ".join(_wiring(topology, fabric))
     flows = sum(len(step.traffic) for step in view.steps)
     traffic = [counted(flows, "demand" if workload.demands else "flow")]
     if workload.collective:
@@ -56,10 +62,32 @@ def question_rows(
         traffic[0] += f" of {counted(len(workload.jobs), 'concurrent job')}"
         traffic += dict.fromkeys(describe(x, "workload.jobs[*]") for x in workload.collectives[:3])
     yield "traffic", "; ".join(traffic)
-    splitting = marked(SPLITTING[view.splitting], "workload.splitting")
-    yield "routing", "one next hop per switch and target NIC" if view.per_target else splitting
+    routing = marked(SPLITTING[view.splitting], "workload.splitting")
+    if view.per_target:
+        routing = "one next hop per switch and target NIC"
+    if workload.routes == "per_target_or_ecmp":
+        routing += ", or ECMP" if view.may_hash else f"; {instance.why_not_hashed(view)}"
+    yield "routing", routing
     if view.unit == "s":
         yield "assumed", "payload rates; no latency, queueing or computation"
+
+
+def _wiring(topology: LeafSpine | Graph, fabric: Fabric) -> Iterator[str]:
+    """Yield the rails and the oversubscription of the leaves, on which routing's gain depends."""
+    servers = [ports for ports in server_ports(topology).values() if len(ports) > 1]
+    if topology.rails:
+        yield counted(topology.rails.count, "rail")
+    elif servers:
+        leaves = max(len(set(fabric.host_leaf[ports].tolist())) for ports in servers)
+        yield f"a server's NICs on up to {leaves} leaves" if leaves > 1 else "no rails (default)"
+    nic_rates = np.full(len(fabric.host_leaf), fabric.nic_rates)
+    below, above = np.bincount(fabric.host_leaf, nic_rates, fabric.leaves), fabric.up.sum((1, 2))
+    is_used = (below > 0) & (above > 0)
+    ratios = (below[is_used] / above[is_used]).round(2)
+    if ratios.max(initial=0) > 1:
+        yield f"oversubscribed {'up to ' if np.ptp(ratios) else ''}{ratios.max():g}:1"
+    else:
+        yield "leaves not oversubscribed" if len(ratios) else "no uplinks"
 
 
 def _ranks_and_algorithm(

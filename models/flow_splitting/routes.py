@@ -141,8 +141,11 @@ class Routes:
         """Return the highest load over rate."""
         return float(self.times(self.loads(subflows)).max())
 
-    def commodities(self, by_target: IntArray | None = None) -> tuple[IntArray, IntArray]:
+    def commodities(
+        self, by_target: IntArray | None = None, among: IntArray | None = None
+    ) -> tuple[IntArray, IntArray]:
         """Group flows by their paths; return a flow of each group, and group[flow] or -1."""
+        among = self.routed if among is None else among
         source, target = self.flows.source, self.flows.target
         if self.fabric.port is not None:
             source, target = (
@@ -150,12 +153,12 @@ class Routes:
                 for leaf, nic in zip((source, target), self.flows.nics, strict=True)
             )
         target = target if by_target is None else by_target
-        key = (source * (target.max() + 1) + target)[self.routed]
+        key = (source * (target.max() + 1) + target)[among]
         if self._pinned is not None:
-            key = key * (self.fabric.spines + 1) + self._pinned[self.routed] + 1
+            key = key * (self.fabric.spines + 1) + self._pinned[among] + 1
         of_flow = np.full(len(self.flows), -1)
-        _, first, of_flow[self.routed] = np.unique(key, return_index=True, return_inverse=True)
-        return self.routed[first], of_flow
+        _, first, of_flow[among] = np.unique(key, return_index=True, return_inverse=True)
+        return among[first], of_flow
 
     def distances(self, flow: IntArray, length: FloatArray) -> FloatArray:
         """Return the length of the shortest path of each flow; infinite where it has none."""

@@ -15,7 +15,8 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import IntArray
 from planner.models.flow_splitting.certificate import BoundsCertificate, MetricProof
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import AggregatedPlan, ExplicitPlan, FlowPlan
+from planner.models.flow_splitting.plan import HASHED, AggregatedPlan, ExplicitPlan, FlowPlan
+from planner.models.flow_splitting.plans.hashing import mixed
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Traffic
 
 REFINEMENT_ROUNDS = 2
@@ -61,7 +62,7 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     header = (
         links.shape,
         nic,
-        "per_target" if view.per_target else view.splitting,
+        workload.routes if view.per_target else view.splitting,
         [(step.repeat, len(step.traffic), step.scale_up_time * rate) for step in view.steps],
     )
     key = hashlib.sha256(repr(header).encode() + links[np.ix_(leaves, spines)].tobytes())
@@ -104,7 +105,8 @@ def rename(
             flow[in_step] = (
                 _permute_pair_flows(image, flow[in_step]) if is_pairs else image[flow[in_step]]
             )
-        plan = plan.model_copy(update={"flow": flow, "spine": spine[plan.spine]})
+        spines = np.where(plan.spine == HASHED, HASHED, spine[plan.spine])
+        plan = plan.model_copy(update={"flow": flow, "spine": spines})
     factor, proofs = old.rate / new.rate, []
     for proof in certificate.steps:
         update: dict[str, Any] = {"value": factor * proof.value}
@@ -119,18 +121,18 @@ def rename(
 
 def _refine_colours(links: NDArray[np.float64], steps: list[Traffic]) -> tuple[IntArray, IntArray]:
     """Return leaves and spines sorted by colour; leaves move only under symmetric traffic."""
-    link = _hash(links.view(np.uint64) + np.arange(links.shape[2], dtype=np.uint64)).sum(axis=2)
+    link = mixed(links.view(np.uint64) + np.arange(links.shape[2], dtype=np.uint64)).sum(axis=2)
     leaf = np.zeros(len(links), dtype=np.uint64)
     if all(_may_be_symmetric(traffic, len(links)) for traffic in steps):
         for traffic in steps:
             if isinstance(traffic, AllPairs):
                 leaf = traffic.ranks_per_leaf(len(links)).astype(np.uint64)
         for _ in range(REFINEMENT_ROUNDS):
-            spine = _hash(link + leaf[:, None]).sum(axis=0)
-            leaf = leaf + _hash(link + spine).sum(axis=1)
+            spine = mixed(link + leaf[:, None]).sum(axis=0)
+            leaf = leaf + mixed(link + spine).sum(axis=1)
     leaves = np.argsort(leaf, kind="stable")
     # With the leaves in place, spines of one colour are interchangeable.
-    spine = _hash(link[leaves] + np.arange(len(links), dtype=np.uint64)[:, None]).sum(axis=0)
+    spine = mixed(link[leaves] + np.arange(len(links), dtype=np.uint64)[:, None]).sum(axis=0)
     return leaves, np.argsort(spine, kind="stable")
 
 
@@ -139,13 +141,6 @@ def _may_be_symmetric(traffic: Traffic, leaves: int) -> bool:
     if isinstance(traffic, AllPairs):
         return True
     return len(traffic.crosses) >= leaves * (leaves - 1) and traffic.equal_size is not None
-
-
-def _hash(values: NDArray[Any]) -> NDArray[np.uint64]:
-    """Return a hash of each value: the finaliser of SplitMix64 (Steele, Lea and Flood 2014)."""
-    for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB)):
-        values = (values ^ (values >> np.uint64(shift))) * np.uint64(factor)
-    return np.asarray(values ^ (values >> np.uint64(31)), dtype=np.uint64)
 
 
 def _mapping(old: IntArray, new: IntArray) -> IntArray:

@@ -6,9 +6,12 @@ from collections.abc import Sequence
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.flow_splitting.input.ranks import rank_hosts
+from planner.models.flow_splitting.input.workload import Startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import AllPairs, Step, Traffic, host_loads, nic_load
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.servers import server_ports
 
 INTER_LEAF_HOPS = 4
 """Links between two hosts of different leaves: host, leaf, spine, leaf, host."""
@@ -16,6 +19,8 @@ CORE_HOPS = 2
 """Additional links between two pods: up to a core switch and down again."""
 INTRA_LEAF_HOPS = 2
 """Links between two hosts of one leaf."""
+STATED_STARTUP = 0.25
+"""Start-up time, as a share of the completion time, above which answers state and count it."""
 
 
 def nic_time(view: View, step: Step) -> float | None:
@@ -42,7 +47,43 @@ def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
     return load / nic
 
 
-def startup_time(instance: FlowSplitting, step: Step) -> float:
+def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
+    """Return the start-up time of a workload whose NICs need `transfer`, in seconds, if known."""
+    workload = instance.workload
+    if workload.startup and instance.takes_nccl_startup:
+        return nccl_startup(instance, workload.startup, transfer)
+    # The latency of a graph depends on the paths, and is not computed.
+    if instance.is_normalised or instance.view.fabric is None:
+        return None
+    return math.fsum(step.repeat * _step_latency(instance, step) for step in instance.view.steps)
+
+
+def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> float:
+    """Return what NCCL needs for a collective beyond its transfer time."""
+    collective, topology = instance.workload.collective, instance.topology
+    assert collective is not None
+    hosts = rank_hosts(collective, topology)
+    members = set(hosts.tolist())
+    servers = sum(not members.isdisjoint(x.tolist()) for x in server_ports(topology).values())
+    ranks_per_server = max(1, len(hosts) * instance.workload.ranks_per_host(collective) / servers)
+    steps = sum(step.repeat for step in instance.view.steps)
+    exchange = costs.network_step if servers > 1 else costs.ring_step
+    if collective.algorithm == "direct":
+        return steps * (2 * exchange + servers * costs.ring_step)
+    if collective.algorithm == "halving_doubling":
+        return steps * exchange
+    # A tree goes up and down a chain within each server, and a binary tree between them.
+    tree = 2 * ((ranks_per_server - 1) * costs.ring_step + math.log2(servers) * costs.network_step)
+    if collective.algorithm == "double_binary_tree":
+        return tree
+    ring = steps * costs.ring_step
+    if collective.operation != "all_reduce":
+        return ring
+    # NCCL replaces the ring by a tree where that is faster, despite its lower bandwidth.
+    return min(ring, tree + transfer * (1 / costs.tree_efficiency - 1))
+
+
+def _step_latency(instance: FlowSplitting, step: Step) -> float:
     """Return alpha of a step in seconds: link latencies along a path plus software overhead."""
     fabric = instance.view.fabric
     latency = 0.0 if fabric is None else fabric.latency

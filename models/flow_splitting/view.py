@@ -78,12 +78,20 @@ class View:
     or only `amounts`, for which saving subflows gains nothing."""
     per_target: bool = False
     """Whether a switch has one next hop per target; `splitting` is then `whole`."""
+    may_hash: bool = False
+    """Whether targets may also be left to ECMP. Its queue pairs split flows, so only the bounds of
+    splittable flows hold, and `splitting` is `free`."""
 
     @property
     def objective(self) -> Literal["completion_time", "max_utilisation"]:
         """Name of the first objective."""
         is_timed = self.network is None or (self.hosts is not None and not self.is_steady)
         return "completion_time" if is_timed else "max_utilisation"
+
+    @property
+    def fully_pinned(self) -> "View":
+        """The view in which no target is left to ECMP."""
+        return replace(self, splitting="whole", may_hash=False) if self.may_hash else self
 
     @property
     def pins(self) -> Pins | None:
@@ -140,7 +148,7 @@ def compile_view(
         steps = tuple(
             _separate_intra_server(step, server, scale_up_rate(topology)) for step in steps
         )
-    per_target = workload.routes == "per_target"
+    per_target = workload.routes != "per_flow"
     splitting = "whole" if per_target else workload.splitting
     return View(
         fabric=compile_fabric(topology) if isinstance(topology, LeafSpine) else None,

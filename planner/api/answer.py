@@ -104,7 +104,7 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
         rows.append((shown.label_in(result.problem, objective.name), text))
     rows += shown.metrics(result, every=every)
     for method, baseline in result.baselines.items():
-        for name, text in shown.spreads(baseline.metrics).items():
+        for name, text in shown.spreads(baseline.metrics, baseline.objective).items():
             rows.append((f"{method} {shown.label_in(result.problem, name)}", text))
     return rows
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from pydantic import Field
 
 from planner.api.request import AUTO, Request, check_backend, choose_method, find_method, request
+from planner.api.schemes import contender_of, with_scheme
 from planner.api.solve import solve_loaded
 from planner.api.sources import InstanceSource, instance_of, problem_of
 from planner.catalog import Problem
@@ -160,10 +161,9 @@ def compare(
     instance
         An instance, the path of its file, or its data.
     methods
-        Names of methods; if not given, all that support the instance, except `formulation`.
-        `flow_splitting` also has the rows `pinned` and `adaptive`; with forwarding tables or a
-        training job they are the default, next to `tables` and `ecmp`. The row `ecmp_tuned`, with
-        tuned queue pairs, follows `ecmp`.
+        Names of methods or schemes; if not given, all methods that support the instance, except
+        `formulation`. For a collective or a training job, `flow_splitting` compares the routing
+        schemes: ECMP, tuned ECMP, Ethereal, planned routes and packet spraying.
     time_limit, gap, workers, budget, seed, progress, overrides
         As in `solve`, for each method.
     options
@@ -201,8 +201,12 @@ def compare(
     _check_options(chosen, asked.options)
     results: dict[str, Result] = {}
     messages: dict[str, str] = {}
-    for each in lineup:
-        _run(each, problem, loaded, asked, results, messages)
+    for at, each in enumerate(lineup):
+        try:
+            lineup[at] = contender_of(loaded, each.name, asked.options)
+            results[each.name] = _run(each, loaded, asked)
+        except (CapabilityError, BackendError) as error:
+            messages[each.name] = str(error)
         if each.name in results and results[each.name].stopped_by == "interrupt":
             break
     results = _with_baselines(results, kinds)
@@ -261,42 +265,25 @@ def _able(problem: Problem, instance: Instance) -> list[str]:
 
 
 def _lineup(problem: Problem, instance: Instance, methods: Sequence[str] | None) -> list[Contender]:
-    """Return the rows to run. Plain methods have a legend only next to a changed instance."""
-    hook = getattr(problem.solver_package(), "contenders", None)
-    offered: dict[str, Contender] = {each.name: each for each in hook(instance)} if hook else {}
+    """Return the rows to run."""
     if methods is None:
-        defaults = [name for name, each in offered.items() if each.is_default]
-        methods = []
-        for name in defaults or _able(problem, instance):
-            methods += [name, *(each.name for each in offered.values() if each.follows == name)]
-    if not any(name in offered and offered[name].changes for name in methods):
-        offered = {}
+        methods = _able(problem, instance)
+        if hook := getattr(problem.solver_package(), "compared", None):
+            methods = list(hook(instance, methods))
+    schemes = problem.schemes()
     return [
-        offered.get(name) or Contender(name=name, method=name, meaning="")
+        schemes.get(name) or Contender(name=name, method=name, meaning="")
         for name in dict.fromkeys(methods)
     ]
 
 
-def _run(
-    contender: Contender,
-    problem: Problem,
-    instance: Instance,
-    asked: Request,
-    results: dict[str, Result],
-    messages: dict[str, str],
-) -> None:
-    name = contender.name
-    if contender.changes:
-        instance = instance_of(instance, contender.changes)
+def _run(contender: Contender, instance: Instance, asked: Request) -> Result:
+    instance, name, asked = with_scheme(instance, contender.name, asked)
     if asked.budget.time_limit is None:
         asked = replace(asked, budget=replace(asked.budget, time_limit=contender.time_limit))
-    try:
-        method, _ = choose_method(problem, instance, contender.method)
-        own = {key: value for key, value in asked.options.items() if key in method.options}
-        own |= contender.options
-        results[name] = solve_loaded(instance, contender.method, replace(asked, options=own))
-    except (CapabilityError, BackendError) as error:
-        messages[name] = str(error)
+    method, _ = choose_method(problem_of(instance), instance, name)
+    own = {key: value for key, value in asked.options.items() if key in method.options}
+    return solve_loaded(instance, name, replace(asked, options=own))
 
 
 def _table(
@@ -314,6 +301,7 @@ def _table(
     # Of the strongest bounds for each instance, only the weakest is valid for every row.
     strongest = (_strongest(bounding(each)) for each in results.values())
     best = _weakest([each for each in strongest if each is not None])
+    has_legend = any(each.changes or each.options for each in lineup)
     rows = []
     for contender in lineup:
         name = contender.name
@@ -325,7 +313,8 @@ def _table(
         else:
             own = _speaking_of(results[name], bounding(results[name]), instance)
             row = _row(name, kinds[results[name].method], results[name], own)
-            rows.append(row.model_copy(update={"meaning": contender.meaning or None}))
+            meaning = contender.meaning if has_legend else None
+            rows.append(row.model_copy(update={"meaning": meaning or None}))
     return Comparison(
         problem=instance.problem,
         name=instance.name,

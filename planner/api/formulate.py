@@ -90,7 +90,8 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
     evaluate = partial(problem_of(instance).model_package().evaluate, instance)
     run.report("build")
     if not builder.needs_plan(instance):
-        return solve_model(builder.build(instance), evaluate, run)
+        answer = solve_model(builder.build(instance), evaluate, run)
+        return replace(answer, certificate=builder.certificate(instance))
     budget = replace(run.budget, time_limit=run.part(_OUTER_SHARE).remaining())
     asked = Request(budget=budget, seed=run.seed)
     outer = solve_loaded(instance, AUTO, asked, runner=partial(run_method, within=run))

@@ -55,6 +55,8 @@ class Revision:
 def revisit(source: PlanSource, problem: Problem, instance: Instance) -> Previous:
     """Evaluate an earlier plan on `instance`; raises `InputError` for what is no plan of it."""
     plan = plan_of(source, instance)
+    if hook := getattr(problem.solver_package(), "running_plan", None):
+        plan = hook(instance, plan)
     return Previous(
         plan=plan, instance=instance, evaluation=problem.model_package().evaluate(instance, plan)
     )

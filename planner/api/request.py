@@ -60,6 +60,8 @@ class Request:
     seed: int = 0
     options: Mapping[str, Any] = field(default_factory=dict)
     progress: Listener | None = None
+    scheme: str | None = None
+    """The name under which the method was asked for."""
 
     @property
     def tolerance(self) -> float:
@@ -69,7 +71,7 @@ class Request:
     def as_options(self, method: str) -> dict[str, Any]:
         """Return what was asked for, as the result records it."""
         return {
-            "method": method,
+            "method": self.scheme or method,
             "time_limit": self.budget.time_limit,
             "gap": self.tolerance,
             "workers": self.budget.workers,
@@ -120,7 +122,7 @@ def find_method(problem: Problem, name: str) -> Method:
         if method.name == name:
             return method
     message = f"`{problem.name}` has no method `{name}`"
-    known = [AUTO, *(method.name for method in methods)]
+    known = [AUTO, *(method.name for method in problem.choices())]
     fix = suggest(name, known, "methods")
     if FORMULATION in known and _PROGRAM_OR_SOLVER.fullmatch(str(name)):
         fix = f"Did you mean `{FORMULATION}`? It passes the problem's model to a general solver."

@@ -19,6 +19,7 @@ from planner.api.request import (
     variants,
 )
 from planner.api.running import run_method
+from planner.api.schemes import with_scheme
 from planner.api.sources import (
     InstanceSource,
     PlanSource,
@@ -87,7 +88,8 @@ def solve(  # type: ignore[misc]  # At run time, a typed instance is an `Instanc
         An instance, the path of its file, or its data. A result stands for what it was asked.
     method
         Name of a method of the problem, or `auto`, which picks one by size and structure and
-        continues with others while a gap and time remain.
+        continues with others while a gap and time remain. A scheme, such as `ecmp_tuned` or
+        `spraying`, may change the instance; the result holds the changed one.
     time_limit
         Wall-clock seconds (or a text such as `10 min`) for loading, solving and verifying. If not
         given, `auto` ends after a bounded effort and other methods run to their end.
@@ -139,7 +141,7 @@ def solve(  # type: ignore[misc]  # At run time, a typed instance is an `Instanc
         progress=progress,
     )
     start = time.perf_counter()
-    loaded = question_in(instance, overrides)
+    loaded, method, asked = with_scheme(question_in(instance, overrides), method, asked)
     elapsed = time.perf_counter() - start
     load = None if isinstance(instance, Instance) else elapsed
     return solve_loaded(loaded, method, asked, previous=previous, load=load)

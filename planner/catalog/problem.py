@@ -11,7 +11,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
-    from planner.solvers.method import Method
+    from planner.solvers.method import Contender, Method
 
 Task = Literal["training", "serving", "networks", "scheduling", "other"]
 """The groups in which problems are listed, in this order."""
@@ -108,6 +108,21 @@ class Problem:
         if not self.formulations or any(method.name == FORMULATION for method in own):
             return own
         return (*own, formulation_method(self.formulations))
+
+    def schemes(self) -> "dict[str, Contender]":
+        """Return the schemes by name; they are accepted wherever a method is."""
+        return {each.name: each for each in getattr(self.solver_package(), "SCHEMES", ())}
+
+    def choices(self) -> "tuple[Method, ...]":
+        """Return the methods and, described like them, the schemes that have another name."""
+        from planner.solvers.method import Method
+
+        methods = {each.name: each for each in self.methods()}
+        for name, scheme in self.schemes().items():
+            summary = f"{scheme.meaning[0].upper()}{scheme.meaning[1:]}."
+            proves = methods[scheme.method].proves if scheme.method in methods else "bounded"
+            methods.setdefault(name, Method(name=name, proves=proves, summary=summary, entry=""))
+        return tuple(methods.values())
 
     def scenario_summaries(self) -> list[tuple[str, str, str]]:
         """Return name, arguments with their defaults, and meaning of each scenario."""

@@ -127,11 +127,13 @@ def _remarks(found: "Comparison") -> Iterator[str]:
         if result is not None and result.solver_bound is not None:
             value = shown.judged(result.solver_bound, found.problem, result.objective)
             yield f"{row.method}: tighter bound {value} ({reported_by(result.solver_bound_by)})"
-        if any(name.endswith("_draws") for name in row.metrics):
-            text = "mean [5th to 95th percentile] over random samples"
-            yield f"{row.method}: {text}; values without brackets are those of one sample"
         if row.message is not None:
             yield f"{row.method} did not run: {show.plain(row.message)}"
+    if drawn := [
+        x.method for x in found.rows if any(name.endswith("_draws") for name in x.metrics)
+    ]:
+        text = "mean [5th to 95th percentile] over random samples"
+        yield f"{', '.join(drawn)}: {text}; values without brackets may be those of one sample"
 
 
 def _other_bounds(found: "Comparison") -> Iterator[str]:

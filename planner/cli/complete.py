@@ -32,7 +32,7 @@ def methods(ctx: click.Context, param: click.Parameter, incomplete: str) -> "lis
     from planner import catalog
 
     done, comma, start = incomplete.rpartition(",")
-    known = [method for problem in catalog.problems() for method in problem.methods()]
+    known = [method for problem in catalog.problems() for method in problem.choices()]
     return _starting_with(start, [(each.name, each.summary) for each in known], done + comma)
 
 

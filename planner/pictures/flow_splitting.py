@@ -3,6 +3,7 @@
 Of a workload with several steps they show the one that keeps the links longest.
 """
 
+from dataclasses import replace
 from typing import cast
 
 import numpy as np
@@ -16,7 +17,7 @@ from planner.models.flow_splitting.evaluate import heaviest_step
 from planner.models.flow_splitting.evaluation.loads import Loads, subflow_loads
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import FlowPlan
+from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time
 from planner.pictures import charts, network
@@ -25,6 +26,7 @@ from planner.pictures.style import BLUE, INK, SHARE, SKY, canvas, name_axis, sho
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.solvers.flow_splitting.baselines import ecmp
+from planner.solvers.flow_splitting.baselines.equal_split import hop_count_plan
 from planner.solvers.flow_splitting.routed import construction
 
 MOST_DRAWN = 128
@@ -37,7 +39,9 @@ FULL = 1 - 1e-6
 class _Links:
     """The links in one step; arrays are [arc], or [up or down, leaf, spine, lane]."""
 
-    def __init__(self, instance: FlowSplitting, step: int, loads: Loads | FloatArray) -> None:
+    def __init__(
+        self, instance: FlowSplitting, step: int, loads: Loads | FloatArray, *, is_mean: bool
+    ) -> None:
         self.setting = setting = EvaluationContext(instance)
         self.view, self.labels, self.step = setting.view, setting.labels, setting.steps[step]
         self.routes: Routes | None = None
@@ -62,6 +66,7 @@ class _Links:
             self.scale = ("utilisation", SHARE)
         self.when = f" in step {self.step.label}" if len(setting.steps) > 1 else ""
         self.when += f" in each of {self.step.repeat:,} rounds" * (self.step.repeat > 1)
+        self.when += ", with hashed flows at their mean," * is_mean
 
     def caption(self) -> str:
         top, count = np.nanmax(self.share), int(np.isfinite(self.rate).sum())
@@ -104,7 +109,10 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     step, busiest = heaviest_step(instance, cast("FlowPlan", result.plan))
     if busiest.all_loads is None:
         return ()
-    links, graph = _Links(instance, step, busiest.all_loads), instance.view.network
+    links, graph = (
+        _Links(instance, step, busiest.all_loads, is_mean=uses_ecmp(result.plan)),
+        instance.view.network,
+    )
     # A plan that breaks limits may have left out flows that no path can carry.
     loads = _loads(links, None if result.method == "ecmp" or result.violations else _hashed(links))
     if graph is not None:
@@ -123,12 +131,14 @@ def _hashed(links: _Links) -> FloatArray | None:
     if (graph := links.view.network) is not None:
         if graph.nodes * len(graph.rate) > MOST_HASHED or links.view.splitting != "free":
             return None
-        plan, _ = ecmp.hop_count_plan(graph, links.step.between_nodes)
+        plan, _ = hop_count_plan(graph, links.step.between_nodes)
         return np.asarray(np.bincount(plan.arc, plan.size, len(graph.rate)), float)
     if (routes := links.routes) is not None:
         return routes.loads(construction.random_routes(routes, np.random.default_rng(0)))
     fabric, flows = links.setting.fabric, links.step.flows
-    parts = ecmp.draw_plan(ecmp.hash_of(fabric, links.step), np.random.default_rng(0))
+    subflows = links.step.connections if links.view.may_hash else 1
+    hashed = replace(ecmp.hash_of(fabric, links.step), subflows=subflows)
+    parts = ecmp.draw_plan(hashed, np.random.default_rng(0))
     ends = flows.source[parts.flow], flows.target[parts.flow]
     up_lane, spine, _, down_lane = Routes(fabric).choices(parts.route)
     loads = subflow_loads(fabric, ends, spine, (up_lane, down_lane), parts.size)
@@ -142,7 +152,8 @@ def _loads(links: _Links, hashed: FloatArray | None) -> Picture:
     verb = "needs" if unit == "s" else "is at"
     caption = f"The busiest link{links.when} {verb} {text(links.most, unit)}"
     if hashed is not None:
-        name = "ECMP" if links.view.fabric is None else "ECMP (one hash per flow)"
+        sample = "one sample, NCCL's default" if links.view.may_hash else "one hash per flow"
+        name = "ECMP" if links.view.fabric is None else f"ECMP ({sample})"
         series[name] = hashed / links.rate
         most = np.nanmax(series[name])
         caption += f"; under {name} {text(most, unit)}"

@@ -87,7 +87,7 @@ def _problem(
         yield "A shared [`cluster`, `model` and `job`](../clusters.md) can supply fields.\n"
     yield from sections(package.Instance, page, index)
     yield "## Methods\n"
-    for method in problem.methods():
+    for method in problem.choices():
         options = f" Options: `{'`, `'.join(method.options)}`." if method.options else ""
         yield f"- `{method.name}` ({method.proves}): {method.summary}{options}"
     if problem.scenarios:

@@ -117,8 +117,10 @@ def gain_words(
         return f", the same as {name}{failed}"
     better, worse = headline.comparative
     word = better if best(planned, other) == planned else worse
-    amount = _difference_text(planned, other, is_speed=headline.comparative == FASTER)
-    return f", {amount}{word} than {name} ({text_of(other)}){failed}"
+    startup, is_speed = headline.startup, headline.comparative == FASTER
+    amount = _difference_text(planned + startup, other + startup, is_speed=is_speed)
+    value = f"{text_of(other)} plus start-up" if startup else text_of(other)
+    return f", {amount}{word} than {name} ({value}){failed}"
 
 
 def _difference_text(planned: float, other: float, *, is_speed: bool) -> str:

@@ -131,6 +131,7 @@ def judge(
         violations=evaluation.violations if evaluation is not None else (),
         warnings=(
             *failure_warnings(answer),
+            *answer.warnings,
             *input_warnings(instance),
             *(selection_warnings(instance, answer.plan) if is_valid else ()),
             *(evaluation.warnings if evaluation else ()),

@@ -19,6 +19,16 @@ WARNINGS = {
         "the first 64 nodes of four NVL72 racks",
         "Select equally many hosts of each domain, as the message does.",
     ),
+    "ecmp-excluded": (
+        "Every target is pinned, although leaving some to ECMP would be faster.",
+        "8 rings on 7 spines with `routes: per_target`",
+        "Write `routes: per_target_or_ecmp`.",
+    ),
+    "ecmp-single-connection": (
+        "The method `ecmp` hashes each flow once, where NCCL opens several connections.",
+        "a ring with `routes: per_target`",
+        "Write `routes: per_target_or_ecmp`, or give the option `queue_pairs: 1`.",
+    ),
     "field-unused": (
         "A field of the instance has no effect on the answer.",
         "a link's `length` beside fixed `capabilities`",

@@ -241,13 +241,17 @@ def metrics(result: ResultRecord, *, every: bool = False) -> Iterator[tuple[str,
             yield label(name, measure), metric(value, measure, instance)
 
 
-def spreads(metrics: Mapping[str, Any]) -> dict[str, str]:
+def spreads(metrics: Mapping[str, Any], objective: Objective) -> dict[str, str]:
     """Return the statistics among the metrics of a stochastic method, by name, in words."""
+
+    def text(name: str, suffix: str = "") -> str:
+        return quantity(metrics[name + suffix], objective.unit if name == objective.name else "1")
+
     return {
         name: (
-            f"mean {metric(mean)}, p5 {metric(metrics[f'{name}_p5'])}, "
-            f"p95 {metric(metrics[f'{name}_p95'])} over {metrics[f'{name}_draws']} draws"
+            f"mean {text(name)}, p5 {text(name, '_p5')}, "
+            f"p95 {text(name, '_p95')} over {metrics[f'{name}_draws']} draws"
         )
-        for name, mean in metrics.items()
+        for name in metrics
         if f"{name}_draws" in metrics
     }

@@ -27,7 +27,7 @@ def offered() -> list[Problem]:
             task=problem.task,
             methods=[
                 Offered(name=one.name, summary=one.summary, proves=one.proves, options=one.options)
-                for one in problem.methods()
+                for one in problem.choices()
                 if one.instead is None
             ],
             exports=[

@@ -3,6 +3,9 @@ flow_splitting:
   Servers: {path: "cluster.pools[0].nodes", hint: Each has 8 GPUs and 8 NICs of 400 Gbit/s.}
   Leaves: {path: cluster.fabrics.eth.leaves, hint: The servers fill them in order.}
   Spines: {path: cluster.fabrics.eth.spines, hint: Each has one link to every leaf.}
+  Rails:
+    path: cluster.fabrics.eth.rails
+    choices: {None: null, One per NIC: {count: 8}}
   Leaf-spine link rate: {path: cluster.fabrics.eth.link_rate}
   Operation:
     path: workload.collective.operation
@@ -15,7 +18,7 @@ flow_splitting:
       One: [[leaf0, spine0]]
       Two on one leaf: [[leaf0, spine0], [leaf0, spine1]]
       Two on different leaves: [[leaf0, spine0], [leaf1, spine1]]
-  Routing: {path: workload.routes, choices: {One route per NIC (BGP): per_target, Split flows: per_flow}}
+  Routing: {path: workload.routes, choices: {BGP routes and ECMP: per_target_or_ecmp, One route per NIC (BGP): per_target, Split flows: per_flow}}
 
 heterogeneous_training:  # These paths name the arguments of `form_training`.
   Question: {path: is_sizing, choices: {Plan for my GPUs: null, "Which GPUs, how many?": true}}

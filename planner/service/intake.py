@@ -12,6 +12,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.api.limits import read_seconds
 from planner.api.request import check_options, choose_method, prepared, request
+from planner.api.schemes import with_scheme
 from planner.catalog import get, names
 from planner.loading.changes.overrides import Override, parse_overrides
 from planner.loading.data_files.sidecars import check_inside, read_sidecar
@@ -264,7 +265,8 @@ def _batch(
         progress=None,
     )
     problem = get(instance.problem)
-    method, _ = choose_method(problem, prepared(instance, time_limit=0.0), body.method)
+    changed, name, _ = with_scheme(instance, body.method, asked)
+    method, _ = choose_method(problem, prepared(changed, time_limit=0.0), name)
     check_options(problem, method, body.options)
     changes = tuple(changes_of(body, base.data))
     task = Task(id=identity, changes=changes, method=body.method, seed=body.seed)

@@ -30,10 +30,13 @@ def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[
         subject = f"The deciding case ({run.name_of(case, adverse)})"
     is_mean = run[case].labels["seed"] != "-" or result.value != run.series().values[case]
     relation = "is judged by its mean over plans like this" if is_mean else "assumes this plan"
-    yield f"{subject} {relation}: {_required_plan(decision, result, baselines) or result.headline}"
+    yield f"{subject} {relation}: {_required_plan(decision, result) or result.headline}"
+    is_limited = any(limit.series.name == run.series().name for limit in decision.limits)
+    if is_limited and (parts := headline_parts(result)) and parts.startup:
+        yield "The limit excludes start-up time; to count it, limit `alpha_beta_time` instead."
 
 
-def _required_plan(decision: "Decision", result: Result, methods: Sequence[str]) -> str | None:
+def _required_plan(decision: "Decision", result: Result) -> str | None:
     """Return the plan if a baseline misses a limit; the headline might advise that baseline."""
     objective = decision.run.series().name
     limits = [limit for limit in decision.limits if limit.series.name == objective]
@@ -43,7 +46,7 @@ def _required_plan(decision: "Decision", result: Result, methods: Sequence[str])
     for baseline in parts.baselines:
         value = baseline.value
         if value is not None and any(x.series.sign * (value - x.value) > 0 for x in limits):
-            method = next((name for name in methods if name in baseline.name.lower()), None)
+            method = baseline.method
             hint = f"; to choose for it, add `--vary method={method}` or `methods: [{method}]`"
             missed = f"The limit is missed by {baseline.name} ({limits[0].series.text(value, 3)})"
             return f"{parts.decision}. {missed}{hint if method else ''}."

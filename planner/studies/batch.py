@@ -8,6 +8,7 @@ from typing import Any
 
 from planner.api.request import AUTO, Request, choose_method, prepared, variants
 from planner.api.running import Finished, run_method
+from planner.api.schemes import with_scheme
 from planner.api.solve import solve_loaded
 from planner.catalog import get
 from planner.catalog.problem import resolve
@@ -120,7 +121,10 @@ def _answer(
     base, begun = batch.bases[task.base], time.perf_counter()
     if (stored := _opened(task.stored, base)) is not None and verify(stored):
         return stored, "rechecked"
-    changed = base.changed(task.changes)
+    asked = Request(
+        budget=batch.budget, seed=task.seed, options=batch.options, progress=run.listener
+    )
+    changed, name, asked = with_scheme(base.changed(task.changes), task.method, asked)
     first, *others = _variants(changed, task)
     instance = prepared(first, batch.budget.time_limit)
     load = time.perf_counter() - begun
@@ -137,7 +141,7 @@ def _answer(
 
     if (found := offered(task.equal)) is not None:
         return found, "offered"
-    method, note = choose_method(get(batch.problem), instance, task.method)
+    method, note = choose_method(get(batch.problem), instance, name)
     # A quick method answers sooner than an offer is refused.
     is_slow = method.isolated or not method.is_quick(instance)
     if is_slow and (found := offered(task.neighbour)) is not None:
@@ -155,15 +159,14 @@ def _answer(
         finally:
             run.report(ENDED)
 
-    options = {key: value for key, value in batch.options.items() if key in method.options}
-    asked = Request(budget=batch.budget, seed=task.seed, options=options, progress=run.listener)
+    options = {key: value for key, value in asked.options.items() if key in method.options}
     earlier = _opened(task.previous, base)
     previous = None if earlier is None else earlier.plan
     picked = None if others else (method, note)
     return solve_loaded(
         changed if others else instance,
-        task.method,
-        asked,
+        name,
+        replace(asked, options=options),
         previous=previous,
         load=load,
         picked=picked,

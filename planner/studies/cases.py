@@ -204,9 +204,9 @@ def identify(
             continue
         data = _identifying_data(instance, bases[variant.base])
         data = {key: value for key, value in data.items() if key not in ABOUT}
-        if isinstance(data.get("topology"), dict):
-            # It changes no value, and the cases of older stores do not have it.
-            data["topology"].pop("protocol", None)
+        for section, name in instance._outside_identity():
+            if isinstance(data.get(section), dict):
+                data[section].pop(name, None)
         what = digest([data, instance.sidecar_digests()])
         key, _ = canonical(instance)
         found += [(digest([what, setting(case)]), key) for case in own]

@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 
 def takes_offers(problem: Problem, method: str) -> bool:
     """Return whether any optimal plan may stand for a method's; a baseline has to run."""
+    if method in problem.schemes():
+        return False
     return method == AUTO or find_method(problem, method).proves == "exact"
 
 
@@ -29,6 +31,7 @@ class Offer:
 
     def __init__(self, name: str, result: Result) -> None:
         self._name, self._result = name, result
+        self._warnings = tuple(each for each in result.warnings if each.code == "ecmp-excluded")
 
     def judged(self, instance: Instance, *, renamed: bool) -> Result | None:
         """Return the result on another instance if it is proved optimal there, else `None`.
@@ -39,6 +42,9 @@ class Offer:
         given = self._result
         # Reasons for rejected demands are a method's own, and refer to its instance.
         if not (given.is_optimal and given.bound_verified) or given.why:
+            return None
+        # So is this warning, which an equal instance shares.
+        if self._warnings and not renamed:
             return None
         try:
             result = self._judged(instance, renamed=renamed)
@@ -90,6 +96,7 @@ class Offer:
         answer = Answer(
             plan=plan,
             certificate=certificate,
+            warnings=self._warnings,
             deterministic=given.deterministic,
             programs=frozenset(given.provenance.programs or ()),
         )

@@ -12,6 +12,7 @@ from typing import Any
 from pydantic_core import PydanticCustomError
 
 from planner.api.request import AUTO, choose_method, find_method
+from planner.api.schemes import method_of
 from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.load import build_instance
@@ -297,8 +298,9 @@ class Study:
         seeds: dict[str, Sequence[int | None]] = {}
         known: set[str] = set()
         for at, name in enumerate(fields.methods):
+            behind = method_of(self.problem, name)
             try:
-                named = [] if name == AUTO else [find_method(self.problem, name)]
+                named = [] if behind == AUTO else [find_method(self.problem, behind)]
             except InputError as error:
                 (found,) = error.findings
                 self._note(found.code, ("methods", at), found.message, found.fix)
@@ -306,7 +308,7 @@ class Study:
             methods = named or self.problem.solver_package().METHODS
             known |= (own := {option for method in methods for option in method.options})
             self._options[name] = {key: fields.options[key] for key in fields.options if key in own}
-            seeds[name] = self._seeds(name)
+            seeds[name] = self._seeds(behind)
         for key in fields.options.keys() - known:
             fix = suggest(key, known, "options") if known else "Leave it out."
             self._note("option-unknown", ("options", key), "no method of the study accepts it", fix)

@@ -255,6 +255,8 @@ def _head(run: "StudyRun") -> list[Column]:
 
     def method(number: int) -> str:
         asked = run[number].labels["method"]
+        if asked in run.study.problem.schemes():
+            return asked
         is_plain = asked == methods[number] or methods[number] not in run.study.axes["method"]
         return methods[number] if is_plain else f"{asked} ({methods[number]})"
 

@@ -26,6 +26,7 @@ else:
     from planner.models.flow_splitting.input.workload import Flow as _Flow
     from planner.models.flow_splitting.input.workload import Job as _Job
     from planner.models.flow_splitting.input.workload import Limits as _Limits
+    from planner.models.flow_splitting.input.workload import Startup as _Startup
     from planner.models.flow_splitting.input.workload import Workload as _Workload
     from planner.models.flow_splitting.instance import FlowSplitting as _FlowSplitting
     from planner.models.flow_splitting.plan import AggregatedArcsPlan as _AggregatedArcsPlan
@@ -338,12 +339,13 @@ else:
         collective: Collective | None
         training: TrainingTraffic | None
         jobs: tuple[Job, ...]
+        startup: Startup | None
 
         def __init__(
             self,
             *,
             splitting: _typing.Literal["free", "equal", "whole"] = ...,
-            routes: _typing.Literal["per_flow", "per_target"] = ...,
+            routes: _typing.Literal["per_flow", "per_target", "per_target_or_ecmp"] = ...,
             flows: _abc.Sequence[_Flow | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             flow_table: _Sidecar | _input.Fields | _input.Array | str | None = ...,
             demands: _Demands | _input.Fields | _abc.Sequence[_typing.Any] | _input.Network | _input.Array | None = ...,
@@ -352,6 +354,7 @@ else:
             jobs: _abc.Sequence[_Job | _input.Fields] | _input.Array = ...,
             fluid: bool = ...,
             software_overhead: _input.Quantity = ...,
+            startup: _Startup | _input.Fields | None = ...,
             gpus_per_nic: float = ...,
         ) -> None: ...
 
@@ -486,6 +489,17 @@ else:
             training: _TrainingTraffic | _input.Fields | None = ...,
         ) -> None: ...
 
+    class Startup(_Startup):
+        """The start-up costs of NCCL's collectives."""
+
+        def __init__(
+            self,
+            *,
+            ring_step: _input.Quantity,
+            network_step: _input.Quantity,
+            tree_efficiency: float,
+        ) -> None: ...
+
     class Limits(_Limits):
         """Budgets of subflows (queue pairs) on a fabric; each applies to every step."""
 
@@ -511,6 +525,7 @@ else:
             up_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             down_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             hashed: bool = ...,
+            queue_pairs: int = ...,
         ) -> None: ...
 
     class AggregatedPlan(_AggregatedPlan):
@@ -589,6 +604,7 @@ else:
             up_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             down_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             hashed: bool = ...,
+            queue_pairs: int = ...,
             core: _abc.Sequence[_typing.Any] | _input.Array,
         ) -> None: ...
 

@@ -19,10 +19,20 @@ A lane is one of the parallel links between a leaf and a spine. A slot is a spin
 used both up and down. The time of a link is its load divided by its rate.
 """
 
-from planner.solvers.flow_splitting.contenders import contenders
+from planner.solvers.flow_splitting.contenders import SCHEMES, compared, contender
 from planner.solvers.flow_splitting.core.effort import verification_seconds
+from planner.solvers.flow_splitting.link_failure import running_plan
 from planner.solvers.flow_splitting.methods import METHODS, choose
 
-__all__ = ["METHODS", "choose", "contenders", "recheck_seconds", "verification_seconds"]
+__all__ = [
+    "METHODS",
+    "SCHEMES",
+    "choose",
+    "compared",
+    "contender",
+    "recheck_seconds",
+    "running_plan",
+    "verification_seconds",
+]
 
 recheck_seconds = verification_seconds  # Released name.

@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.artefacts import Plan
+from planner.models.flow_splitting.certificate import BoundsCertificate
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
@@ -25,14 +26,14 @@ from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 from planner.solvers.engines.linear import make_linear
 from planner.solvers.engines.names import name_variables
 from planner.solvers.engines.pulp_arrays import to_pulp, values_of
-from planner.solvers.flow_splitting.core.answer import is_infeasible, simple_proofs
+from planner.solvers.flow_splitting.core.answer import certificate_for, is_infeasible, simple_proofs
 from planner.solvers.flow_splitting.core.flow_classes import FlowClasses
 from planner.solvers.flow_splitting.core.subflows import explicit_plan, no_subflows, on_paths
 from planner.solvers.flow_splitting.graphs.single_path_milp import FlowDecomposer, SinglePathMilp
 from planner.solvers.flow_splitting.graphs.trees import Paths
 from planner.solvers.flow_splitting.linear.load_lp import LoadProblem, build_load_lp
 from planner.solvers.flow_splitting.unsplittable.by_milp import AssignmentMilp
-from planner.solvers.formulation import Builder, Formulation, too_large
+from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
 
 _MIN_SHARE = 1e-9
 """Shares of a flow below this are rounding errors of the solver."""
@@ -73,7 +74,7 @@ def _build(instance: FlowSplitting) -> Formulation:
     """Return the programs of all steps as one; its objective is the sum of their times."""
     from pulp import LpAffineExpression, LpProblem
 
-    view, choices = instance.view, _choice_names(instance)
+    view, choices = instance.view.fully_pinned, _choice_names(instance)
     # Lower bounds stay valid when constraints are added, and keep the coefficients near one.
     # Twelve digits undo the outward rounding of the proofs, which would clutter exported files.
     lower_bounds = [
@@ -122,6 +123,7 @@ def _build(instance: FlowSplitting) -> Formulation:
         scope = "every routing of unsplittable flows"
     elif view.limits is not None:
         scope = "every routing, including those with more subflows than `limits` allows"
+    accuracy: Accuracy = "exact" if view.limits is None else "relaxation"
     return Formulation(
         library="pulp",
         model=problem,
@@ -129,7 +131,7 @@ def _build(instance: FlowSplitting) -> Formulation:
         objective=view.objective,
         unit=view.unit,
         scale=scale,
-        accuracy="exact" if view.limits is None else "relaxation",
+        accuracy="restriction" if instance.view.may_hash else accuracy,
         scope=scope,
         decode=lambda _: _plan(view, [model.routing() for model in models]),
     )
@@ -267,4 +269,10 @@ def _choice_names(instance: FlowSplitting) -> list[tuple[Any, ...]]:
     return names
 
 
-LINEAR = Builder(build=_build, refuses=_refuses)
+def _certificate(instance: FlowSplitting) -> BoundsCertificate | None:
+    """Return the splittable bound where plans may hash flows, which the model cannot."""
+    view = instance.view
+    return certificate_for(view, simple_proofs(view)) if view.may_hash else None
+
+
+LINEAR = Builder(build=_build, refuses=_refuses, certificate=_certificate)

@@ -11,9 +11,11 @@ from planner.models.base.readable import counted
 from planner.models.flow_splitting.bounds import counting_bound
 from planner.models.flow_splitting.caveats import FULL_UTILISATION, format_percentage
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import FlowPlan
+from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, FlowPlan, uses_ecmp
+from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.plans.next_hops import next_hops
+from planner.models.flow_splitting.timing import STATED_STARTUP
 from planner.solvers.flow_splitting.baselines import tables
 from planner.solvers.flow_splitting.baselines.ecmp import is_hashed
 from planner.solvers.flow_splitting.baselines.queue_pairs import (
@@ -29,6 +31,8 @@ MAX_BASELINE_NODES = 150
 """Nodes of a graph up to which a baseline is computed."""
 MAX_GREEDY_DEMANDS = 500
 """Demands up to which greedy routing is a baseline."""
+SMALL_GAIN = ". Routes gain under 5 %, so ECMP alone (the export `nccl-env`) may be enough"
+SPRAYING = ("spraying", "adaptive")
 ON_INFINIBAND = "No export pins flows on InfiniBand; `rank_placement` orders nodes for its tables"
 
 
@@ -36,25 +40,15 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     """Return the routing, and say so if it overloads the network."""
     flows = sum(len(step.traffic) for step in instance.view.steps)
     if not is_hashed(instance.view):
-        return _on_graph(instance, flows, outcome)
-    split = outcome.metrics["split_flows"]
-    if outcome.method == "ecmp":
-        decision = f"Hash {counted(flows, 'flow')} with ECMP (one random sample)"
-    elif outcome.method == "tables":
-        decision = f"Route {counted(flows, 'flow')} by the forwarding tables"
-    elif split is None:
-        over = "the spines" if instance.view.network is None else "many paths"
-        decision = f"Spread {counted(flows, 'flow')} over {over}"
-    elif split:
-        splits = f"splitting {split:,.0f} into up to {outcome.metrics['max_parts']:.0f} subflows"
-        decision = f"Pin {counted(flows, 'flow')} to paths, {splits}"
-    else:
-        decision = f"Pin {counted(flows, 'flow')} to one path each"
+        return _on_graph(instance, plan, flows, outcome)
+    startup = (outcome.metrics.get("alpha_beta_time") or outcome.value) - outcome.value
+    startup = startup if startup > STATED_STARTUP * outcome.value else 0.0
     summary = Headline(
-        decision=decision,
-        outcome="completion time {}" + _scope(instance),
-        overview=_overview(instance, flows, outcome),
-        exports=["plan-csv"],
+        decision=_decision(instance, plan, flows, outcome),
+        outcome=f"completion time {_time_words(instance, plan, outcome, startup)}",
+        startup=startup,
+        overview=_overview(instance, plan, flows, outcome),
+        exports=["nccl-env" if uses_ecmp(plan) else "plan-csv"],
     )
     if getattr(instance.topology, "spines", None) == 0:
         return replace(summary, decision="No flow leaves its leaf, so there are no paths to choose")
@@ -72,13 +66,52 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     return replace(summary, refined=lambda: _against_ecmp(instance, plan, summary, outcome, flows))
 
 
-def _scope(instance: FlowSplitting) -> str:
-    """Return the words that tell the time of one step from that of a whole collective."""
+def _decision(instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outcome) -> str:
+    split, all_flows = outcome.metrics["split_flows"], counted(flows, "flow")
+    if uses_ecmp(plan):
+        to_ecmp = f"to ECMP with `NCCL_IB_QPS_PER_CONNECTION={plan.queue_pairs}`"
+        if not (pinned := _pinned_flows(instance, plan)):
+            return f"Leave all flows {to_ecmp}"
+        share = f"{pinned:,} of the {len(plan.flow):,} flows between leaves"
+        return f"Pin {share}, and leave the rest {to_ecmp}"
+    if outcome.method == "ecmp":
+        return f"Hash {all_flows} with ECMP"
+    if outcome.method == "tables":
+        return f"Route {all_flows} by the forwarding tables"
+    if outcome.asked in SPRAYING:
+        return f"Spray the packets of {all_flows} over all paths, at best"
+    if split is None:
+        return f"Spread {all_flows} over {'many paths' if instance.view.network else 'the spines'}"
+    if split:
+        splits = f"splitting {split:,.0f} into up to {outcome.metrics['max_parts']:.0f} subflows"
+        return f"Pin {all_flows} to paths, {splits}"
+    return f"Pin {all_flows} to one path each"
+
+
+def _pinned_flows(instance: FlowSplitting, plan: ExplicitPlan) -> int:
+    """Return how many flows have a pinned path that works."""
+    try:
+        return sum(len(step.pinned.flow) for step in forwarding(instance.view, plan))
+    except CapabilityError as error:  # A stored plan may not fit its instance.
+        raise ValueError(error) from None
+
+
+def _time_words(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, startup: float) -> str:
+    """Return `{}` for the objective, with what it covers and what it leaves out."""
+    words = "{} on average" if uses_ecmp(plan) else "{}"
+    if outcome.method == "ecmp" and not uses_ecmp(plan) and (mean := outcome.baselines.get("ecmp")):
+        words = f"{format_time(instance, mean)} on average ({{}} in the stored random sample)"
     steps = sorted({each.step for each in instance.workload.collectives if each.step is not None})
-    return f" for step {joined(list(map(str, steps)))} of the collective alone" if steps else ""
+    if steps:
+        words += f" for step {joined(list(map(str, steps)))} of the collective alone"
+    if startup:
+        words += f" plus {format_time(instance, startup)} of start-up under any routing"
+    return words
 
 
-def _overview(instance: FlowSplitting, flows: int, outcome: Outcome) -> list[tuple[str, str]]:
+def _overview(
+    instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outcome
+) -> list[tuple[str, str]]:
     """Return how many flows are split, and whether the links or the servers limit the time."""
     metrics, paths = outcome.metrics, "spread over many paths"
     if metrics["split_flows"] == 0:
@@ -95,13 +128,17 @@ def _overview(instance: FlowSplitting, flows: int, outcome: Outcome) -> list[tup
     if server_time:
         busy = format_percentage(link_time / outcome.value)
         rows.append(("fabric", f"its most loaded link is busy {busy} of the time"))
+    if uses_ecmp(plan):
+        rows.append(("bound", "assumes perfect splitting, which hashing does not reach"))
+    if instance.view.per_target and outcome.method != "ecmp":
+        rows.append(("spraying", "a fabric that sprays packets gains nothing from routes"))
     return rows
 
 
 def _against_ecmp(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome, flows: int
 ) -> Headline:
-    """Compare with tuned ECMP, and recommend that instead if the plan gains under 5 %."""
+    """Compare with tuned ECMP, and say so if the plan gains under 5 %."""
     tuning = tune_queue_pairs(instance)
     if tuning is None:
         return replace(summary, remark="The instance is too large to sample ECMP for comparison.")
@@ -111,25 +148,41 @@ def _against_ecmp(
     remark = f"NCCL's default of 1 takes {default}" if count > 1 else "That is NCCL's default"
     if tuning.limit and count == max(tuning.times):
         remark += f" ({tuning.limit})"
+    # ECMP cannot keep the user's pins.
+    is_worthwhile = instance.pin or time + summary.startup >= NEGLIGIBLE_RATIO * (
+        outcome.value + summary.startup
+    )
+    baseline = Baseline(name=name, value=time, method="ecmp_tuned")
     if instance.is_infiniband:
-        name = "random static routes on average"
+        baseline = Baseline(name="random static routes on average", value=time)
         remark = ON_INFINIBAND
-    elif (
-        time >= NEGLIGIBLE_RATIO * outcome.value or instance.pin
-    ):  # ECMP cannot keep the user's pins.
+    elif outcome.asked in SPRAYING:
+        summary = replace(summary, exports=[])
+    elif uses_ecmp(plan):
+        advice = ". Export both `frr-policy` and `nccl-env`" if is_worthwhile else SMALL_GAIN
+        baseline = replace(baseline, name=f"ECMP alone with {counted(count, 'queue pair')}")
+        if not (pinned := _pinned_flows(instance, plan)):
+            return replace(
+                summary, remark=f"No faster routes were found. NCCL's default takes {default}."
+            )
+        fallen = int((plan.spine != HASHED).sum()) - pinned
+        remark += f". The hashed flows include {fallen:,} whose pinned link is down" * (fallen > 0)
+        remark, summary = remark + advice, replace(summary, exports=["frr-policy", "nccl-env"])
+    elif is_worthwhile:
         if flows <= MAX_TRACED_FLOWS:
             sentence, export = _how_to_load(instance, plan, time)
             remark, summary = remark + sentence, replace(summary, exports=[export])
+    elif instance.view.may_hash and time > outcome.value * FULL_UTILISATION:
+        remark, summary = remark + SMALL_GAIN, replace(summary, exports=["frr-policy", "nccl-env"])
     else:
         setting = f"Set `NCCL_IB_QPS_PER_CONNECTION={count}`" if count > 1 else "Keep ECMP"
-        decision = f"{setting} instead of pinning {counted(flows, 'flow')}"
         summary = replace(
             summary,
-            decision=decision,
-            outcome="the plan takes {}" + _scope(instance),
+            decision=f"{setting} instead of pinning {counted(flows, 'flow')}",
+            outcome=f"the plan takes {_time_words(instance, plan, outcome, summary.startup)}",
             exports=["nccl-env"],
         )
-    return replace(summary, baselines=[Baseline(name=name, value=time)], remark=f"{remark}.")
+    return replace(summary, baselines=[baseline], remark=f"{remark}.")
 
 
 def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> tuple[str, str]:
@@ -141,15 +194,16 @@ def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> t
             return "", "frr-policy"
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return "", "plan-csv"
-    unsplit = replace(instance.view, splitting="whole")
-    bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
-    if ecmp_time < NEGLIGIBLE_RATIO * bound:
-        return ". Splitting needs `source-ports`; with stock NCCL, use tuned ECMP", "nccl-env"
-    advice = ". To load routes, solve with `--set workload.routes=per_target`, which may gain less"
-    return advice, "plan-csv"
+    if instance.why_not_hashed(instance.view):
+        unsplit = replace(instance.view, splitting="whole")
+        bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
+        if ecmp_time < NEGLIGIBLE_RATIO * bound:
+            return ". Splitting needs `source-ports`; with stock NCCL, use tuned ECMP", "nccl-env"
+    setting = "`--set workload.routes=per_target_or_ecmp`"
+    return f". To load routes, solve with {setting}, which may gain less", "plan-csv"
 
 
-def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline:
+def _on_graph(instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outcome) -> Headline:
     view = instance.view
     assert view.network is not None
     is_steady = instance.workload.is_steady
@@ -180,6 +234,6 @@ def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline
         baselines=baselines,
         comparative=LOWER,
         remark=remark,
-        overview=_overview(instance, flows, outcome),
+        overview=_overview(instance, plan, flows, outcome),
         exports=["plan-csv"],
     )

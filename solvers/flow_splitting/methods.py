@@ -54,7 +54,7 @@ def _with_common_refusals(method: Method) -> Method:
     A baseline may break the last three, and `rule` supports the last.
     """
     if method.proves != "baseline":
-        method = replace(method, tie_break=f"{_PACKAGE}.routed.per_target:prefer_routes")
+        method = replace(method, tie_break=f"{_PACKAGE}.routed.partial_pinning:review_routes")
     if method.name == "routing":
         return method
 

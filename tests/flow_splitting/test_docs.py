@@ -38,12 +38,20 @@ def test_worked_file_solves():
 def test_the_commented_line_of_the_template_takes_a_link_down():
     """Eight unsplit rings leave a leaf on seven uplinks, so two of them share one."""
     text = pl.new("flow_splitting")
-    failed = pl.solve(text.replace("# failed_links", "failed_links"))
+    failed = pl.solve(text.replace("# failed_links", "failed_links"), "pinned")
     assert failed.value == pytest.approx(2 * pl.solve(text).value)
 
 
+def test_on_the_rails_of_the_template_no_flow_leaves_its_leaf():
+    result = pl.solve(pl.new("flow_splitting").replace("# rails", "rails"))
+    assert result.metrics["theta"] == 0
+    assert result.headline.startswith("Keep ECMP")
+
+
 def test_ecmp_is_recommended_where_it_beats_routes_per_target():
-    result = pl.solve(pl.new("flow_splitting"), overrides={"cluster.fabrics.eth.spines": 7})
+    result = pl.solve(
+        pl.new("flow_splitting"), "pinned", overrides={"cluster.fabrics.eth.spines": 7}
+    )
     assert result.headline.startswith("Set `NCCL_IB_QPS_PER_CONNECTION=16` instead of pinning")
     assert "1.3x slower than ECMP" in result.headline
 

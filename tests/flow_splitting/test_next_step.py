@@ -19,7 +19,8 @@ def solved(changes=()):
     ("changes", "decision", "export"),
     [
         ({}, "Pin ", "frr-policy"),
-        ({SPINES: 7}, "Set `NCCL_IB_QPS", "nccl-env"),
+        ({SPINES: 7}, "Pin 56 of", "frr-policy"),
+        ({SPINES: 7, "workload.routes": "per_target"}, "Set `NCCL_IB_QPS", "nccl-env"),
         ({"cluster.pools[0].nics[0].profile": "NDR"}, "Pin ", "plan-csv"),
     ],
 )

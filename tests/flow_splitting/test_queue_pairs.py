@@ -198,7 +198,7 @@ def test_a_plan_with_several_next_hops_per_target_names_the_setting():
     flows += [{"from": f"host{n}", "to": f"host{n + 4}", "size": "5 MB"} for n in (2, 3)]
     result = pl.solve(load(FABRIC | {"nic_rate": "1 Gbit/s"}, flows=flows))
     assert result.headline.endswith(
-        "solve with `--set workload.routes=per_target`, which may gain less."
+        "solve with `--set workload.routes=per_target_or_ecmp`, which may gain less."
     )
 
 

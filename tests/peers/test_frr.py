@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 import planner as pl
-from planner.formats.flow_splitting.plans.rows import part_rows
+from planner.formats.flow_splitting.plans.rows import part_rows, traffic_rows
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
 
@@ -34,7 +34,7 @@ def solved(links, workload, **changes):
     topology = {"kind": "leaf_spine", "leaves": 4, "hosts_per_leaf": 4} | rates | links | changes
     instance = pl.load(
         {"problem": "flow_splitting", "schema_version": 1, "name": "testbed"}
-        | {"topology": topology, "workload": workload | {"routes": "per_target"}}
+        | {"topology": topology, "workload": {"routes": "per_target"} | workload}
     )
     return instance, pl.solve(instance)
 
@@ -179,6 +179,56 @@ def test_only_the_flows_of_a_failed_link_move_and_removal_restores_ecmp(job, tmp
         assert len({fabric.trace(kept[-1].source, kept[-1].target) for _ in range(30)}) > 1
         after = [fabric.vtysh(switch, "-c", "show running-config") for switch in fabric.switches]
         assert after == before
+
+
+def test_a_partly_pinned_plan_replaces_a_fully_pinned_one(tmp_path, record_figures):
+    """Four flows leave each leaf over three spines, so that one of them is hashed."""
+    workload = JOBS["ring"][1] | {"routes": "per_target_or_ecmp"}
+    instance, result = solved({"spines": 3}, workload)
+    pinned, count = pl.solve(instance, "pinned"), tune_queue_pairs(instance).count
+    rows = [row for row in traffic_rows(instance, result.plan) if "ECMP" not in row.path]
+    assert len(rows) == 12
+    with packet_fabric(instance.topology, frr=True) as fabric:
+        ecmp, tuned = (ecmp_seconds(fabric, instance, [2 * each]) for each in (1, count))
+        export(pinned, fabric, tmp_path, "frr-policy")
+        configure(fabric, fabric.switches, set_ups(tmp_path)[1])
+        apply("load", fabric, tmp_path)
+        fabric.wait_for_routes(planned_routes(fabric, list(part_rows(instance, pinned.plan))))
+        fully_pinned = ecmp_seconds(fabric, instance, [2])
+
+        export(result, fabric, tmp_path, "frr-policy")
+        apply("load", fabric, tmp_path)
+        fabric.wait_for_routes(planned_routes(fabric, rows))
+        for row in rows:
+            assert fabric.trace(row.source, row.target) == planned_links(row)
+        measured = ecmp_seconds(fabric, instance, [2 * result.plan.queue_pairs])
+    record_figures(
+        workload="ring on 3 spines, 4 flows hashed",
+        subflows=len(rows),
+        on_plan=len(rows),
+        predicted=result.value,
+        measured=measured,
+        ecmp=ecmp,
+        tuned_queue_pairs=count,
+        tuned_ecmp=tuned,
+        fully_pinned=fully_pinned,
+    )
+
+
+@pytest.mark.parametrize("format", ["frr", "frr-policy"])
+def test_plain_ecmp_clears_a_partly_pinned_plan_on_parallel_links(format, tmp_path):
+    failed = [{"leaf": "leaf0", "spine": "spine0", "links": 1}]
+    workload = JOBS["ring"][1] | {"routes": "per_target_or_ecmp"}
+    instance, result = solved(JOBS["training job"][0], workload, failed_links=failed)
+    with packet_fabric(instance.topology, frr=True) as fabric:
+        for each, pinned in ((result, 14), (pl.solve(instance, "ecmp_tuned"), 0)):
+            rows = [row for row in traffic_rows(instance, each.plan) if "ECMP" not in row.path]
+            assert len(rows) == pinned
+            export(each, fabric, tmp_path, format)
+            if format == "frr-policy":
+                configure(fabric, fabric.switches, set_ups(tmp_path)[1])
+            apply("load", fabric, tmp_path)
+            fabric.wait_for_routes(planned_routes(fabric, rows))
 
 
 def test_a_second_export_leaves_nothing_of_the_first(tmp_path):

@@ -12,8 +12,14 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
 from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, FlowPlan
+from planner.models.flow_splitting.plan import (
+    AggregatedArcsPlan,
+    ExplicitPathsPlan,
+    FlowPlan,
+    uses_ecmp,
+)
 from planner.models.flow_splitting.plans.graph_plans import plan_of_step
+from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.view import View
@@ -35,6 +41,8 @@ BAND = 1.02
 """Links whose fair shares are within this factor are saturated together."""
 MAX_SIMULATED_FLOWS = 300_000
 """Flows of the largest step that is simulated."""
+MAX_HASH_SAMPLES, HASH_SAMPLE_WORK = 32, 4_000
+"""Most samples of ECMP that are simulated, and the subflows of all of them together."""
 TIE = 1 + 1e-9
 SHARE_TIE = 1 + 1e-12
 
@@ -137,7 +145,9 @@ def _banded_rates(links: IntArray, rate: FloatArray) -> FloatArray:
     return speed
 
 
-def step_simulations(instance: FlowSplitting, plan: FlowPlan) -> list[FluidSimulation]:
+def step_simulations(
+    instance: FlowSplitting, plan: FlowPlan, sample: int = 0
+) -> list[FluidSimulation]:
     """Return a simulation for each step of a valid plan; `CapabilityError` if unsupported."""
     view, topology = instance.view, instance.topology
     if isinstance(plan, AggregatedArcsPlan) or instance.workload.is_steady:
@@ -149,13 +159,18 @@ def step_simulations(instance: FlowSplitting, plan: FlowPlan) -> list[FluidSimul
     if isinstance(plan, ExplicitPathsPlan):
         return [_on_graph(view, plan, step) for step in range(len(view.steps))]
     assert view.fabric is not None
+    if uses_ecmp(plan):
+        steps = [(each.routes, each.sample(sample)) for each in forwarding(view, plan)]
+    else:
+        listed = [(Routes(view.fabric, each.flows), each) for each in list_subflows(view, plan)]
+        steps = [(routes, each.routed(routes)) for routes, each in listed]
     server_rate = scale_up if np.isfinite(scale_up := scale_up_rate(topology)) else None
     simulations = []
-    for subflows in list_subflows(view, plan):
-        flows, routes = subflows.flows, Routes(view.fabric, subflows.flows)
+    for routes, subflows in steps:
+        flows = routes.flows
         local = np.setdiff1d(np.arange(len(flows)), routes.routed)
         flow, rate = np.append(subflows.flow, local), routes.rate
-        links = routes.links(flow, np.append(subflows.routed(routes).route, np.zeros_like(local)))
+        links = routes.links(flow, np.append(subflows.route, np.zeros_like(local)))
         for hosts, limit in ((flows.nics, view.fabric.nic_rates), (flows.scale_up(), server_rate)):
             for host in hosts if limit is not None else ():
                 links = np.vstack([links, np.where(host < 0, 0, len(rate) + host)[flow]])
@@ -164,6 +179,14 @@ def step_simulations(instance: FlowSplitting, plan: FlowPlan) -> list[FluidSimul
             FluidSimulation(flow, np.append(subflows.size, flows.size[local]), links, rate)
         )
     return simulations
+
+
+def simulated_samples(view: View, plan: FlowPlan) -> range:
+    """Return the samples of the hash over which the simulated times of a plan are averaged."""
+    if not uses_ecmp(plan):
+        return range(1)
+    subflows = sum(len(step.sample(0).flow) for step in forwarding(view, plan))
+    return range(min(1 + HASH_SAMPLE_WORK // (1 + subflows), MAX_HASH_SAMPLES))
 
 
 def _on_graph(view: View, plan: ExplicitPathsPlan, step: int) -> FluidSimulation:
@@ -186,7 +209,21 @@ def _on_graph(view: View, plan: ExplicitPathsPlan, step: int) -> FluidSimulation
 
 def fluid_metrics(instance: FlowSplitting, plan: FlowPlan) -> dict[str, Metric]:
     """Return the simulated times of the plan, its flows and its jobs."""
-    steps, simulations = instance.view.steps, step_simulations(instance, plan)
+    samples = [
+        _sample_metrics(instance, step_simulations(instance, plan, sample))
+        for sample in simulated_samples(instance.view, plan)
+    ]
+    rates = {str(each.pop("fluid_rates")) for each in samples}
+    means = {
+        name: np.array([x[name] for x in samples]).mean(axis=0).tolist() for name in samples[0]
+    }
+    return means | {"fluid_rates": "batched" if "batched" in rates else "exact"}
+
+
+def _sample_metrics(
+    instance: FlowSplitting, simulations: list[FluidSimulation]
+) -> dict[str, Metric]:
+    steps = instance.view.steps
     ends = [each.ends(np.arange(len(each.flow))) for each in simulations]
     total = sum(
         step.repeat * max(float(end.max()), step.scale_up_time)

@@ -37,6 +37,8 @@ class StepOutcome:
     busiest: BusiestLink
     parts: SubflowCounts
     violations: tuple[Violation, ...] = ()
+    mean_time: float | None = None
+    """With hashed flows, the mean of the larger of link time and NIC time."""
 
 
 class EvaluationContext:
@@ -45,7 +47,7 @@ class EvaluationContext:
     def __init__(self, instance: FlowSplitting) -> None:
         self.view = instance.view
         self.steps = self.view.steps
-        self.splitting = self.view.splitting
+        self.splitting = "whole" if self.view.per_target else self.view.splitting
         self.labels = Labels(instance)
         steady = instance.workload.is_steady
         self.unit = "1" if instance.is_normalised else "B/s" if steady else "B"

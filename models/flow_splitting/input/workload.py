@@ -133,15 +133,32 @@ class Limits(Record):
     """Most subflows per flow, like `NCCL_IB_QPS_PER_CONNECTION`."""
 
 
+class Startup(Record):
+    """The start-up costs of NCCL's collectives."""
+
+    ring_step: Duration
+    """Time of one step of a ring, from a rank to the next."""
+    network_step: Duration
+    """Time of one level of a tree between servers, or of one exchange of halving-doubling."""
+    tree_efficiency: Annotated[float, Field(ge=0.001, le=1)]
+    """Bandwidth of a tree on small messages, as a share of a ring's peak."""
+
+
+NCCL_STARTUP = Startup.model_construct(ring_step=3.4e-6, network_step=40e-6, tree_efficiency=0.3)
+"""The step of a ring is the latency that NCCL's tuner assumes for NVLink with the protocol Simple.
+The other two are fitted to published times by the benchmark `collective_accuracy`."""
+
+
 class Workload(Record):
     """Exactly one of `flows`, `flow_table`, `demands`, `collective`, `training` and `jobs`."""
 
     splitting: Literal["free", "equal", "whole"] = "free"
     """`free`: subflows of any size. `equal`: subflows of equal size, on different paths. `whole`:
     unsplittable flows (single-path routing)."""
-    routes: Literal["per_flow", "per_target"] = "per_flow"
+    routes: Literal["per_flow", "per_target", "per_target_or_ecmp"] = "per_flow"
     """`per_target`: a switch has one next hop for each target NIC, in all steps and jobs, so that
-    the plan can be loaded as routes. Flows are then unsplittable, whatever `splitting` is."""
+    the plan can be loaded as routes. Flows are then unsplittable, whatever `splitting` is.
+    `per_target_or_ecmp` may also leave targets to ECMP; the time is then a mean over hashes."""
     flows: tuple[Flow, ...] = ()
     """Single messages."""
     flow_table: Sidecar | None = None
@@ -162,6 +179,10 @@ class Workload(Record):
     """Whether to simulate flow completion times under max-min fair sharing."""
     software_overhead: Duration = 0.0
     """Start-up time of every step in addition to link latency; affects only `alpha_beta_time`."""
+    startup: Startup | None = None
+    """Start-up costs of a `collective` for which neither `latency` nor `software_overhead` is
+    given; they affect only `alpha_beta_time`. The default is fitted to published times of NCCL,
+    and results stored without it have none."""
     gpus_per_nic: Annotated[float, Field(gt=0, le=1024)] = 1.0
     """Ranks of a collective that share each host, unless it has a `stride` above 1. With
     `schema_version: 2`, it is derived from the `cluster`."""

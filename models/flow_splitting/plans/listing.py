@@ -25,6 +25,7 @@ from planner.models.flow_splitting.plan import (
     Rule,
     RulePlan,
     TieredPlan,
+    uses_ecmp,
 )
 from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.traffic import (
@@ -79,6 +80,11 @@ def list_subflows(view: View, plan: FabricPlan) -> list[ListedSubflows]:
         raise CapabilityError("this is a plan for a leaf-spine fabric, and the instance a graph")
     if list(shape_violations(plan)):
         raise CapabilityError("the columns of the plan do not fit together; evaluate it first")
+    if uses_ecmp(plan):
+        raise CapabilityError(
+            "the plan leaves flows to ECMP, so they have no fixed path; "
+            "to pin all of them, solve with `--set workload.routes=per_target`"
+        )
     fabric = view.fabric
     flows = [listed_flows(step) for step in view.steps]
     if isinstance(plan, ExplicitPlan):

@@ -7,7 +7,7 @@ from numpy.typing import ArrayLike
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.plan import RulePlan
+from planner.models.flow_splitting.plan import RulePlan, pinned_part, uses_ecmp
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.routes import NO_PATH, Routes
 from planner.models.flow_splitting.view import View
@@ -55,14 +55,14 @@ def is_mod_k(plan: FabricPlan) -> bool:
 
 
 def next_hops(view: View, plan: FabricPlan) -> NextHops:
-    """Return the next hops of a valid plan over all steps and jobs.
+    """Return the pinned next hops of a valid plan over all steps and jobs.
 
     Raises `CapabilityError` for graphs, fat-trees, and steps with too many flows to list.
     """
     if view.fabric is None or view.fabric.core is not None:
         raise CapabilityError("routes per target need a leaf-spine fabric with two tiers")
     tail, pairs = link_tails(Routes(view.fabric)), []
-    for subflows in list_subflows(view, plan):
+    for subflows in list_subflows(view, pinned_part(plan) if uses_ecmp(plan) else plan):
         routes = Routes(view.fabric, subflows.flows)
         links = routes.links(subflows.flow, subflows.routed(routes).route)
         pairs.append((targets(routes)[subflows.flow] * len(tail) + links)[links > NO_PATH])

@@ -12,6 +12,9 @@ from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.plan import (
+    HASHED,
+    HASHED_NAME,
+    MAX_QUEUE_PAIRS,
     AggregatedArcsPlan,
     AggregatedPlan,
     ExplicitPathsPlan,
@@ -52,12 +55,27 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
     for field, column in (("up_lane", "uplink"), ("down_lane", "downlink")):
         if column in table:
             subflows[field] = table.integers(column)
+    if "queue pairs" in table or (view.may_hash and HASHED_NAME in table.texts("spine")):
+        subflows["spine"] = table.positions("spine", [HASHED_NAME, *labels.spines]) + HASHED
+        return ExplicitPlan.model_validate(
+            {**subflows, "size": size, "queue_pairs": _queue_pairs(table)}
+        )
     if "path" not in table:
         subflows["spine"] = table.positions("spine", labels.spines)
         return ExplicitPlan.model_validate(_merge_duplicates(subflows, size))
     subflows["spine"], subflows["core"] = _switches(table, labels)
     _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
     return TieredPlan.model_validate(_merge_duplicates(subflows, size))
+
+
+def _queue_pairs(table: EditedTable) -> int:
+    """Return the queue pairs per connection, which NCCL sets for a whole job."""
+    counts = table.integers("queue pairs").tolist()
+    for row, count in enumerate(counts):
+        if count != counts[0] or not 1 <= count <= MAX_QUEUE_PAIRS:
+            fix = f"Write the same number from 1 to {MAX_QUEUE_PAIRS} in every row."
+            raise table.error(row, "queue pairs", f"this flow cannot have {count}", fix)
+    return int(max(counts, default=0))
 
 
 def _merge_duplicates(

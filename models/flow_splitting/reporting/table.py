@@ -13,6 +13,8 @@ from planner.models.flow_splitting.evaluation.rules import rule_spines
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.plan import (
+    HASHED,
+    HASHED_NAME,
     AggregatedArcsPlan,
     AggregatedPlan,
     ExplicitPathsPlan,
@@ -68,7 +70,11 @@ def _explicit_rows(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) 
     def make(rows: IntArray) -> list[Column]:
         columns = _flow_columns(instance, labels, plan.step[rows], plan.flow[rows])
         columns.append(Column("size", plan.size[rows], size_unit(instance)))
-        columns.append(Column("spine", pick(labels.spines, plan.spine[rows])))
+        spines = pick(labels.spines, plan.spine[rows])
+        if plan.queue_pairs:
+            spines = np.where(plan.spine[rows] == HASHED, HASHED_NAME, spines)
+            columns.append(Column("queue pairs", np.full(len(rows), plan.queue_pairs)))
+        columns.append(Column("spine", spines))
         lanes = (("uplink", plan.up_lane), ("downlink", plan.down_lane))
         fabric = instance.view.fabric
         if isinstance(plan, TieredPlan) and fabric is not None:

@@ -21,7 +21,7 @@ def find_issues(
     """Yield every validation error of a topology and its workload."""
     issues = list(check_topology(topology))
     yield from issues
-    if workload.routes == "per_target" and topology.kind != "leaf_spine":
+    if workload.routes != "per_flow" and topology.kind != "leaf_spine":
         message = f"routes per target need a `leaf_spine` topology, and this is a `{topology.kind}`"
         fix = "Remove `routes`, or describe the fabric (or one pod of it) as a `leaf_spine`."
         yield Issue(code="out-of-range", loc=("workload", "routes"), message=message, fix=fix)

@@ -53,8 +53,8 @@ def command(
     Each method gets the same limits, and each plan is compared with the best bound that any of them
     proved. Randomised methods show the mean and the 5th and 95th percentiles of their samples.
 
-    For a flow_splitting instance with forwarding tables or a training job, the default rows are
-    tables, ecmp, pinned (one planned path per flow) and adaptive (ideal adaptive routing).
+    For a collective or a training job, flow_splitting compares the routing schemes: ECMP, tuned
+    ECMP, Ethereal, planned routes and packet spraying.
     """
     import planner as pl
     from planner.cli.progress import progress as reporting

@@ -13,10 +13,9 @@ def command(*, problem: str, as_json: bool) -> None:
     a `heuristic` or `baseline` returns only a plan. `auto` chooses by size and structure,
     and continues with further methods while a gap and time remain.
     """
-    import planner as pl
     from planner.catalog import get
 
-    found = pl.methods(problem)
+    found = get(problem).choices()
     if as_json:
         show.document(
             [

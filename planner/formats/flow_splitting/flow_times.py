@@ -25,20 +25,21 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     """Write the table, in seconds or normalised; `rates` is as the metric `fluid_rates`."""
     import numpy as np
 
-    from planner.models.flow_splitting.evaluation.fluid import step_simulations
+    from planner.models.flow_splitting.evaluation.fluid import simulated_samples, step_simulations
     from planner.models.flow_splitting.evaluation.labels import Labels
     from planner.models.flow_splitting.plan import PLANS
 
     if not isinstance(result.plan, PLANS) or result.violations:
         raise CapabilityError("the result has no feasible plan")
     labels, rows = Labels(instance), []
-    for step, shared in enumerate(step_simulations(instance, result.plan)):
+    numbers = simulated_samples(instance.view, result.plan)
+    samples = [step_simulations(instance, result.plan, number) for number in numbers]
+    for step, simulations in enumerate(zip(*samples, strict=True)):
         flows = instance.view.steps[step].flows
-        for flow, end in enumerate(shared.ends(np.arange(len(shared.flow))).tolist()):
-            name, rates = (
-                flows.names[flow] if flows.names else "",
-                "exact" if shared.is_exact else "batched",
-            )
+        ends = np.mean([each.ends(np.arange(len(each.flow))) for each in simulations], axis=0)
+        rates = "exact" if all(each.is_exact for each in simulations) else "batched"
+        for flow, end in enumerate(ends.tolist()):
+            name = flows.names[flow] if flows.names else ""
             rows.append((step, flow, name, labels.flow_ends(flows, flow), end, rates))
     is_in_seconds = not (instance.is_normalised or instance.workload.is_steady)
     head = ("step", "flow", "name", "ends", "time", "rates")

@@ -1,5 +1,6 @@
 """The queue pairs of a plan as a connection matrix of htsim, which chooses their paths itself."""
 
+import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -30,9 +31,9 @@ FORMAT = Format(
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
     """Write the matrix; flows below one leaf are in it, and equal steps follow one another."""
     from planner.formats.flow_splitting.fabrics.htsim_cm import MOST_CONNECTIONS
-    from planner.formats.flow_splitting.plans.rows import queue_pairs
+    from planner.formats.flow_splitting.plans.rows import traffic_rows, whole_bytes
 
-    steps, rows = instance.view.steps, queue_pairs(instance, result.plan)
+    steps, rows = instance.view.steps, whole_bytes(traffic_rows(instance, result.plan))
     fabric = instance.view.fabric
     if fabric is None or instance.is_normalised or getattr(instance.topology, "rails", None):
         raise CapabilityError(
@@ -65,4 +66,8 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
         f"trigger id {at} barrier count {len(sent)}" for at, sent in enumerate(rounds[:-1], 1)
     ]
     head = f"Nodes {len(fabric.host_leaf)}\nConnections {count}\nTriggers {len(rounds) - 1}\n"
+    logging.getLogger(__name__).warning(
+        "This is the traffic, not the plan: the file has no paths and no topology. htsim routes it "
+        "by its own settings, so its time is not the plan's."
+    )
     return write_file(path, head + "\n".join(lines) + "\n")

@@ -1,4 +1,4 @@
-"""The load of every link under a plan, step by step.
+"""The load of every link under a plan, step by step; hashed flows count with their mean.
 
 `rate` is in bytes per second. `load` is in bytes, so `load_over_rate` is a time in seconds; for
 steady traffic it is in bytes per second, and the ratio is the utilisation. The last two columns

@@ -1,10 +1,10 @@
 """The NCCL environment variables that make ECMP fastest, with the predicted times.
 
-Stock NCCL chooses no paths, so these variables do not carry out a plan. ECMP is sampled with 1, 2,
-4, 8 and 16 queue pairs per connection, and the smallest count within 5 % of the best mean is
-written. A ring has two connections per NIC, and other flows one; NCCL may open more. Each message
-is split equally over the queue pairs, but not into less than a packet of 4,096 bytes. On
-InfiniBand the count changes no static route, and no variable is set.
+ECMP is sampled with 1, 2, 4, 8 and 16 queue pairs per connection. A plan that hashes flows has its
+own count; otherwise the smallest one within 5 % of the best mean is written. A ring has two
+connections per NIC, and other flows one; NCCL may open more. Each message is split equally over the
+queue pairs, but not into less than a packet of 4,096 bytes. On InfiniBand the count changes no
+static route, and no variable is set.
 """
 
 from pathlib import Path
@@ -44,16 +44,18 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
 
 def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
+    from planner.models.flow_splitting.plan import uses_ecmp
     from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
 
     tuning = tune_queue_pairs(instance)
     if tuning is None:
         message = "ECMP cannot be sampled: it needs flows with sizes and paths, and not too many"
         raise CapabilityError(f"{message}. Give a graph `hosts`, or plan a part of the workload")
+    chosen = result.plan.queue_pairs if uses_ecmp(result.plan) else tuning.count
     lines = ["# Predicted time under ECMP by queue pairs: mean (5th to 95th percentile)"]
     for count, spread in tuning.times.items():
         mean, low, high = (format_time(instance, t) for t in (spread.mean, spread.p5, spread.p95))
-        note = ", NCCL's default" * (count == 1) + ", set below" * (count == tuning.count)
+        note = ", NCCL's default" * (count == 1) + ", set below" * (count == chosen)
         lines.append(
             f"# {count:>3}: {mean} ({low} to {high}; {counted(spread.draws, 'sample')}){note}"
         )
@@ -61,11 +63,14 @@ def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
         lines.append(f"# No higher count: {tuning.limit}.")
     if result.value is not None and result.method != "ecmp":
         plan = format_time(instance, result.value)
-        lines.append(f"# The plan takes {plan}, but stock NCCL cannot choose its paths.")
+        how = ", but stock NCCL cannot choose its paths"
+        if instance.view.per_target:
+            how = " with these variables and the export `frr-policy`"
+        lines.append(f"# The plan takes {plan}{how}.")
     return [
         *lines,
-        f"export NCCL_IB_QPS_PER_CONNECTION={tuning.count}",
+        f"export NCCL_IB_QPS_PER_CONNECTION={chosen}",
         "# 1 splits each message equally, as predicted, but adds latency to small messages.",
         "# 0 sends whole messages in turn, and needs many in flight to use all queue pairs.",
-        f"export NCCL_IB_SPLIT_DATA_ON_QPS={int(tuning.count > 1)}",
+        f"export NCCL_IB_SPLIT_DATA_ON_QPS={int(chosen > 1)}",
     ]

@@ -1,7 +1,8 @@
 """One line per subflow: its flow, size and path.
 
 Aggregated plans are expanded flow by flow, with the same splits as in the evaluation. A rule
-that covers billions of flows is too large to expand; export it as `plan-json`.
+that covers billions of flows is too large to expand; export it as `plan-json`. A hashed flow has
+one line per queue pair, with `ECMP` in place of the spine.
 """
 
 from pathlib import Path
@@ -29,9 +30,9 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
     Traffic that stays below its leaf takes no path and has no line.
     """
-    from planner.formats.flow_splitting.plans.rows import part_rows, size_column
+    from planner.formats.flow_splitting.plans.rows import size_column, traffic_rows
 
-    rows = part_rows(instance, result.plan)
+    rows = traffic_rows(instance, result.plan)
     head = ("step", "flow", "name", "part", size_column(instance), "from", "to", "path")
     cells = ((*row[:7], ">".join(row.path)) for row in rows)
     return write_csv(path, head, cells)

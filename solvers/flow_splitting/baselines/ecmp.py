@@ -4,27 +4,36 @@ The plan is the first sample, and the statistics cover all samples. The option `
 each flow into equal subflows that are hashed independently (as MP-RDMA does). Fabrics and graphs
 with hosts are hashed. On other graphs, every node splits traffic equally over its next hops on
 minimum-hop paths. Theta is the time of a step's busiest link: its load divided by its rate.
+
+Under `routes: per_target_or_ecmp`, the plan instead pins nothing, and its objective is the mean.
 """
 
 import functools
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
+from planner.models.base.evaluation import PlanWarning
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, ExplicitPlan
+from planner.models.flow_splitting.plan import (
+    MAX_QUEUE_PAIRS,
+    ExplicitPathsPlan,
+    ExplicitPlan,
+)
 from planner.models.flow_splitting.plans.graph_plans import join_steps
-from planner.models.flow_splitting.proofs.metric import distances
+from planner.models.flow_splitting.plans.hashing import all_hashed, link_times, sample_count
 from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import Flows, PerFlow, Step, count_of
+from planner.models.flow_splitting.traffic import PerFlow, Step, count_of
 from planner.models.flow_splitting.view import View
-from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run, Spread
+from planner.solvers.flow_splitting.baselines.equal_split import hop_count_plan
 from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
 from planner.solvers.flow_splitting.core.answer import (
     answer_for,
@@ -260,6 +269,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         subflows = [pieces * connections for connections in nccl_connections(instance)]
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
+    if (hashed := as_plan(instance, run.options)) is not None:
+        return hashed_answer(instance, hashed)
     if view.network is not None and not is_hashed(view):
         split, utilisation = hop_count_plan(view.network, view.steps[0].flows)
         return answer_for(instance, split, simple_proofs(view), objective=utilisation)
@@ -289,7 +300,38 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         statistics=statistics(instance, thetas, run.seed),
         stopped_by=stopped_by,
         deterministic=stopped_by is None,
+        warnings=() if run.options.keys() & {"queue_pairs", "subflows"} else _warnings(instance),
     )
+
+
+def as_plan(instance: FlowSplitting, options: Mapping[str, Any]) -> ExplicitPlan | None:
+    """Return the plan that pins nothing, if the instance allows it and the options fit it."""
+    count = count_option(Run(options=options), "queue_pairs", 1)
+    most = min(MAX_QUEUE_PAIRS, instance.limits.parts_per_flow or count)
+    if not instance.view.may_hash or options.keys() & {"draws", "subflows"} or count > most:
+        return None
+    plan = all_hashed(instance.view, count)
+    return plan if sample_count(instance.view, plan) else None
+
+
+def hashed_answer(instance: FlowSplitting, plan: ExplicitPlan) -> Answer:
+    """Return a plan that leaves flows to ECMP, with its mean time and the spread of the samples."""
+    spread = statistics(instance, link_times(instance.view, plan), seed=0)["completion_time"]
+    proofs, spreads = simple_proofs(instance.view), {"completion_time": spread}
+    return answer_for(instance, plan, proofs, objective=spread.mean, statistics=spreads)
+
+
+def _warnings(instance: FlowSplitting) -> tuple[PlanWarning, ...]:
+    if all(np.max(connections) == 1 for connections in nccl_connections(instance)):
+        return ()
+    fix = "give the option `queue_pairs=1`"
+    if instance.topology.kind == "leaf_spine":
+        fix = f"write `routes: per_target_or_ecmp`, or {fix}"
+    message = (
+        "Each flow is hashed once, but NCCL opens several connections, which is faster. "
+        f"To count them, {fix}."
+    )
+    return (PlanWarning(code="ecmp-single-connection", field="workload.routes", message=message),)
 
 
 def count_option(run: Run, name: str, default: int) -> int:
@@ -350,36 +392,3 @@ def _spread(values: FloatArray, seed: int) -> Spread:
         draws=len(values),
         seed=seed,
     )
-
-
-def hop_count_plan(network: ArcNetwork, flows: Flows) -> tuple[AggregatedArcsPlan, float]:
-    """Return the traffic of each source on each arc and the highest arc utilisation.
-
-    Parallel arcs are separate next hops. Every target is reachable.
-    """
-    hops = distances(network, np.arange(network.nodes), np.ones(len(network.rate)))
-    amount = np.zeros((len(network.rate), network.nodes))
-    for target in np.unique(flows.target[flows.crosses]).tolist():
-        to_target = flows.crosses[flows.target[flows.crosses] == target]
-        _add_target(network, hops[:, target], flows, to_target, amount)
-    arc, source = np.nonzero(amount)
-    plan = AggregatedArcsPlan(source=source, arc=arc, size=amount[arc, source])
-    load = amount.sum(axis=1)
-    return plan, float((load / network.rate).max(initial=0.0))
-
-
-def _add_target(
-    network: ArcNetwork, hops: FloatArray, flows: Flows, flow: IntArray, amount: FloatArray
-) -> None:
-    """Add the traffic to one target, `hops` away from each node, to `amount[arc, source]`."""
-    sources, column = np.unique(flows.source[flow], return_inverse=True)
-    inflow = np.zeros((network.nodes, len(sources)))
-    np.add.at(inflow, (flows.source[flow], column), flows.size[flow])
-    is_next = hops[network.tail] == hops[network.head] + 1
-    choices = np.bincount(network.tail[is_next], minlength=network.nodes)
-    for distance in range(int(hops[sources].max()), 0, -1):
-        arc = np.flatnonzero(is_next & (hops[network.tail] == distance))
-        tail = network.tail[arc]
-        share = inflow[tail] / choices[tail, None]
-        np.add.at(inflow, network.head[arc], share)
-        amount[arc[:, None], sources] += share

@@ -7,6 +7,7 @@ import numpy as np
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run, Spread
 from planner.solvers.flow_splitting.baselines import ecmp
@@ -50,24 +51,24 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
         return None
     connections = ecmp.nccl_connections(instance)
     steps = list(zip((ecmp.Sampler(view, step) for step in view.steps), connections, strict=True))
-    largest_flow = max(np.max(step.traffic.size, initial=0.0) for step in view.steps)
-    message = largest_flow / max(np.max(per_flow) for per_flow in connections)
+    counts, limit = usable_counts(instance)
+    has_few_flows = sum(len(step.traffic) for step in view.steps) <= SAMPLING_WORK // MIN_SAMPLES
     run = Run()
     times: dict[int, Spread] = {}
-    limit, spent = "", 0
-    for count in QUEUE_PAIR_COUNTS[:1] if instance.is_infiniband else QUEUE_PAIR_COUNTS:
+    spent = 0
+    for count in counts:
         work = sum(sampler.work(count * per_flow) for sampler, per_flow in steps)
         min_draws = min(FEW_SAMPLES, EXTENDED_WORK // work) or 1
         draws = min(max(min_draws, USUAL_WORK // work), ecmp.DRAWS)
         spent += draws * work
         if spent > MAX_WORK:
             limit = "there are too many flows to sample more"
-        elif count > (instance.limits.parts_per_flow or count):
-            limit = "`limits.parts_per_flow` allows no more"
-        elif count > 1 and not instance.is_normalised and message / count < PACKET_BYTES:
-            limit = "more would split messages into less than a packet"
-        if limit:
             break
+        # The samples of the method `ecmp` give the same time as that, but are slow on many flows.
+        plan = ecmp.as_plan(instance, {"queue_pairs": count}) if has_few_flows else None
+        if plan is not None and sample_count(view, plan) > MIN_SAMPLES:
+            times[count] = ecmp.hashed_answer(instance, plan).statistics["completion_time"]
+            continue
         rng = run.rng("ecmp")
         thetas = [sampler.times(count * per_flow, draws, rng) for sampler, per_flow in steps]
         times[count] = ecmp.statistics(instance, np.transpose(thetas), run.seed)["completion_time"]
@@ -77,6 +78,21 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     return Tuning(
         times, min(n for n, time in times.items() if time.mean <= NEGLIGIBLE_RATIO * best), limit
     )
+
+
+def usable_counts(instance: FlowSplitting) -> tuple[tuple[int, ...], str]:
+    """Return the counts of queue pairs worth trying, and why there are no larger ones."""
+    if instance.is_infiniband:
+        return QUEUE_PAIR_COUNTS[:1], ""
+    steps = instance.view.steps
+    largest_flow = max(np.max(step.traffic.size, initial=0.0) for step in steps)
+    message = largest_flow / max(np.max(step.connections) for step in steps)
+    for at, count in enumerate(QUEUE_PAIR_COUNTS):
+        if count > (instance.limits.parts_per_flow or count):
+            return QUEUE_PAIR_COUNTS[:at], "`limits.parts_per_flow` allows no more"
+        if count > 1 and not instance.is_normalised and message / count < PACKET_BYTES:
+            return QUEUE_PAIR_COUNTS[:at], "more would split messages into less than a packet"
+    return QUEUE_PAIR_COUNTS, ""
 
 
 def format_time(instance: FlowSplitting, time: float) -> str:

@@ -2,6 +2,7 @@
 
 from planner.models.flow_splitting.evaluation.fluid import MAX_SIMULATED_FLOWS
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plans.hashing import SAMPLING_WORK
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer
 
@@ -43,5 +44,7 @@ def verification_seconds(instance: FlowSplitting, answer: Answer) -> float:
         if len(step.traffic) <= MAX_SIMULATED_FLOWS
     )
     subflows *= 2 if instance.view.per_target else 1  # The next hops are compared as well.
+    if instance.view.may_hash:  # A sampled subflow costs about a tenth of a listed one.
+        subflows += SAMPLING_WORK // 10
     simulations = 2 if workload.jobs else int(workload.fluid)
     return SECONDS_PER_SUBFLOW * subflows + SECONDS_PER_SIMULATED_FLOW * simulated * simulations

@@ -91,17 +91,21 @@ class DestinationRoutingSearch:
         self.entries = np.nonzero(self.size)
         self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
         self.repeat = np.array([step.repeat for step in view.steps])
-        self.bound = np.array([proof.value for proof in simple_proofs(view)])
+        self.bound = np.array([proof.value for proof in simple_proofs(view.fully_pinned)])
         self.best, self.times = self.first, np.full(len(steps), np.inf)
         self._start_mod_k()
 
     def solve(self) -> Answer:
         """Search locally, and solve small instances exactly if a gap remains."""
-        answer = self.improve()
+        self.improve()
+        return self.finish()
+
+    def finish(self) -> Answer:
+        """Close the gap of a small instance with CP-SAT."""
         if self._is_open() and len(self.first) * self.routes.count <= MAX_CPSAT_CHOICES:
             return self._solve_cpsat()
         reason = self.run.stopping() or (None if self.rounds else "time")
-        return replace(answer, stopped_by=reason if self._is_open() else None)
+        return replace(self.answer(), stopped_by=reason if self._is_open() else None)
 
     def improve(self) -> Answer:
         """Run the heuristics for as long as a gap and time remain."""
@@ -112,7 +116,7 @@ class DestinationRoutingSearch:
         return self.answer()
 
     def answer(self) -> Answer:
-        """Return the best plan, with the bounds of unsplittable flows."""
+        """Return the best plan, with the closed-form bounds."""
         routed = self.routes.routed
         size = self.routes.flows.size
         time = float(self.repeat @ self.times)

@@ -25,6 +25,7 @@ from planner.solvers.flow_splitting.core.answer import is_infeasible, unreachabl
 from planner.solvers.flow_splitting.core.fabric_state import FabricState
 from planner.solvers.flow_splitting.core.search_state import bound_by_enumeration
 from planner.solvers.flow_splitting.core.subflows import no_subflows
+from planner.solvers.flow_splitting.routed import partial_pinning
 from planner.solvers.flow_splitting.routed.construction import (
     FIT_FACTOR,
     colour_routes,
@@ -103,6 +104,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the fastest plan found, with few subflows, and its bounds."""
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
+    if instance.view.may_hash:
+        return partial_pinning.solve(instance, run)
     if instance.view.per_target:
         return DestinationRoutingSearch(instance.view, run).solve()
     search = RoutingState.start_search(instance.view, run)

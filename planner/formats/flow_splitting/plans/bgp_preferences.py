@@ -78,7 +78,7 @@ def write(result: Result, instance: FlowSplitting, path: Path, options: Options)
     routers = _routers(sorted(switches), options)
     logging.getLogger(__name__).warning("%s", "\n".join([*notes, *OUTAGE_WARNING]))
     lists = [prefixes for pins in switches.values() for prefixes in pins.prefixes.values()]
-    versions = sorted({prefix.version for prefixes in lists for prefix in prefixes})
+    versions = sorted({prefix.version for prefixes in lists for prefix in prefixes} or IP_KEYWORD)
     files = {path: _comments([*OUTAGE_WARNING, *notes])}
     for switch, pins in switches.items():
         remove, load = _attached_maps(pins, routers[switch], versions)

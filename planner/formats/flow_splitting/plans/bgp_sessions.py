@@ -15,6 +15,7 @@ from planner.loading.words import choices
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import uses_ecmp
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.plans.next_hops import NextHops, next_hops
 from planner.models.flow_splitting.routes import Routes
@@ -48,11 +49,13 @@ def checked_hops(result: Result, instance: FlowSplitting) -> NextHops:
     if not (fabric and isinstance(plan, FabricPlan) and result.value) or result.violations:
         raise CapabilityError("routes need a feasible plan for a leaf-spine fabric")
     hops = next_hops(instance.view, plan)
-    if not len(hops.target) or hops.target.max() >= len(labels.hosts):
+    # Plain ECMP has files too, which clear the routes of an earlier plan.
+    is_empty = not len(hops.target) and not uses_ecmp(plan)
+    if is_empty or (hops.target >= len(labels.hosts)).any():
         raise CapabilityError("routes need flows that cross the fabric and end at hosts")
     if len(hops.conflicts):
         message = f"a switch has two next hops for `{labels.hosts[hops.target[hops.conflicts[0]]]}`"
-        raise CapabilityError(f"{message}; solve with `--set workload.routes=per_target`")
+        raise CapabilityError(f"{message}; solve with `--set workload.routes=per_target_or_ecmp`")
     return hops
 
 

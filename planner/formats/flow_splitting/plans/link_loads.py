@@ -8,6 +8,7 @@ import numpy as np
 from planner.formats.flow_splitting.plans.decompose import list_paths
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
+from planner.models.flow_splitting.evaluation.hashed import expected_loads
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.evaluation.loads import Loads, shared_loads, subflow_loads
 from planner.models.flow_splitting.evaluation.rules import rule_loads, why_inapplicable
@@ -17,7 +18,9 @@ from planner.models.flow_splitting.plan import (
     AggregatedPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
+    uses_ecmp,
 )
+from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows, step_entries
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.view import View
@@ -27,6 +30,8 @@ def fabric_loads(view: View, plan: FabricPlan) -> list[Loads]:
     """Return the loads of every step; raises `CapabilityError` for plans that do not fit."""
     if view.fabric is None:
         raise CapabilityError("this is a plan for a leaf-spine fabric, and the instance a graph")
+    if uses_ecmp(plan):
+        return [expected_loads(step) for step in forwarding(view, plan)]
     fabric, steps = view.fabric, view.steps
     loads = []
     if isinstance(plan, ExplicitPlan):

@@ -4,18 +4,23 @@ import itertools
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+import numpy as np
+
 from planner.formats.flow_splitting.plans.decompose import PathPart, list_paths
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import (
+    HASHED_NAME,
     AggregatedArcsPlan,
     AggregatedPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
     RulePlan,
+    uses_ecmp,
 )
+from planner.models.flow_splitting.plans.hashing import Forwarding, forwarding
 from planner.models.flow_splitting.plans.listing import ListedSubflows, list_subflows
 from planner.models.flow_splitting.routes import Routes
 
@@ -62,13 +67,36 @@ def part_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
     raise CapabilityError("the result has no plan, so there is nothing to export")
 
 
+def traffic_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
+    """Return `part_rows`, with a row via `ECMP` for each queue pair of a hashed flow."""
+    if not uses_ecmp(plan):
+        return part_rows(instance, plan)
+    steps = list(forwarding(instance.view, plan))
+    return (row for at, step in enumerate(steps) for row in _hashed_rows(instance, at, step))
+
+
+def _hashed_rows(instance: FlowSplitting, number: int, step: Forwarding) -> Iterator[PartRow]:
+    flows, flow = step.routes.flows, step.routes.routed
+    route = np.zeros(len(flows), dtype=np.int64)
+    route[step.pinned.flow] = step.pinned.route
+    up, spine, _, down = step.routes.choices(route[flow])
+    subflows = dict(zip(step.hashed.tolist(), step.subflows.tolist(), strict=True))
+    for row in _rows(
+        instance, number, ListedSubflows(flows, flow, spine, flows.size[flow], up, down)
+    ):
+        count = subflows.get(row.flow, 1)
+        path = (row.path[0], HASHED_NAME, row.path[-1]) if row.flow in subflows else row.path
+        for part in range(count):
+            yield row._replace(part=part, size=row.size / count, path=path)
+
+
 def queue_pairs(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
-    """Yield the same in whole bytes, where sizes are bytes; parts of none are left out."""
+    """Yield `part_rows` in whole bytes, where sizes are bytes; parts of none are left out."""
     rows = part_rows(instance, plan)
-    return _whole_bytes(rows) if size_column(instance) == "bytes" else rows
+    return whole_bytes(rows) if size_column(instance) == "bytes" else rows
 
 
-def _whole_bytes(rows: Iterator[PartRow]) -> Iterator[PartRow]:
+def whole_bytes(rows: Iterator[PartRow]) -> Iterator[PartRow]:
     """Cut every flow at whole bytes, so that its parts add up to the rounded message."""
     for _, parts in itertools.groupby(rows, key=lambda row: (row.step, row.flow)):
         end, cut, number = 0.0, 0, 0

@@ -1,0 +1,34 @@
+"""Named schemes, such as tuned ECMP: a method with its own options, on a changed instance."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from planner.api.request import Request
+from planner.api.sources import instance_of, problem_of
+from planner.catalog import Problem
+from planner.models.base.instance import Instance
+from planner.solvers.contract import Contender
+
+
+def method_of(problem: Problem, name: str) -> str:
+    """Return the method behind a scheme; any other name stands for itself."""
+    scheme = problem.schemes().get(name)
+    return name if scheme is None else scheme.method
+
+
+def contender_of(instance: Instance, name: str, options: Mapping[str, Any]) -> Contender:
+    """Return what a scheme or method stands for on an instance; raises `CapabilityError`."""
+    problem = problem_of(instance)
+    if (scheme := problem.schemes().get(name)) is None:
+        return Contender(name=name, method=name, meaning="")
+    contender: Contender = problem.solver_package().contender(instance, scheme, options)
+    return contender
+
+
+def with_scheme(instance: Instance, name: str, asked: Request) -> tuple[Instance, str, Request]:
+    """Return the instance, method and request that a name stands for."""
+    contender = contender_of(instance, name, asked.options)
+    changed = instance_of(instance, contender.changes) if contender.changes else instance
+    options = {**asked.options, **contender.options}
+    return changed, contender.method, replace(asked, options=options, scheme=name)

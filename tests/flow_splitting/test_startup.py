@@ -1,0 +1,83 @@
+"""NCCL's start-up time, which answers count on both sides of a gain."""
+
+import csv
+
+import numpy as np
+import pytest
+import yaml
+
+import planner as pl
+from benchmarks import collective_accuracy
+from planner.models.flow_splitting.input.workload import NCCL_STARTUP
+
+TREE = 2 * (7 * 3.4 + 4 * 40)
+"""Microseconds up and down a chain of 8 GPUs and a tree of 16 servers."""
+
+
+def template(**collective):
+    data = yaml.safe_load(pl.new("flow_splitting"))
+    data["workload"]["collective"] |= collective
+    return data
+
+
+def startup_us(result):
+    return 1e6 * (result.metrics["alpha_beta_time"] - result.value)
+
+
+@pytest.mark.parametrize(
+    ("collective", "expected"),
+    [
+        ({}, 254 * 3.4),
+        ({"operation": "all_gather", "size": "1 MB"}, 127 * 3.4),
+        ({"size": "1 MB"}, TREE + 2e3 * 127 / 128 / 8 / 45 * (1 / 0.3 - 1)),
+        ({"algorithm": "double_binary_tree"}, TREE),
+        ({"algorithm": "halving_doubling"}, 14 * 40),
+        ({"operation": "all_to_all", "ranks": 32}, 2 * 40 + 4 * 3.4),
+        ({"operation": "all_to_all", "ranks": 8}, 3 * 3.4),
+        ({"step": 0}, 3.4),
+    ],
+)
+def test_the_startup_of_each_algorithm_is_independent_of_routing(collective, expected):
+    result = pl.solve(template(**collective), "ecmp", options={"draws": 1})
+    assert startup_us(result) == pytest.approx(expected)
+
+
+def test_the_gain_on_a_small_message_counts_the_startup():
+    result = pl.solve(template(operation="all_gather", size="64 MiB"))
+    assert "185 us plus 432 us of start-up under any routing, 1.2x faster" in result.headline
+    assert not result.warnings
+    assert "Routes gain under 5 %" in pl.solve(template(size="1 MB")).headline
+    assert "start-up" not in pl.solve(template()).headline
+
+
+def test_the_users_own_figures_replace_the_default():
+    instance = pl.load(template(operation="all_gather"))
+    own = {"ring_step": "1 us", "network_step": "9 us", "tree_efficiency": 1}
+    for path, value, per_step in [
+        ("workload.startup", own, 1),
+        ("workload.software_overhead", "2 us", 2),
+        ("topology.latency", "1 us", 4),
+    ]:
+        assert startup_us(pl.solve(instance, overrides={path: value})) == pytest.approx(
+            127 * per_step
+        )
+
+
+@pytest.mark.exhaustive
+def test_a_study_suggests_limiting_the_time_with_startup():
+    def headline(metric):
+        spines = "cluster.fabrics.eth.spines"
+        study = {"study": 1, "name": "small", "axes": {spines: [4, 8]}}
+        study["instance"] = template(operation="all_gather", size="64 MiB")
+        study["choose"] = {"minimise": spines, "at_most": {metric: "700 us"}}
+        return pl.study(study).run(1).headline
+
+    assert "limit `alpha_beta_time`" in headline("completion_time")
+    assert headline("alpha_beta_time").startswith("Use 8 eth spines")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not collective_accuracy.TIMES.exists(), reason="needs PLANNER_DATA")
+def test_most_published_times_are_predicted_within_30_percent():
+    runs = list(csv.DictReader(collective_accuracy.TIMES.read_text().splitlines()))
+    assert np.mean(abs(collective_accuracy.ratios(runs, NCCL_STARTUP) - 1) <= 0.3) >= 0.7
