@@ -117,8 +117,8 @@ def fabric_data(
         log.warning("warning: %s", finding.brief())
     if side := side_switches(fabric):
         note(
-            "A management or front-end network seems to be included, and would carry GPU traffic. "
-            f"Leave it out with `--option exclude={shlex.quote(','.join(side))}`."
+            "A management, storage or front-end network seems to be included, and would carry GPU "
+            f"traffic. Leave it out with `--option exclude={shlex.quote(','.join(side))}`."
         )
 
     if workload is None:
@@ -127,6 +127,10 @@ def fabric_data(
         return outputs.cluster_data(
             options, pools, fields, header=header, comments={"pools": comment}
         )
+    note(
+        "NICs and links are assumed to carry 100 % of their rate. A cluster description, imported "
+        "without `workload` and `problem`, has a NIC `efficiency` of 90 % by default."
+    )
     traffic, comment = (
         _training(fabric, options)
         if workload == "training"

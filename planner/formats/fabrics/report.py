@@ -22,6 +22,7 @@ MOST_ALIKE = 2 / 3
 SIDE_NETWORK_RATIO = 2
 """How many times faster a server's best port is than one that is taken for a side network."""
 MANAGEMENT_NAME = re.compile(r"oob|mgmt|management|ipmi|bmc|front-?end|inband", re.IGNORECASE)
+STORAGE_NAME = re.compile(r"storage|weka|gpfs|lustre|(?<![a-z])(stor|ceph|nfs)(?![a-z])", re.I)
 
 _LEFT_OUT = {
     "loopback": "Loopback cables, left out",
@@ -85,7 +86,7 @@ def findings(fabric: Inventory) -> list[Finding]:
 
 
 def side_switches(fabric: Inventory) -> list[str]:
-    """Return the switches that seem to form a management or front-end network.
+    """Return the switches that seem to form a management, storage or front-end network.
 
     They are named so, have only the slow ports of servers, or lead to a switch's management port.
     """
@@ -103,7 +104,9 @@ def side_switches(fabric: Inventory) -> list[str]:
         is_eth0 = end.port == "eth0" and end.device not in forwards_on_eth
         if end.kind == "switch" and (is_eth0 or MANAGEMENT_NAME.match(end.port)):
             found.add(peer.device)
-    switches = (names[switch] for switch in fabric.wiring.switches)
+    switches = [names[switch] for switch in fabric.wiring.switches]
+    if not all(map(STORAGE_NAME.search, switches)):  # Otherwise no network would remain.
+        found.update(filter(STORAGE_NAME.search, switches))
     return [name for name in switches if name in found or MANAGEMENT_NAME.search(name)]
 
 

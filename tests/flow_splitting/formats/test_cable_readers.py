@@ -132,6 +132,17 @@ def test_servers_on_rails_keep_the_order_of_their_leaves(read):
     assert list(read(sheet(cables))["topology"]["servers"]) == ["gpu0", "gpu2", "gpu1", "gpu3"]
 
 
+def test_a_gpu_fabric_is_not_taken_for_a_storage_network(read):
+    storm = sheet(CABLES).replace("leaf", "storm-leaf")
+    only = sheet(RAILS).replace("leaf", "storage-leaf")
+    for text in (storm, only):
+        assert "exclude=" not in " ".join(read(text).header)
+
+
+def test_an_instance_states_the_efficiency_of_its_links(read):
+    assert "carry 100 % of their rate" in " ".join(read(sheet(CABLES), workload="ring").header)
+
+
 def test_one_server_may_have_more_ports_than_there_are_rails(read):
     data = read(sheet([*CABLES, ("GPU1", "eth9", "leaf1", "swp9")]))
     assert pl.load(data).topology.rails.count == 4
@@ -143,8 +154,10 @@ def test_one_server_may_have_more_ports_than_there_are_rails(read):
         [(f"GPU{n}", "eno1", "oob1", f"swp{n}") for n in range(1, 9)],
         [(f"GPU{n}", "eno1", "sw9", f"swp{n}", "200G") for n in range(1, 9)],
         [(f"leaf{n}", "eth0", "sw9", f"swp{n}") for n in range(1, 5)],
+        [(f"GPU{n}", "eth5", "storage-leaf1", f"swp{n}") for n in range(1, 9)],
+        [(f"GPU{n}", "eth5", "STOR-SW1", f"swp{n}") for n in range(1, 9)],
     ],
-    ids=["name", "rate", "port"],
+    ids=["name", "rate", "port", "storage", "stor"],
     quick=1,
     in_ci=ALL,
 )
