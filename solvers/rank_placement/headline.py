@@ -21,12 +21,13 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     job = instance.allocation
     groups = instance.grouping
     key = "leaf" if not groups else "path" if groups.further else "group"
-    usual = {
-        "in the given order": job.as_given(),
-        "sorted by name": job.by_name(),
-        f"sorted by {key}": groups.best_fit() if groups else job.by_leaf(),
-    }
-    how = next((how for how, order in usual.items() if OrderPlan.of(job, order) == plan), None)
+    usual = [
+        ("sorted by name", job.by_name()),
+        (f"sorted by {key}", job.by_leaf()),
+        *([(f"sorted by {key}", groups.best_fit())] if groups else []),
+        ("in the given order", job.as_given()),  # Last, since an import may have sorted the hosts.
+    ]
+    how = next((how for how, order in usual if OrderPlan.of(job, order) == plan), None)
     nodes = counted(len(job.names), "node")
     nodes = f"{job.nodes:,} of {nodes}" if job.nodes < len(job.names) else f"the {nodes}"
     decision = f"Use {nodes} {how or 'in this order'}"

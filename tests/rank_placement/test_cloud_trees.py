@@ -68,6 +68,12 @@ def test_unusable_nodes_are_named(imported, change):
     assert any(line.startswith("Left out") and "`a`" in line for line in data.header)
 
 
+@pytest.mark.parametrize(("labels", "key"), [("row,rack", "path"), ("row", "group")])
+def test_an_order_that_the_import_sorted_is_not_called_given(imported, labels, key):
+    data = imported({"items": nodes(("row", "rack"))}, workload="training", labels=labels)
+    assert pl.solve(data).headline.startswith(f"Use the 4 nodes sorted by {key}:")
+
+
 def test_cliques_are_nvlink_domains(imported):
     items = nodes()
     for item, clique in zip(items, "xyyx", strict=True):
