@@ -327,10 +327,12 @@ def _training_steps(training: TrainingTraffic, topology: LeafSpine | Graph) -> t
         phase = between_nodes
         if topology.domains and phase.name in collectives:
             phase = spread_rings(phase, host_domains(topology)[ports[:, 0]])
-        peers = ports.shape[1] if training.across_rails and phase.name in all_to_alls else 1
-        source = ports[phase.source].repeat(peers)
-        target = np.tile(ports[phase.target], peers).ravel()
-        sizes = np.repeat(phase.size / peers, ports.shape[1] * peers)
+        weights = phase.rail_weights(ports.shape[1])
+        rails = np.count_nonzero(weights)
+        peers = rails if training.across_rails and phase.name in all_to_alls else 1
+        source = ports[phase.source, :rails].repeat(peers)
+        target = np.tile(ports[phase.target, :rails], peers).ravel()
+        sizes = np.repeat(phase.size * weights.max() / peers, rails * peers)
         flows = Flows(leaf[source], leaf[target], sizes, source, target)
         steps.append(Step(phase.name, 1, flows, connections=2 if phase.name in rings else 1))
     return tuple(steps)

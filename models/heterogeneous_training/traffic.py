@@ -9,12 +9,15 @@ import math
 from collections import Counter, defaultdict
 from typing import Any, NamedTuple
 
+import numpy as np
+
 from planner.models.base.errors import CapabilityError
 from planner.models.costs.groups import smallest_piece
 from planner.models.costs.traffic import Sent
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.topologies.training_traffic import (
     Exchange,
+    Phase,
     PositionFlow,
     TrainingTraffic,
     phases,
@@ -32,7 +35,7 @@ class StageTraffic(NamedTuple):
 def training_traffic(
     iteration: Iteration, ports: int, *, is_moved: bool = False
 ) -> TrainingTraffic:
-    """Return the job without `hosts`, for nodes that spread their bytes evenly over `ports` NICs.
+    """Return the job without `hosts`, for nodes with `ports` NICs.
 
     Raises `CapabilityError` for tensor groups that span nodes, or for a plan on several fabrics,
     unless it `is_moved` to a cluster with one.
@@ -43,9 +46,24 @@ def training_traffic(
     traffic = _traffic_by_degrees(iteration, nodes, ports) or _traffic_as_flows(
         iteration, nodes, ports
     )
-    if not phases(traffic, len(nodes)):
+    sending = {phase.name: phase for phase in phases(traffic, len(nodes))}
+    if not sending:
         raise _refusal("a job that sends nothing", "give its layers `parameters` or `output`")
+    if "context" in sending:
+        used = _context_ports(iteration, sending["context"], ports)
+        return traffic.model_copy(update={"context_ports": used if used < ports else None})
     return traffic
+
+
+def _context_ports(iteration: Iteration, ring: Phase, ports: int) -> int:
+    """Return how many NICs of the busiest node carry context rings: a GPU sends on its own."""
+    clusters, places = iteration.view.clusters, iteration.places
+    node_gpus = max(clusters[part.cluster].gpus_per_node for x in places for part in x.parts)
+    stages = (_stage_traffic(iteration, index, node_gpus) for index in range(len(places)))
+    gpu_bytes = max(stage.groups["context"].size for stage in stages)
+    node_bytes = float(np.bincount(ring.source, ring.size).max()) * ports
+    senders = max(round(node_bytes / gpu_bytes), 1)
+    return math.ceil(senders * ports / node_gpus)
 
 
 def tensor_rings(iteration: Iteration, ports: int) -> tuple[Exchange, ...]:

@@ -43,7 +43,9 @@ def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
     bound = float(nic.sum())
     for cut in cables.cuts if structured else ():
         # Rails that put every node into the same part share its links.
-        rails, copies = np.unique(cut.part[cables.switch].T, axis=0, return_counts=True)
+        rails, alike = np.unique(cut.part[cables.switch].T, axis=0, return_inverse=True)
+        # The least weight of these rails in any phase is valid for every set of phases.
+        copies = np.min([np.bincount(alike.ravel(), each) for each in cables.weights], axis=0)
         most = min(max(np.bincount(parts).max() for parts in rails), job.nodes)
         leaving, others = [], []
         for count in range(len(structured)):

@@ -29,11 +29,18 @@ class Routes:
     """Maps the sources' sites and the target candidates to link[flow, slot]; -1 in unused slots."""
     rate: FloatArray
     """Rate[link] in byte/s."""
+    rail: IntArray
+    """Rail[slot]."""
+    rails: int
+
+    def weights(self, phase: Phase) -> FloatArray:
+        """Return weight[slot], the multiple of a flow's size that the slot's link carries."""
+        return phase.rail_weights(self.rails)[self.rail]
 
     def times(self, phase: Phase, order: IntArray) -> FloatArray:
         """Return the seconds that each link needs for a phase."""
         links = self.links(self.site[order[phase.source]], order[phase.target])
-        sizes = np.repeat(phase.size, links.shape[1])
+        sizes = np.outer(phase.size, self.weights(phase)).ravel()
         return np.bincount(links.ravel() + 1, sizes, len(self.rate) + 1)[1:] / self.rate
 
 
@@ -74,18 +81,23 @@ class Cables:
 
     @functools.cached_property
     def node_rate(self) -> FloatArray:
-        """Rate[candidate] of its slowest port; all ports of a node carry the same bytes."""
+        """Rate[candidate] of its slowest port, which is taken to be among its busiest."""
         return np.asarray(self.cabling.host_rate[self.ports].min(axis=1))
 
     @functools.cached_property
+    def weights(self) -> FloatArray:
+        """Weight[phase, rail], the multiple of a flow's size that each rail carries."""
+        return np.array([x.rail_weights(self.ports.shape[1]) for x in self.allocation.phases])
+
+    @functools.cached_property
     def port_bytes(self) -> FloatArray:
-        """Bytes[phase, position] that a port sends or receives, whichever is more."""
+        """Bytes[phase, position] that the busiest port sends or receives, whichever is more."""
         nodes = self.allocation.nodes
         both = [
             [np.bincount(end, phase.size, nodes) for end in (phase.source, phase.target)]
             for phase in self.allocation.phases
         ]
-        return np.asarray(np.max(both, axis=1))
+        return np.asarray(np.max(both, axis=1) * self.weights.max(axis=1, keepdims=True))
 
     @functools.cached_property
     def balancer(self) -> Balancer:
@@ -114,8 +126,10 @@ class Cables:
         parts = [cut.part[site_switch] + 2 * at * count for at, cut in enumerate(self.cuts)]
         links = functools.partial(_cut_links, np.hstack(parts).astype(np.int32), site, count)
         rate = np.ravel([(cut.out_rate, cut.in_rate) for cut in self.cuts])
+        rails = self.ports.shape[1]
+        slot_rail = np.tile(np.arange(rails), 2 * len(self.cuts))
         # No route uses a part without links, as the candidates are connected.
-        return Routes(site, links, np.where(rate > 0, rate, np.inf))
+        return Routes(site, links, np.where(rate > 0, rate, np.inf), slot_rail, rails)
 
     @functools.cached_property
     def routes(self) -> Routes:
@@ -130,7 +144,8 @@ class Cables:
             links = table_paths(self.cabling, self.forwarding, *pairs).astype(np.int32)
             rails.append(links.reshape(len(sources), len(targets), links.shape[1])[row])
         table = functools.partial(_table_links, np.concatenate(rails, axis=2))
-        return Routes(site, table, self.cabling.rate)
+        slot_rail = np.repeat(np.arange(len(rails)), [links.shape[2] for links in rails])
+        return Routes(site, table, self.cabling.rate, slot_rail, len(rails))
 
     def nic_times(self, order: IntArray) -> FloatArray:
         """Return the times of the busiest ports."""
@@ -146,12 +161,11 @@ class Cables:
         switch, least = self.switch[order], self.route_times(self.cut_routes, order)
         if self.tiers.is_intact:
             return least
-        return np.array(
-            [
-                self.balancer.time(switch[phase.source], switch[phase.target], phase.size, floor)
-                for phase, floor in zip(self.allocation.phases, least, strict=True)
-            ]
-        )
+        times = []
+        for phase, weights, bound in zip(self.allocation.phases, self.weights, least, strict=True):
+            used, size = switch[:, weights > 0], phase.size * weights.max()
+            times.append(self.balancer.time(used[phase.source], used[phase.target], size, bound))
+        return np.array(times)
 
     def times(self, order: IntArray) -> FloatArray:
         """Return the times under the instance's routing."""
@@ -163,8 +177,8 @@ class Cables:
         """Return the bytes per step, over all rails, that leave the leaf of their source."""
         switch = self.switch[order]
         return sum(
-            float(phase.size @ (switch[phase.source] != switch[phase.target]).sum(axis=1))
-            for phase in self.allocation.phases
+            float(phase.size @ ((switch[phase.source] != switch[phase.target]) @ weights))
+            for phase, weights in zip(self.allocation.phases, self.weights, strict=True)
         )
 
     def best_of(self, orders: Sequence[IntArray]) -> IntArray:

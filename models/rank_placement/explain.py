@@ -91,7 +91,8 @@ def _busiest(cables: Cables, order: IntArray, at: int, time: float) -> str:
         place = f"{'the pod of ' * bool(level)}`{cabling.switches[int(part)]}`"
         return f"The links {'into' if is_inward else 'out of'} {place} are full."
     sources, targets = order[phase.source], order[phase.target]
-    flows = np.flatnonzero((routes.links(routes.site[sources], targets) == link).any(axis=1))
+    links = routes.links(routes.site[sources], targets)[:, routes.weights(phase) > 0]
+    flows = np.flatnonzero((links == link).any(axis=1))
     pairs = [f"`{job.names[sources[flow]]}` to `{job.names[targets[flow]]}`" for flow in flows[:3]]
     more = f" and {len(flows) - 3:,} more" if len(flows) > 3 else ""
     tail, head = (cabling.switches[int(end[link])] for end in (cabling.tail, cabling.head))

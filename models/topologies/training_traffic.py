@@ -74,6 +74,9 @@ class TrainingTraffic(Record):
     """Further phases."""
     flows: Mapping[Name, tuple[PositionFlow, ...]] = {}
     """Further phases by name, flow by flow, such as those of stages with different node counts."""
+    context_ports: Count | None = None
+    """The phase `context` sends all of a node's bytes through at most so many ports, its first.
+    Its sizes remain the mean over all ports."""
     across_rails: bool | None = None
     """Whether, in an all-to-all of `flow_splitting`, each port sends to all ports of its partners.
     On by default with `rails.forward: false`, except in older results."""
@@ -94,7 +97,14 @@ class Phase:
     source: IntArray
     target: IntArray
     size: FloatArray
-    """Bytes per port."""
+    """Bytes per port, as the mean over a node's ports."""
+    ports: int | None = None
+    """How many of a node's first ports carry the bytes; `None` for all."""
+
+    def rail_weights(self, rails: int) -> FloatArray:
+        """Return weight[rail], the multiple of `size` that each port of a node sends."""
+        used = min(self.ports or rails, rails)
+        return np.where(np.arange(rails) < used, rails / used, 0.0)
 
 
 def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
@@ -127,7 +137,8 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
         source = np.array([flow.source for flow in flows])
         target = np.array([flow.target for flow in flows])
         found.append(Phase(name, source, target, np.array([flow.size for flow in flows])))
-    return tuple(_sending(phase) for phase in found if phase.size.any())
+    ports = {"context": traffic.context_ports}
+    return tuple(_sending(phase, ports.get(phase.name)) for phase in found if phase.size.any())
 
 
 def spread_rings(phase: Phase, domain: IntArray) -> Phase:
@@ -149,6 +160,6 @@ def spread_rings(phase: Phase, domain: IntArray) -> Phase:
     return Phase(phase.name, *map(np.array, zip(*rows, strict=True)))
 
 
-def _sending(phase: Phase) -> Phase:
+def _sending(phase: Phase, ports: int | None) -> Phase:
     sends = phase.size > 0
-    return Phase(phase.name, phase.source[sends], phase.target[sends], phase.size[sends])
+    return Phase(phase.name, phase.source[sends], phase.target[sends], phase.size[sends], ports)

@@ -49,6 +49,7 @@ class Descent:
         self._site_size = np.bincount(self._site)
         self._site_start = self._site_size.cumsum() - self._site_size
         smallest = np.array([phase.size.min() for phase in self._job.phases])
+        smallest = smallest * cables.weights.max(axis=1)
         rate = cables.routes.rate
         self._one_flow = smallest / rate[np.isfinite(rate)].max(initial=1)
         """Seconds[phase] that one flow takes on the fastest link."""

@@ -30,7 +30,9 @@ class Loads:
     def __init__(self, cables: Cables) -> None:
         job, routes = cables.allocation, cables.routes
         count = len(job.names)
-        flows = [(each.source, each.target, each.size) for each in job.phases]
+        scaled = zip(job.phases, cables.weights.max(axis=1), strict=True)
+        flows = [(each.source, each.target, each.size * scale) for each, scale in scaled]
+        carries = np.array([routes.weights(each) > 0 for each in job.phases])  # [phase, slot]
         phase_of = list(range(len(flows)))
         self._site, self._fabric_links, rate = routes.site, routes.links, routes.rate
         self._nic_site, self._first_nic = len(cables.sites[0]), len(rate)
@@ -40,9 +42,14 @@ class Loads:
             rate = np.append(rate, cables.node_rate)
             flows += [(np.arange(job.nodes),) * 2 + (sizes,) for sizes in cables.port_bytes]
             phase_of *= 2
+            carries = np.pad(carries, ((0, 0), (0, 1)), constant_values=True)
         self._route_count = (self._nic_site + self._has_nics) * count
         self.source, self.target, self._size = map(np.concatenate, zip(*flows, strict=True))
-        self._first_cell = np.repeat(phase_of, [len(each[0]) for each in flows]) * len(rate)
+        phase = np.repeat(phase_of, [len(each[0]) for each in flows])
+        self._first_cell = phase * len(rate)
+        self._masks, mask_of = np.unique(carries, axis=0, return_inverse=True)
+        self._mask = mask_of.ravel()[phase]
+        """Row[flow] of `_masks`, which tells the slots of a route that carry the flow."""
         self._pace = np.tile(1 / rate, len(job.phases))
         self.shape = (len(job.phases), len(rate))
         ends = np.concatenate([self.source, self.target])
@@ -101,8 +108,9 @@ class Loads:
 
     def of_orders(self, orders: IntArray) -> FloatArray:
         """Return seconds[distinct link, phase, trial] for the orders node[position, trial]."""
-        routes, phases, trials = self._route_count, self.shape[0], orders.shape[1]
-        key = self._routes(orders[self.source], orders[self.target]) * (phases * trials)
+        routes, phases, trials = self._route_pace.shape[1], self.shape[0], orders.shape[1]
+        route = self._routes(orders[self.source], orders[self.target])
+        key = (self._mask[:, None] * self._route_count + route) * (phases * trials)
         key += self._first_cell[:, None] // self.shape[1] * trials + np.arange(trials)
         sizes = np.bincount(key.ravel(), np.repeat(self._size, trials), routes * phases * trials)
         self.effort += key.size // 4 + (sizes.size + self._route_pace.nnz * phases * trials) // 32
@@ -110,8 +118,9 @@ class Loads:
 
     @cached_property
     def _route_pace(self) -> sparse.csr_array:
-        """Seconds[distinct link, route] per byte; links that always load alike count once."""
+        """Seconds[distinct link, mask and route] per byte; links that load alike count once."""
         links = self._links(np.arange(self._route_count))
+        links = np.vstack([np.where(mask, links, -1) for mask in self._masks])
         used = np.unique(links[links >= 0])
         pace = [(links == link).sum(axis=1) * self._pace[link] for link in used]
         return sparse.csr_array(np.unique(pace, axis=0))
@@ -148,6 +157,8 @@ class Loads:
     def _cells(self, flows: IntArray, routes: IntArray) -> tuple[IntArray, IntArray]:
         """Return an entry per link of some flows' routes: the index in `flows`, and the cell."""
         links = self._links(routes)
+        if not self._masks.all():
+            links = np.where(self._masks[self._mask[flows]], links, -1)
         used = np.flatnonzero(links >= 0)
         entry = used // max(links.shape[1], 1)
         self.effort += len(used) // 4

@@ -305,6 +305,37 @@ def test_exported_experts_change_rails_without_pxn(tmp_path):
     assert pl.solve(path).value == pytest.approx(sum(times.values()), rel=1e-4)
 
 
+@repeated(
+    ("tensor", "context", "nics", "spines", "ports"),
+    [
+        (2, 8, 8, 1, 2),
+        (1, 16, 8, 16, 1),
+        (2, 8, 4, 16, 1),
+        (2, 8, 16, 16, 4),
+        (2, 6, 8, 16, 4),  # Listed flows: a node sends for the two groups that meet in it.
+    ],
+    quick=1,
+    in_ci=5,
+)
+def test_an_exported_context_ring_keeps_to_the_nics_of_its_gpus(
+    tmp_path, tensor, context, nics, spines, ports
+):
+    pool = {"nodes": 6, "gpus_per_node": 8, "nics": [NIC | {"count": nics}]}
+    instance = pl.load(thin(pool, spines=spines), overrides={"search.context": context})
+    plan = pipeline([60], tensor, context=context, data=48 // tensor // context)
+    plan["sharding"] = "optimizer"
+    times = dict(transfer_times(Iteration(instance.view, PipelinePlan(**plan), simulate=False)))
+    result = pl.evaluate(instance, plan)
+    assert not result.violations
+    [path] = pl.export(result, "rank-placement", tmp_path / "order.yaml")
+    assert pl.load(path).workload.training.context_ports == ports
+    order = pl.solve(path, "as_given")
+    assert order.value == pytest.approx(sum(times.values()), rel=1e-4)
+    for source in (result, order):
+        [path] = pl.export(source, "flow-splitting", tmp_path / "flows.yaml")
+        assert pl.solve(path).value == pytest.approx(order.value)
+
+
 def test_explain_names_oversubscribed_uplinks():
     for spines in (1, 16):
         text = str(pl.explain(pl.evaluate(thin(spines=spines), EXPERT_PLAN)))

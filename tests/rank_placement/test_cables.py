@@ -63,6 +63,44 @@ def irregular(seed, nodes=16, tables=True):
     return HEAD | {"topology": topology, "workload": {"training": training}}
 
 
+def with_context_ring(data):
+    ring = {"name": "context", "pattern": "ring", "group": 4, "size": "3 GB"}
+    data["workload"]["training"] |= {"other": [ring], "context_ports": 1}
+    return data
+
+
+@pytest.mark.parametrize("tables", [True, False])
+def test_a_context_ring_on_one_port_is_a_ring_of_servers_with_only_that_port(tables):
+    data = irregular(0, tables=tables)
+    ring = {"name": "context", "pattern": "ring", "group": 16, "size": "3 GB"}
+    hosts = {"hosts": "n[4-19]"}
+    data["workload"]["training"] = hosts | {"other": [ring], "context_ports": 1}
+    found = pl.solve(data, "as_given")
+    data["topology"]["servers"] = {f"n{node}": [f"n{node}/0"] for node in range(20)}
+    data["workload"]["training"] = hosts | {"other": [ring | {"size": "6 GB"}]}
+    expected = pl.solve(data, "as_given")
+    assert found.value == pytest.approx(expected.value)
+    for name in ("nic_time", "leaf_crossing"):
+        assert found.metrics[name] == pytest.approx(expected.metrics[name])
+
+
+def test_a_slow_rail_that_a_context_ring_does_not_use_does_not_raise_the_bound():
+    topology = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "rails": {"count": 2}}
+    topology |= {"hosts_per_leaf": 2, "link_rate": "1 GB/s", "nic_rate": "8 GB/s"}
+    topology["link_overrides"] = [
+        {"leaf": "leaf1", "spine": spine, "up_rate": "0.1 GB/s"} for spine in ("spine0", "spine1")
+    ]
+    data = with_context_ring(HEAD | {"topology": topology, "workload": {"training": {}}})
+    instance = pl.load(data)
+    assert counting_bound(instance)[1] == pytest.approx(6 / 2)  # GB over GB/s of rail 0.
+    assert optimum(instance) == pytest.approx(6 / 2)
+
+
+def test_context_ports_need_a_context_phase():
+    with pytest.raises(InputError, match="no phase is named `context`"):
+        pl.load(irregular(0), overrides={"workload.training.context_ports": 1})
+
+
 def test_tables_are_followed_port_by_port():
     data = irregular(0)
     topology, instance = data["topology"], pl.load(data)
@@ -157,7 +195,7 @@ def test_pods_limit_a_three_tier_fabric():
 
 @pytest.mark.parametrize("tables", [True, False])
 def test_incremental_loads_equal_recomputed_ones(tables):
-    cables = pl.load(irregular(1, tables=tables)).cables
+    cables = pl.load(with_context_ring(irregular(1, tables=tables))).cables
     loads, rng = Loads(cables), np.random.default_rng(0)
     for size in (1, 1, 1, 2, 4, 8):
         these, those = (
@@ -200,7 +238,7 @@ def test_search_keeps_pools_and_beats_the_usual_orders(short_search):
 
 
 def test_batched_loads_equal_recomputed_ones():
-    cables, rng = pl.load(irregular(1)).cables, np.random.default_rng(0)
+    cables, rng = pl.load(with_context_ring(irregular(1))).cables, np.random.default_rng(0)
     orders = np.array([rng.permutation(20) for _ in range(5)])
     expected = np.array([cables.times(order[:16]) for order in orders])
     found = Loads(cables).of_orders(orders.T).max(axis=0).T

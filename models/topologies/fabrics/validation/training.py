@@ -82,6 +82,10 @@ def _check_servers(traffic: TrainingTraffic, servers: Mapping[str, Sized]) -> It
 
 def _check_flows(traffic: TrainingTraffic, nodes: int) -> Iterator[Issue]:
     taken = {phase.name for phase in phases(traffic.model_copy(update={"flows": {}}), nodes)}
+    further = {*traffic.flows, *(each.name for each in traffic.other)}
+    if traffic.context_ports and "context" not in further:
+        message, fix = "no phase is named `context`", "Add it to `other`, or remove this field."
+        yield Issue(code="out-of-range", loc=(*_LOC, "context_ports"), message=message, fix=fix)
     for name, flows in traffic.flows.items():
         loc = (*_LOC, "flows", name)
         if name in taken:

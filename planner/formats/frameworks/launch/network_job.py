@@ -26,7 +26,8 @@ OPTIONS = {"cluster": "a cluster file to use instead of the result's cluster"} |
 }
 _WORKLOAD = (
     "Bytes that one NIC sends per training step; a list has one value per stage. A node spreads "
-    "its traffic evenly over its {nics}. {stages} The all-reduce of tied embeddings is left out."
+    "its traffic evenly over its {nics}, except that any `context_ports` carry all of `context`. "
+    "{stages} The all-reduce of tied embeddings is left out."
 )
 
 log = logging.getLogger(__name__)
