@@ -359,6 +359,7 @@ else:
             expert_size: _input.Quantity | _abc.Sequence[_input.Quantity] | _input.Array | _input.Fields = ...,
             other: _abc.Sequence[_Exchange | _input.Fields] | _input.Array = ...,
             flows: _abc.Mapping[_typing.Any, _abc.Sequence[_PositionFlow | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network] | _input.Array = ...,
+            context_ports: int | None = ...,
             across_rails: bool | None = ...,
             step_time: _input.Quantity | None = ...,
         ) -> None: ...
