@@ -157,7 +157,8 @@ def spread_rings(phase: Phase, domain: IntArray) -> Phase:
         if domain[source] != domain[target]:
             pairs = list(zip(members[source], members[target], strict=False))
             rows += [(*pair, size / len(pairs)) for pair in pairs]
-    return Phase(phase.name, *map(np.array, zip(*rows, strict=True)))
+    sources, targets, sizes = map(np.array, zip(*rows, strict=True))
+    return Phase(phase.name, sources, targets, sizes)
 
 
 def _sending(phase: Phase, ports: int | None) -> Phase:
