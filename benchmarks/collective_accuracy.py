@@ -17,13 +17,13 @@ import numpy as np
 
 import planner as pl
 from benchmarks.driver import table
-from planner.models.flow_splitting.input.workload import NCCL_STARTUP, Startup
+from planner.models.flow_splitting.input.workload import Startup
 from planner.models.flow_splitting.timing import nccl_startup
 
 TIMES = Path(os.environ.get("PLANNER_DATA", "data"), "collectives", "times.csv")
 SYSTEM = ("gpu", "nodes", "gpus_per_node", "nodes_per_domain", "nics", "nic_gbps", "operation")
 GRID = [
-    NCCL_STARTUP.model_copy(update={"network_step": 1e-6 * network, "tree_efficiency": tenths / 10})
+    Startup().model_copy(update={"network_step": 1e-6 * network, "tree_efficiency": tenths / 10})
     for network, tenths in itertools.product(range(10, 81, 10), range(2, 11))
 ]
 SIZES = {"to 16 MiB": 2**24, "to 256 MiB": 2**28, "to 2 GiB": 2**31, "to 16 GiB": 2**34}
@@ -66,7 +66,7 @@ def report(*, quick: bool, repeats: int) -> str:
     sources = {name: source == name for name in np.unique(source).tolist()}
     for own in sources.values():
         left_out[own] = by_constants[error[:, ~own].mean(axis=1).argmin(), own]
-    columns = ratios(runs, None), ratios(runs, NCCL_STARTUP), left_out
+    columns = ratios(runs, None), ratios(runs, Startup()), left_out
     groups = {"all": size >= 0, **{name: size == at for at, name in enumerate(SIZES)}, **sources}
     rows = [
         [name, str(own.sum()), *(_summary(column[own]) for column in columns)]

@@ -15,9 +15,9 @@ from planner.models.base.record import Name
 from planner.models.flow_splitting.input.pins import PinError, Via, pin_error, with_pins
 from planner.models.flow_splitting.input.ranks import traffic_notes, with_nccl_traffic
 from planner.models.flow_splitting.input.workload import (
-    NCCL_STARTUP,
     Job,
     Limits,
+    Startup,
     Workload,
     nccl_algorithm,
 )
@@ -114,13 +114,13 @@ class FlowSplitting(Instance):
         instance = self._with_nccl_traffic()
         if self.workload.startup or not self.takes_nccl_startup:
             return instance
-        workload = instance.workload.model_copy(update={"startup": NCCL_STARTUP})
+        workload = instance.workload.model_copy(update={"startup": Startup()})
         return instance.model_copy(update={"workload": workload})
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
         if self.workload.routes != "per_target_or_ecmp":
             yield from super()._outside_identity()
-        if self.workload.startup == NCCL_STARTUP:
+        if self.workload.startup == Startup():
             yield "workload", "startup"
 
     def _with_nccl_traffic(self) -> Self:
@@ -159,7 +159,7 @@ class FlowSplitting(Instance):
         workload = self.workload
         if workload.routes != "per_flow" and workload.splitting != "whole":
             yield "workload.splitting", "only `routes: per_flow` can split flows"
-        if not self.takes_nccl_startup and workload.startup != NCCL_STARTUP:
+        if not self.takes_nccl_startup and workload.startup != Startup():
             yield "workload.startup", "it is for a `collective` without other start-up times"
         if isinstance(self.topology, Graph):
             yield "workload.software_overhead", "start-up times are not computed on a graph"

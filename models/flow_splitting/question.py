@@ -66,7 +66,8 @@ def question_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
     if view.per_target:
         routing = "one next hop per switch and target NIC"
     if workload.routes == "per_target_or_ecmp":
-        routing += ", or ECMP" if view.may_hash else f"; {instance.why_not_hashed(view)}"
+        reason = instance.why_not_hashed(view)
+        routing += f"; {reason}, so plan and bound pin every target" if reason else ", or ECMP"
     yield "routing", routing
     if view.unit == "s":
         yield "assumed", "payload rates; no latency, queueing or computation"

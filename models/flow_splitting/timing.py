@@ -1,7 +1,8 @@
 """Routing-independent terms of a step's time: NIC time, and the alpha of the alpha-beta model."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import numpy as np
 
@@ -56,6 +57,13 @@ def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
     if instance.is_normalised or instance.view.fabric is None:
         return None
     return math.fsum(step.repeat * _step_latency(instance, step) for step in instance.view.steps)
+
+
+def stated_startup(metrics: Mapping[str, Any]) -> float:
+    """Return the start-up time of a plan's metrics if answers state it, and otherwise zero."""
+    time: float = metrics.get("completion_time") or 0.0
+    startup: float = (metrics.get("alpha_beta_time") or time) - time
+    return startup if startup > STATED_STARTUP * time else 0.0
 
 
 def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> float:

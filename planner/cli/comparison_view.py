@@ -122,6 +122,12 @@ def _remarks(found: "Comparison") -> Iterator[str]:
     yield from (f"{row.method}: {row.meaning}" for row in found.rows if row.meaning)
     yield from (f"{mark} among {plans_with(scope)}" for scope, mark in _marks(found).items())
     yield from _other_bounds(found)
+    if found.problem == "flow_splitting":
+        from planner.models.flow_splitting.timing import stated_startup
+
+        times = ({**x.metrics, "completion_time": x.value} for x in found.results.values())
+        if startup := max(map(stated_startup, times), default=0):
+            yield f"Every routing needs another {shown.quantity(startup, 's')} of start-up time."
     for row in found.rows:
         result = found.results.get(row.method.partition(" ")[0])
         if result is not None and result.solver_bound is not None:
@@ -129,9 +135,8 @@ def _remarks(found: "Comparison") -> Iterator[str]:
             yield f"{row.method}: tighter bound {value} ({reported_by(result.solver_bound_by)})"
         if row.message is not None:
             yield f"{row.method} did not run: {show.plain(row.message)}"
-    if drawn := [
-        x.method for x in found.rows if any(name.endswith("_draws") for name in x.metrics)
-    ]:
+    drawn = [x.method for x in found.rows if any(name.endswith("_draws") for name in x.metrics)]
+    if drawn:
         text = "mean [5th to 95th percentile] over random samples"
         yield f"{', '.join(drawn)}: {text}; values without brackets may be those of one sample"
 

@@ -245,7 +245,7 @@ def spreads(metrics: Mapping[str, Any], objective: Objective) -> dict[str, str]:
     """Return the statistics among the metrics of a stochastic method, by name, in words."""
 
     def text(name: str, suffix: str = "") -> str:
-        return quantity(metrics[name + suffix], objective.unit if name == objective.name else "1")
+        return quantity(metrics[name + suffix], "1" if name.endswith("ratio") else objective.unit)
 
     return {
         name: (

@@ -31,9 +31,21 @@ def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[
     is_mean = run[case].labels["seed"] != "-" or result.value != run.series().values[case]
     relation = "is judged by its mean over plans like this" if is_mean else "assumes this plan"
     yield f"{subject} {relation}: {_required_plan(decision, result) or result.headline}"
-    is_limited = any(limit.series.name == run.series().name for limit in decision.limits)
-    if is_limited and (parts := headline_parts(result)) and parts.startup:
-        yield "The limit excludes start-up time; to count it, limit `alpha_beta_time` instead."
+
+
+def startup_remark(run: "StudyRun") -> str:
+    """Return a sentence if a study of completion times leaves out much start-up time."""
+    compared = [x.name for x in run.decision.compared] if run.decision else []
+    if run.study.problem.name != "flow_splitting" or "alpha_beta_time" in compared:
+        return ""
+    from planner.models.flow_splitting.timing import stated_startup
+
+    if not (most := max((stated_startup(x.row.metrics) for x in run if x.row), default=0)):
+        return ""
+    return (
+        f"These times exclude up to {run.series().text(most, 3)} of start-up; "
+        "to count it, compare or limit `alpha_beta_time`."
+    )
 
 
 def _required_plan(decision: "Decision", result: Result) -> str | None:

@@ -10,6 +10,7 @@ from planner.models.base.readable import counted
 from planner.results import shown
 from planner.solvers.headline import joined
 from planner.studies import views
+from planner.studies.advice import startup_remark
 from planner.studies.effects import effects
 from planner.studies.ignored import sweeps
 from planner.studies.labels import capitalised
@@ -51,7 +52,7 @@ def remarks(run: "StudyRun", *, with_warnings: bool = False) -> list[str]:
     choice = run.decision.remarks() if run.decision else _on_ranking(run)
     counts = _counts(run, with_warnings=with_warnings)
     sentences = (*choice, *_without_effect(run), run._ecmp_remark, _fatal(run), counts)
-    return list(filter(None, sentences))
+    return list(filter(None, (*sentences, startup_remark(run))))
 
 
 def _without_effect(run: "StudyRun") -> Iterator[str]:

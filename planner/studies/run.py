@@ -170,7 +170,11 @@ class StudyRun:
     ) -> None:
         # A bound for other figures says nothing, so outdated rows share within their version only.
         variants = [
-            (case.variant, row.version if row and case.number in outdated else None)
+            (
+                case.variant,
+                study._changing_scheme(case),
+                row.version if row and case.number in outdated else None,
+            )
             for case, row in zip(study.cases, rows, strict=True)
         ]
         rows = across_cases.with_best_bounds(rows, variants)

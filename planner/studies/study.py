@@ -12,7 +12,7 @@ from typing import Any
 from pydantic_core import PydanticCustomError
 
 from planner.api.request import AUTO, choose_method, find_method
-from planner.api.schemes import method_of
+from planner.api.schemes import contender_of, method_of
 from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.load import build_instance
@@ -231,6 +231,16 @@ class Study:
         with _without_notes(), suppress(InputError):
             return list(self._bases.values())[variant.base].changed(variant.changes)
         return None
+
+    def _changing_scheme(self, case: Case) -> str | None:
+        """Return a case's scheme if it may change the instance, and so shares no bound."""
+        name = case.method
+        if name not in self.problem.schemes():
+            return None
+        if name != method_of(self.problem, name) or len(self.fields.methods) == 1:
+            return name
+        instance = self._instance_of(case.variant)
+        return name if instance is None or contender_of(instance, name, {}).changes else None
 
     def _refresh(self) -> None:
         """Read the study again if one of its files was edited, as happens in a notebook."""

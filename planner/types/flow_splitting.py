@@ -491,14 +491,14 @@ else:
         ) -> None: ...
 
     class Startup(_Startup):
-        """The start-up costs of NCCL's collectives."""
+        """NCCL's start-up costs. The benchmark `collective_accuracy` fits the last two defaults."""
 
         def __init__(
             self,
             *,
-            ring_step: _input.Quantity,
-            network_step: _input.Quantity,
-            tree_efficiency: float,
+            ring_step: _input.Quantity = ...,
+            network_step: _input.Quantity = ...,
+            tree_efficiency: float = ...,
         ) -> None: ...
 
     class Limits(_Limits):

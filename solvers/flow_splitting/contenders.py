@@ -65,7 +65,7 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
         return replace(
             scheme, changes=changes, meaning=f"{scheme.meaning}; {PINNING_NEEDS[routes]}"
         )
-    if scheme.name == "pinned_or_ecmp" and routes != "per_target_or_ecmp":
+    if scheme.name == "pinned_or_ecmp" and not instance.view.may_hash:
         if reason := instance.why_not_hashed(instance.view):
             raise CapabilityError(f"`{scheme.name}` does not apply: {reason}. Use `pinned`.")
         changes = {"workload.splitting": "whole", "workload.routes": "per_target_or_ecmp"}
@@ -87,8 +87,8 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
         return [*schemes, "pinned", ours, "adaptive"]
     if workload.routes == "per_target_or_ecmp":
         return [*schemes, ours, "spraying"]
-    if ours == "pinned_or_ecmp" and (workload.collective or workload.routes == "per_target"):
-        return [*schemes, ours, "spraying", *methods]
+    if instance.view.fabric and (workload.collective or workload.routes == "per_target"):
+        return [*schemes, *([] if ours == "pinned" else [ours]), "spraying", *methods]
     return [row for name in methods for row in (hashing if name == "ecmp" else [name])]
 
 
@@ -102,10 +102,9 @@ def _ecmp(instance: FlowSplitting, scheme: Contender, given: Mapping[str, Any]) 
                 "Use `ecmp`."
             )
         options = {"queue_pairs": tuning.count}
-        default = format_time(instance, tuning.times[1].mean)
-        meaning = (
-            f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}; the default takes {default}"
-        )
+        meaning = f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
+        if routes != "per_target_or_ecmp":  # There, the row `ecmp` has this time.
+            meaning += f"; the default takes {format_time(instance, tuning.times[1].mean)}"
         if ecmp.as_plan(instance, {**given, **options}) is None:
             options["draws"] = tuning.times[tuning.count].draws
     elif routes == "per_flow":

@@ -15,7 +15,7 @@ from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, FlowPlan, u
 from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.plans.next_hops import next_hops
-from planner.models.flow_splitting.timing import STATED_STARTUP
+from planner.models.flow_splitting.timing import stated_startup
 from planner.solvers.flow_splitting.baselines import tables
 from planner.solvers.flow_splitting.baselines.ecmp import is_hashed
 from planner.solvers.flow_splitting.baselines.queue_pairs import (
@@ -31,6 +31,7 @@ MAX_BASELINE_NODES = 150
 """Nodes of a graph up to which a baseline is computed."""
 MAX_GREEDY_DEMANDS = 500
 """Demands up to which greedy routing is a baseline."""
+EXPORT_BOTH = ". Export both `frr-policy` and `nccl-env`"
 SMALL_GAIN = ". Routes gain under 5 %, so ECMP alone (the export `nccl-env`) may be enough"
 SPRAYING = ("spraying", "adaptive")
 ON_INFINIBAND = "No export pins flows on InfiniBand; `rank_placement` orders nodes for its tables"
@@ -41,8 +42,7 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     flows = sum(len(step.traffic) for step in instance.view.steps)
     if not is_hashed(instance.view):
         return _on_graph(instance, plan, flows, outcome)
-    startup = (outcome.metrics.get("alpha_beta_time") or outcome.value) - outcome.value
-    startup = startup if startup > STATED_STARTUP * outcome.value else 0.0
+    startup = stated_startup(outcome.metrics)
     summary = Headline(
         decision=_decision(instance, plan, flows, outcome),
         outcome=f"completion time {_time_words(instance, plan, outcome, startup)}",
@@ -148,10 +148,8 @@ def _against_ecmp(
     remark = f"NCCL's default of 1 takes {default}" if count > 1 else "That is NCCL's default"
     if tuning.limit and count == max(tuning.times):
         remark += f" ({tuning.limit})"
-    # ECMP cannot keep the user's pins.
-    is_worthwhile = instance.pin or time + summary.startup >= NEGLIGIBLE_RATIO * (
-        outcome.value + summary.startup
-    )
+    worthwhile_from = NEGLIGIBLE_RATIO * (outcome.value + summary.startup) - summary.startup
+    is_worthwhile = time >= worthwhile_from or instance.pin  # ECMP cannot keep the user's pins.
     baseline = Baseline(name=name, value=time, method="ecmp_tuned")
     if instance.is_infiniband:
         baseline = Baseline(name="random static routes on average", value=time)
@@ -159,12 +157,10 @@ def _against_ecmp(
     elif outcome.asked in SPRAYING:
         summary = replace(summary, exports=[])
     elif uses_ecmp(plan):
-        advice = ". Export both `frr-policy` and `nccl-env`" if is_worthwhile else SMALL_GAIN
+        advice = EXPORT_BOTH if is_worthwhile else SMALL_GAIN * (time > outcome.value)
         baseline = replace(baseline, name=f"ECMP alone with {counted(count, 'queue pair')}")
         if not (pinned := _pinned_flows(instance, plan)):
-            return replace(
-                summary, remark=f"No faster routes were found. NCCL's default takes {default}."
-            )
+            return replace(summary, remark=f"NCCL's default of 1 takes {default}.")
         fallen = int((plan.spine != HASHED).sum()) - pinned
         remark += f". The hashed flows include {fallen:,} whose pinned link is down" * (fallen > 0)
         remark, summary = remark + advice, replace(summary, exports=["frr-policy", "nccl-env"])

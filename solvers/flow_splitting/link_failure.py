@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import FlowPlan, pinned_part, uses_ecmp
+from planner.models.flow_splitting.plan import HASHED, FlowPlan, pinned_part, uses_ecmp
 from planner.models.flow_splitting.plans.changes import listed
 from planner.models.flow_splitting.plans.hashing import Forwarding
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
@@ -35,8 +35,10 @@ MAX_WORK = 20_000_000
 
 def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
     """Return earlier routes as switches follow them now: pins on failed links fall back to ECMP."""
-    if not instance.view.may_hash or uses_ecmp(plan):
+    if not instance.view.may_hash or (uses_ecmp(plan) and (plan.spine == HASHED).any()):
         return plan
+    if uses_ecmp(plan):  # Its links may have been repaired.
+        plan = plan.model_copy(update={"queue_pairs": 0})
     if {each.code for each in evaluate(instance, plan).violations} != {"link-absent"}:
         return plan
     routes, (counts, _) = listed(instance, plan), usable_counts(instance)

@@ -109,6 +109,9 @@ def test_a_failure_keeps_the_running_routes_which_fall_back_to_ecmp():
     assert kept.headline.startswith("Pin 62 of the 64")
     assert "2 whose pinned link is down" in kept.headline
     assert pl.verify(kept)
+    assert "leaf2" in str(pl.explain(kept))
+    repaired = pl.solve(template(), previous=kept)
+    assert repaired.headline == solved(8).headline
 
 
 @pytest.mark.exhaustive
@@ -201,6 +204,8 @@ def test_an_edited_table_is_evaluated_or_refused(tmp_path):
     path.write_text(text.replace("4,ECMP", "8,ECMP"))
     with pytest.raises(pl.InputError, match="same number"):
         pl.evaluate(small(), path)
+    with pytest.raises(pl.InputError, match="Add the column"):
+        pl.evaluate(small(), result.to_frame().drop(columns="queue pairs"))
 
 
 def test_the_exports_of_a_hashed_plan(tmp_path, caplog):

@@ -41,10 +41,12 @@ def test_compare_shows_the_schemes_with_the_times_of_solve_and_its_headline():
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("routes", ["per_target_or_ecmp", "per_target", "per_flow"])
 def test_a_study_has_the_times_of_compare(routes):
-    names, data = [*SCHEMES, "pinned", "adaptive"], template(routes, spines=7)
+    names, data = [*SCHEMES, "pinned", "adaptive", "auto"], template(routes, spines=7)
     rows, run = pl.compare(data, names).rows, study(data, methods=names)
     assert all(row.verified for row in rows)
     assert list(run.series().values) == [row.objective.value for row in rows]
+    assert all(case.row.bound <= case.row.objective for case in run)
+    assert run[0].row.bound == pytest.approx(ALONE * 8 / 7)
     assert rows[3].objective.value == pytest.approx(7.16e-3, rel=0.005)
 
 

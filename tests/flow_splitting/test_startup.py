@@ -5,10 +5,12 @@ import csv
 import numpy as np
 import pytest
 import yaml
+from click.testing import CliRunner
 
 import planner as pl
 from benchmarks import collective_accuracy
-from planner.models.flow_splitting.input.workload import NCCL_STARTUP
+from planner.cli.main import main
+from planner.models.flow_splitting.input.workload import Startup
 
 TREE = 2 * (7 * 3.4 + 4 * 40)
 """Microseconds up and down a chain of 8 GPUs and a tree of 16 servers."""
@@ -52,9 +54,8 @@ def test_the_gain_on_a_small_message_counts_the_startup():
 
 def test_the_users_own_figures_replace_the_default():
     instance = pl.load(template(operation="all_gather"))
-    own = {"ring_step": "1 us", "network_step": "9 us", "tree_efficiency": 1}
     for path, value, per_step in [
-        ("workload.startup", own, 1),
+        ("workload.startup.ring_step", "1 us", 1),
         ("workload.software_overhead", "2 us", 2),
         ("topology.latency", "1 us", 4),
     ]:
@@ -73,11 +74,23 @@ def test_a_study_suggests_limiting_the_time_with_startup():
         return pl.study(study).run(1).headline
 
     assert "limit `alpha_beta_time`" in headline("completion_time")
-    assert headline("alpha_beta_time").startswith("Use 8 eth spines")
+    limited = headline("alpha_beta_time")
+    assert limited.startswith("Use 8 eth spines")
+    assert "exclude" not in limited
+
+
+def test_compare_states_the_startup_and_adds_it_to_the_mean_of_ecmp(tmp_path):
+    data = template(operation="all_gather", size="64 MiB")
+    data["workload"]["routes"] = "per_flow"
+    (row,) = pl.compare(data, ["ecmp"]).rows
+    assert row.metrics["alpha_beta_time"] == pytest.approx(row.objective.value + 127 * 3.4e-6)
+    (path := tmp_path / "small.yaml").write_text(yaml.safe_dump(data))
+    printed = CliRunner().invoke(main, ["compare", str(path), "-m", "auto"]).stdout
+    assert "another 432 us of start-up" in printed
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(not collective_accuracy.TIMES.exists(), reason="needs PLANNER_DATA")
 def test_most_published_times_are_predicted_within_30_percent():
     runs = list(csv.DictReader(collective_accuracy.TIMES.read_text().splitlines()))
-    assert np.mean(abs(collective_accuracy.ratios(runs, NCCL_STARTUP) - 1) <= 0.3) >= 0.7
+    assert np.mean(abs(collective_accuracy.ratios(runs, Startup()) - 1) <= 0.3) >= 0.7

@@ -134,19 +134,14 @@ class Limits(Record):
 
 
 class Startup(Record):
-    """The start-up costs of NCCL's collectives."""
+    """NCCL's start-up costs. The benchmark `collective_accuracy` fits the last two defaults."""
 
-    ring_step: Duration
-    """Time of one step of a ring, from a rank to the next."""
-    network_step: Duration
+    ring_step: Duration = 3.4e-6
+    """Time of one step of a ring; the default is that of NCCL's tuner for NVLink."""
+    network_step: Duration = 40e-6
     """Time of one level of a tree between servers, or of one exchange of halving-doubling."""
-    tree_efficiency: Annotated[float, Field(ge=0.001, le=1)]
+    tree_efficiency: Annotated[float, Field(ge=0.001, le=1)] = 0.3
     """Bandwidth of a tree on small messages, as a share of a ring's peak."""
-
-
-NCCL_STARTUP = Startup.model_construct(ring_step=3.4e-6, network_step=40e-6, tree_efficiency=0.3)
-"""The step of a ring is the latency that NCCL's tuner assumes for NVLink with the protocol Simple.
-The other two are fitted to published times by the benchmark `collective_accuracy`."""
 
 
 class Workload(Record):
@@ -181,8 +176,7 @@ class Workload(Record):
     """Start-up time of every step in addition to link latency; affects only `alpha_beta_time`."""
     startup: Startup | None = None
     """Start-up costs of a `collective` for which neither `latency` nor `software_overhead` is
-    given; they affect only `alpha_beta_time`. The default is fitted to published times of NCCL,
-    and results stored without it have none."""
+    given; they affect only `alpha_beta_time`. On unless a result was stored without it."""
     gpus_per_nic: Annotated[float, Field(gt=0, le=1024)] = 1.0
     """Ranks of a collective that share each host, unless it has a `stride` above 1. With
     `schema_version: 2`, it is derived from the `cluster`."""

@@ -27,6 +27,8 @@ MAX_SUBFLOWS, MAX_PATHS = 4_000_000, 10_000_000
 """Most hashed subflows of a plan, and most paths from leaves to their hashed targets."""
 BATCH_WORK = 30_000
 """Subflows and links that are sampled at a time, so that the arrays stay in the cache."""
+STREAM_LENGTH = 2**40
+"""Counters of each step, so that the steps are sampled independently."""
 HOP_BITS = 31
 """Random bits that choose one next hop."""
 
@@ -51,8 +53,11 @@ class Forwarding:
     path is the C-order index of (group, uplink, downlink).
     """
 
-    def __init__(self, routes: Routes, pinned: Routed, hops: NextHops, subflows: PerFlow) -> None:
+    def __init__(
+        self, routes: Routes, pinned: Routed, hops: NextHops, subflows: PerFlow, stream: int = 0
+    ) -> None:
         self.routes, target = routes, targets(routes)
+        self._first_counter = stream * STREAM_LENGTH
         self.pinned = pinned.take(np.flatnonzero(routes.width(pinned.flow, pinned.route) > 0))
         self.hashed = np.setdiff1d(routes.routed, self.pinned.flow, assume_unique=True)
         self.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
@@ -121,7 +126,8 @@ class Forwarding:
         batch = 1 + BATCH_WORK // (len(group) + len(self.routes.rate))
         for start in range(first, first + samples, batch):
             count = min(batch, first + samples - start)
-            bits = random_bits(start * len(group), count * len(group)).reshape(count, -1)
+            counter = self._first_counter + start * len(group)
+            bits = random_bits(counter, count * len(group)).reshape(count, -1)
             path = uplinks[up_start + ((bits >> HOP_BITS) * up_count >> HOP_BITS)]
             if lanes > 1:
                 spine_bits = bits & (2**HOP_BITS - 1)
@@ -163,9 +169,10 @@ def forwarding(view: View, plan: ExplicitPlan) -> Iterator[Forwarding]:
     if view.fabric is None or not (view.may_hash and sample_count(view, plan)):
         raise CapabilityError("the hashed flows do not fit the instance; evaluate the plan first")
     hops = next_hops(view, plan)
-    for step, pinned in zip(view.steps, list_subflows(view, pinned_part(plan)), strict=True):
+    for step, pinned in enumerate(list_subflows(view, pinned_part(plan))):
+        subflows = plan.queue_pairs * view.steps[step].connections
         routes = Routes(view.fabric, pinned.flows)
-        yield Forwarding(routes, pinned.routed(routes), hops, plan.queue_pairs * step.connections)
+        yield Forwarding(routes, pinned.routed(routes), hops, subflows, stream=step)
 
 
 def link_times(view: View, plan: ExplicitPlan) -> FloatArray:

@@ -70,7 +70,8 @@ def _causes(
     for step, time, proof in itertools.zip_longest(view.steps, times, proofs):
         if time <= (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL):
             continue
-        cause = find_cause(instance, step, proof, time)
+        # Hashing stays above the bound, but is limited by the same links.
+        cause = find_cause(instance, step, proof, proof.value if view.may_hash and proof else time)
         if cause is not None:
             group = causes.setdefault((cause.constraint, cause.where), [])
             group.append(_LinkBoundStep(cause, step, time))

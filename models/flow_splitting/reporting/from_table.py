@@ -70,6 +70,9 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
 
 def _queue_pairs(table: EditedTable) -> int:
     """Return the queue pairs per connection, which NCCL sets for a whole job."""
+    if "queue pairs" not in table:
+        row, fix = table.texts("spine").index(HASHED_NAME), "Add the column, with 16 in every row."
+        raise table.error(row, "spine", "a hashed flow needs `queue pairs`", fix)
     counts = table.integers("queue pairs").tolist()
     for row, count in enumerate(counts):
         if count != counts[0] or not 1 <= count <= MAX_QUEUE_PAIRS:

@@ -28,7 +28,7 @@ from planner.models.flow_splitting.plan import (
 from planner.models.flow_splitting.plans.graph_plans import join_steps
 from planner.models.flow_splitting.plans.hashing import all_hashed, link_times, sample_count
 from planner.models.flow_splitting.routes import Routed, Routes
-from planner.models.flow_splitting.timing import nic_time
+from planner.models.flow_splitting.timing import nic_time, startup_time
 from planner.models.flow_splitting.traffic import PerFlow, Step, count_of
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
@@ -297,7 +297,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         plan,
         simple_proofs(view),
         objective=completion_time(view, first_thetas),
-        statistics=statistics(instance, thetas, run.seed),
+        statistics=statistics(instance, thetas, run.seed, with_startup=True),
         stopped_by=stopped_by,
         deterministic=stopped_by is None,
         warnings=() if run.options.keys() & {"queue_pairs", "subflows"} else _warnings(instance),
@@ -370,12 +370,18 @@ def _first_sample(
     return explicit_plan(view.fabric, listed), times
 
 
-def statistics(instance: FlowSplitting, thetas: FloatArray, seed: int) -> dict[str, Spread]:
+def statistics(
+    instance: FlowSplitting, thetas: FloatArray, seed: int, *, with_startup: bool = False
+) -> dict[str, Spread]:
     """Summarise completion time and, with NIC rates, load ratio from thetas[sample, step]."""
     view = instance.view
     repeat = np.array([step.repeat for step in view.steps], dtype=np.float64)
     nic = np.array([nic_time(view, step) or 0.0 for step in view.steps])
-    spreads = {"completion_time": _spread(np.maximum(thetas, nic) @ repeat, seed)}
+    times = np.maximum(thetas, nic) @ repeat
+    spreads = {"completion_time": _spread(times, seed)}
+    # Without this, a study would set one sample with start-up beside the mean without it.
+    if with_startup and (startup := startup_time(instance, float(nic @ repeat))) is not None:
+        spreads["alpha_beta_time"] = _spread(times + startup, seed)
     if (nic @ repeat) > 0:
         spreads["load_ratio"] = _spread(thetas @ repeat / (nic @ repeat), seed)
     return spreads
