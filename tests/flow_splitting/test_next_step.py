@@ -46,7 +46,8 @@ def test_the_example_tables_give_the_same_routes_as_options(changes, tmp_path, m
 
 @pytest.mark.exhaustive
 def test_a_study_says_where_ecmp_beats_the_plans_that_it_compares():
-    run = pl.study(pl.load(pl.new("flow_splitting")), axes={SPINES: [4, 7, 8]}).run(workers=1)
+    instance = pl.load(pl.new("flow_splitting"), overrides={"workload.routes": "per_target"})
+    run = pl.study(instance, axes={SPINES: [4, 7, 8]}).run(workers=1)
     assert re.search(r"ECMP beats the pinned paths for 7 eth spines \(8\.\d+ ms\);", run.headline)
 
 

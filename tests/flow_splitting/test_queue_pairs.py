@@ -179,7 +179,7 @@ def commands(text):
     ("topology", "workload", "start", "end"),
     [
         (FABRIC, {}, "Pin 16 flows", "default of 1 takes 4.36 s."),
-        (FAILED, {}, "Pin 16 flows to paths, splitting", "use tuned ECMP."),
+        (FAILED, {}, "Pin 16 flows to paths, splitting", "_or_ecmp`, which may gain less."),
         (FAILED, {"splitting": "whole"}, "Set `NCCL_IB_QPS_PER_CONNECTION=16`", "takes 4.72 s."),
         (FABRIC, {"collective": RING}, "Keep ECMP instead of", "That is NCCL's default."),
         (FABRIC | {"protocol": "ib"}, {}, "Pin 16 flows", "orders nodes for its tables."),
@@ -240,7 +240,7 @@ def test_too_many_flows_are_named(tmp_path, monkeypatch):
 def test_compare_has_a_tuned_row_with_its_own_mean():
     found = pl.compare(racks())
     rows = {row.method: row for row in found.rows}
-    assert list(rows) == ["ecmp", "ecmp_tuned", "pinned", "adaptive"]
+    assert list(rows) == ["ecmp", "ecmp_tuned", "ethereal", "pinned", "pinned_or_ecmp", "adaptive"]
     assert rows["ecmp"].objective.value == pytest.approx(0.115, rel=0.015)
     assert rows["ecmp_tuned"].objective.value == pytest.approx(0.045, rel=0.015)
     assert "NCCL_IB_QPS_PER_CONNECTION=4" in rows["ecmp_tuned"].meaning
