@@ -13,6 +13,9 @@ import planner as pl
 from benchmarks._hashing import deployed, mean_time, seeded
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.plans.hashing import random_bits
+from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.routed.link_packing import LinkPacking
+from planner.solvers.flow_splitting.routed.per_target import DestinationRoutingSearch
 
 FAILED = {"cluster.fabrics.eth.failed_links": [["leaf2", "spine0"]]}
 
@@ -100,6 +103,31 @@ def test_an_even_fabric_is_fully_pinned_and_proved(method):
 def test_no_bound_of_unsplit_flows_is_claimed():
     result = pl.solve(small(), "formulation")
     assert (result.value, result.bound, result.status) == (2, pytest.approx(1.5), "feasible")
+
+
+@pytest.mark.exhaustive
+def test_the_solvers_bound_on_fully_pinned_plans_is_not_claimed():
+    """Two spines take 20 + 20 + 20 and 29 + 29 GB, or at best 59 GB each if flows are split."""
+    data = small([(host, 5 + host) for host in range(5)], hosts_per_leaf=5)
+    for flow, size in zip(data["workload"]["flows"], [29, 29, 20, 20, 20], strict=True):
+        flow["size"] = f"{size} GB"
+    result = pl.solve(data)
+    assert (result.value, result.bound) == pytest.approx((60, 59))
+    assert (result.status, result.solver_bound) == ("feasible", None)
+
+
+@repeated("seed", range(20), quick=2, in_ci=6)
+def test_pinned_flows_to_one_target_leave_a_spine_on_one_link(seed):
+    targets = np.random.default_rng(seed).choice([15, 16, 17], 15)
+    fabric = {"leaves": 4, "hosts_per_leaf": 5, "spines": 1, "parallel_links": 2}
+    search = DestinationRoutingSearch(pl.load(small(enumerate(targets), **fabric)).view, Run())
+    route = LinkPacking(search, np.array([7.0])).improve()
+    downlinks = {
+        (target, lanes % 2)
+        for target, lanes in zip(search.target, route, strict=True)
+        if lanes >= 0
+    }
+    assert len(downlinks) == len(dict(downlinks)) > 1
 
 
 def test_a_failure_keeps_the_running_routes_which_fall_back_to_ecmp():

@@ -95,3 +95,18 @@ def test_the_fewest_spines(routes, fields, limit, spines):
     choose = {"minimise": SPINES, "at_most": {"completion_time": limit}}
     run = study(template(routes), axes={SPINES: [5, 6, 8, 10, 24]}, choose=choose, **fields)
     assert run.headline.startswith(f"Use {spines} eth spines")
+
+
+@pytest.mark.exhaustive
+def test_a_study_tells_infiniband_from_ethernet():
+    run = study(template(spines=7), axes={"cluster.pools[0].nics[0].profile": ["NDR", "RoCE-400"]})
+    assert list(run.series().values) == pytest.approx([2 * ALONE, 7.16e-3], rel=0.005)
+
+
+@pytest.mark.exhaustive
+def test_each_case_of_a_study_has_its_own_saving_from_ecmp():
+    data, rates = template("per_target"), [f"{rate} Gbit/s" for rate in range(200, 401, 10)]
+    data["cluster"]["fabrics"]["eth"] |= {"parallel_links": 2, "spines": 3}
+    run = study(data, axes={"topology.nic_rate": rates})
+    alone = pl.solve(data, overrides={"topology.nic_rate": rates[1]})
+    assert run[0].row.warnings != run[1].row.warnings == alone.warnings

@@ -49,7 +49,8 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
         return Table("amounts", len(plan.size), _aggregated_rows(instance, plan, labels))
     if isinstance(plan, ExplicitPlan):
         make = _explicit_rows(instance, plan, labels)
-        return Table("subflows", len(plan.size), make, _within_racks(instance))
+        entity = "flows" if plan.queue_pairs else "subflows"
+        return Table(entity, len(plan.size), make, _within_racks(instance))
     if isinstance(plan, RulePlan) and view.fabric is not None:
         ends = np.cumsum([_count_crossing(step.traffic) for step in view.steps])
         make = _rule_rows(instance, view.fabric, plan, labels, ends)
