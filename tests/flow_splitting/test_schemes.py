@@ -5,6 +5,7 @@ import pytest
 import yaml
 
 import planner as pl
+from planner.studies.offers import Offer
 
 SPINES = "cluster.fabrics.eth.spines"
 SCHEMES = ["ecmp", "ecmp_tuned", "ethereal", "pinned_or_ecmp", "spraying"]
@@ -104,9 +105,9 @@ def test_a_study_tells_infiniband_from_ethernet():
 
 
 @pytest.mark.exhaustive
-def test_each_case_of_a_study_has_its_own_saving_from_ecmp():
-    data, rates = template("per_target"), [f"{rate} Gbit/s" for rate in range(200, 401, 10)]
-    data["cluster"]["fabrics"]["eth"] |= {"parallel_links": 2, "spines": 3}
-    run = study(data, axes={"topology.nic_rate": rates})
-    alone = pl.solve(data, overrides={"topology.nic_rate": rates[1]})
-    assert run[0].row.warnings != run[1].row.warnings == alone.warnings
+def test_a_neighbouring_case_does_not_inherit_the_saving_from_ecmp():
+    data = template("per_target", spines=7)
+    result = pl.solve(data)
+    offer = Offer("7 spines", result)
+    assert offer.judged(pl.load(data | {"limits": {"parts_per_flow": 1}}), renamed=False) is None
+    assert offer.judged(pl.load(data), renamed=True).warnings == result.warnings != ()
