@@ -8,6 +8,7 @@ from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import counted, limit, readable
 from planner.models.flow_splitting.evaluation.loads import BusiestLink, Loads
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.timing import latency_time
 from planner.models.flow_splitting.traffic import AllPairs, Step, nic_load
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
@@ -125,7 +126,7 @@ def omission_warnings(
         yield _unlimited("topology.nic_rate", "NICs")
     if scale_up_rate(topology) == math.inf and any(map(_stays_in_a_server, steps)):
         yield _unlimited(scale_up_field(topology), "Links within a server")
-    if startup and startup > NOTABLE_STARTUP * time and not instance.takes_nccl_startup:
+    if startup and startup > NOTABLE_STARTUP * time and startup == latency_time(instance):
         software = instance.workload.software_overhead * sum(step.repeat for step in steps)
         field = "workload.software_overhead" if 2 * software > startup else "topology.latency"
         message = (

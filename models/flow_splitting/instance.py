@@ -98,12 +98,6 @@ class FlowSplitting(Instance):
         return None
 
     @property
-    def takes_nccl_startup(self) -> bool:
-        """Whether the workload is a collective whose start-up time the user has not described."""
-        is_given = self.workload.software_overhead or getattr(self.topology, "latency", 0.0)
-        return self.workload.collective is not None and not (is_given or self.is_normalised)
-
-    @property
     def is_infiniband(self) -> bool:
         """Whether the switches forward by destination LID, so that there is no hash to steer."""
         topology = self.topology
@@ -111,8 +105,11 @@ class FlowSplitting(Instance):
 
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic and start-up costs."""
-        instance = self._with_nccl_traffic()
-        if self.workload.startup or not self.takes_nccl_startup:
+        instance, given = self._with_nccl_traffic(), self.workload
+        if given.startup or not given.collective or self.is_normalised:
+            return instance
+        has_latency = given.software_overhead or getattr(self.topology, "latency", 0.0)
+        if has_latency and self.schema_version == 1:  # Such files reproduce simulations.
             return instance
         workload = instance.workload.model_copy(update={"startup": Startup()})
         return instance.model_copy(update={"workload": workload})
@@ -159,8 +156,8 @@ class FlowSplitting(Instance):
         workload = self.workload
         if workload.routes != "per_flow" and workload.splitting != "whole":
             yield "workload.splitting", "only `routes: per_flow` can split flows"
-        if not self.takes_nccl_startup and workload.startup != Startup():
-            yield "workload.startup", "it is for a `collective` without other start-up times"
+        if not workload.collective or self.is_normalised:
+            yield "workload.startup", "it is for a `collective` with a size in bytes"
         if isinstance(self.topology, Graph):
             yield "workload.software_overhead", "start-up times are not computed on a graph"
 

@@ -51,8 +51,14 @@ def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
 def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
     """Return the start-up time of a workload whose NICs need `transfer`, in seconds, if known."""
     workload = instance.workload
-    if workload.startup and instance.takes_nccl_startup:
-        return nccl_startup(instance, workload.startup, transfer)
+    if workload.startup and workload.collective and not instance.is_normalised:
+        # NCCL's costs include the latency of a usual fabric.
+        return max(nccl_startup(instance, workload.startup, transfer), latency_time(instance) or 0)
+    return latency_time(instance)
+
+
+def latency_time(instance: FlowSplitting) -> float | None:
+    """Return the seconds of the given link latencies and software overhead, over all steps."""
     # The latency of a graph depends on the paths, and is not computed.
     if instance.is_normalised or instance.view.fabric is None:
         return None

@@ -52,11 +52,12 @@ def test_the_gain_on_a_small_message_counts_the_startup():
     assert "start-up" not in pl.solve(template()).headline
 
 
-def test_the_users_own_figures_replace_the_default():
+def test_the_users_own_costs_count_and_a_latency_never_shortens_the_startup():
     instance = pl.load(template(operation="all_gather"))
     for path, value, per_step in [
         ("workload.startup.ring_step", "1 us", 1),
-        ("workload.software_overhead", "2 us", 2),
+        ("workload.software_overhead", "2 us", 3.4),
+        ("workload.software_overhead", "5 us", 5),
         ("topology.latency", "1 us", 4),
     ]:
         assert startup_us(pl.solve(instance, overrides={path: value})) == pytest.approx(

@@ -175,8 +175,8 @@ class Workload(Record):
     software_overhead: Duration = 0.0
     """Start-up time of every step in addition to link latency; affects only `alpha_beta_time`."""
     startup: Startup | None = None
-    """Start-up costs of a `collective` for which neither `latency` nor `software_overhead` is
-    given; they affect only `alpha_beta_time`. On unless a result was stored without it."""
+    """Start-up costs of a `collective`, which affect only `alpha_beta_time`. They are on except in
+    older results, and in version 1 beside `latency` or `software_overhead`."""
     gpus_per_nic: Annotated[float, Field(gt=0, le=1024)] = 1.0
     """Ranks of a collective that share each host, unless it has a `stride` above 1. With
     `schema_version: 2`, it is derived from the `cluster`."""

@@ -23,10 +23,12 @@
     workload.routes: per_flow
   objective: rises
 - {set: {workload.routes: per_flow}, objective: same, limited_by: {cluster.fabrics.eth.spines: 6}}
+- {set: {workload.routes: per_target}, objective: same, limited_by: {cluster.fabrics.eth.spines: 6}}
 - {set: {workload.splitting: free}, objective: unused, says: "only `routes: per_flow` can split"}
 - {set: {workload.splitting: equal}, objective: unused, says: "only `routes: per_flow` can split"}
 - {set: {workload.splitting: whole}, objective: same, limited_by: {cluster.fabrics.eth.spines: 6, workload.routes: per_flow}}
-- {set: {workload.software_overhead: 2 us}, objective: rises, metric: alpha_beta_time}
+- {set: {workload.software_overhead: 5 us}, objective: rises, metric: alpha_beta_time}  # NCCL takes 3.4 us.
+- {set: {workload.startup.ring_step: 5 us}, objective: rises, metric: alpha_beta_time}
 - {set: {workload.collective.operation: all_gather}, objective: falls}
 - {set: {workload.collective.operation: reduce_scatter}, objective: falls}
 - {set: {workload.collective.operation: all_to_all}, objective: rises}
