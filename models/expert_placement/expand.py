@@ -20,6 +20,7 @@ from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import interconnect
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.fields import MAX_SIZE, moe_sizes, named_sizes
+from planner.models.expert_placement.layer_time import COMPUTE_EFFICIENCY, MEMORY_EFFICIENCY
 
 _OTHER_COSTS = ("distance", "intra_node_cost")
 """Fields of `topology` with which the user sets the unit of costs."""
@@ -42,6 +43,10 @@ def expand(
             expansion.fields.setdefault("model", {}).update(precision)
         expansion.sources["model.bytes_per_weight"] = "job.parameter_bytes"
         expansion.uses.add("job.parameter_bytes")
+    if cluster is not None and given_at(given, "workload.tokens_per_pass") is not None:
+        weight_bytes = given_at(given, "model.bytes_per_weight") or (job or Job()).parameter_bytes
+        with contextlib.suppress(TypeError, ValueError):  # Validation reports what is no number.
+            _add_kernel_rates(expansion, interconnect(cluster).pools, float(weight_bytes))
     return expansion
 
 
@@ -86,6 +91,23 @@ def _compute_rates(pools: tuple[Pool, ...]) -> dict[str, Any]:
         return fields
     by_gpu = [speed for pool, speed in zip(pools, speeds, strict=True) for _ in range(pool.gpus)]
     return {**fields, "speeds": by_gpu}
+
+
+def _add_kernel_rates(expansion: Expansion, pools: tuple[Pool, ...], weight_bytes: float) -> None:
+    """Add the rates of expert kernels at speed 1; of several kinds of GPU, the lowest."""
+    if not all(pool.gpu.peak and pool.gpu.memory_bandwidth for pool in pools):
+        return
+    topology, flops, bandwidths = expansion.fields["topology"], [], []
+    bits = 4 * round(2 * weight_bytes)  # Scales add a little to quantised weights.
+    rates = [gpu_value(pool, "peak") * pool.fit.matrix_efficiency for pool in pools]
+    for pool, rate in zip(pools, rates, strict=True):
+        # A GPU without units for this precision computes in 16 bits.
+        peak = {4: pool.gpu.peak_4bit, 8: pool.gpu.peak_8bit}.get(bits) or gpu_value(pool, "peak")
+        speed = rate / max(rates)
+        flops.append(peak / speed)
+        bandwidths.append(gpu_value(pool, "memory_bandwidth") / speed)
+    topology["gpu_compute"] = quantity(COMPUTE_EFFICIENCY * min(flops), COMPUTE)
+    topology["gpu_memory_bandwidth"] = quantity(MEMORY_EFFICIENCY * min(bandwidths), RATE)
 
 
 def _add_model(expansion: Expansion, model: Transformer) -> None:

@@ -26,6 +26,8 @@ INPUT_ERRORS = {
 
 MAX_SIZE = 4096
 """Maximum number of layers, of experts in a layer, and of GPUs."""
+MOVE_PRICE = 7e-5
+"""The default `migration.relative_price`, which is that of `planner.rebalance`."""
 
 
 def _as_list(value: object) -> object:
@@ -175,7 +177,9 @@ class Topology(Record):
     node_bandwidth: LinkRate | None = None
     """Bandwidth of a node over all its NICs, per direction; for time estimates."""
     gpu_compute: Compute | None = None
-    """Sustained FLOP/s of a GPU of speed 1; for time estimates."""
+    """Sustained FLOP/s of a GPU of speed 1, at the weights' precision; for time estimates."""
+    gpu_memory_bandwidth: Rate | None = None
+    """Sustained rate at which that GPU reads weights; for time estimates."""
     gpu_memory: Size | None = None
     """Memory of the smallest GPU; a plan whose experts exceed it gets a warning."""
 
@@ -212,6 +216,12 @@ class Workload(Record):
     """Whether transitions in a trace count primary experts only, or all k x k pairs."""
     batch_tokens: Count = 256
     """Consecutive tokens of a trace that form one step."""
+    tokens_per_pass: Count | None = None
+    """Tokens of one forward pass, over all GPUs; in decoding, the running requests. Time estimates
+    need it, because a recorded step may be a whole window. It does not change the plan."""
+    timed_by_pass: bool | None = None
+    """Whether `compute_time` needs `tokens_per_pass`. It is on when solving; release 0.2.0 counted
+    only FLOPs."""
     risk: Annotated[float, Field(ge=0, le=100, json_schema_extra={"deprecated": True}), NUMBER] = (
         0.0
     )
@@ -230,6 +240,9 @@ class Migration(Record):
     """Expert in each slot [layers, slots] of all `topology.gpus`; -1 for none."""
     price: Cost = 0.0
     """Penalty per move, added to the objective `step_load`, `load` or `activated_experts`."""
+    relative_price: Annotated[float, Field(ge=0, le=1e6), NUMBER] | None = None
+    """The penalty as a share of a GPU's mean load in a layer, for a load objective with no `price`
+    and no limit on moves. In version 2 it is 7e-5 by default; `price: 0` makes moves free."""
 
 
 class Limits(Record):
@@ -303,3 +316,14 @@ class Fields(Instance):
     def balances(self) -> bool:
         """Whether the objective is the peak of a load."""
         return self.objective in LOAD_OBJECTIVES
+
+    @property
+    def takes_relative_price(self) -> bool:
+        """Whether the objective can count moves, and no absolute price or limit restrains them."""
+        is_limited = self.limits.moves is not None or self.limits.moves_per_gpu is not None
+        return bool(self.migration and self.balances and not (self.migration.price or is_limited))
+
+    @property
+    def has_all_to_all(self) -> bool:
+        """Whether every GPU dispatches tokens in every layer, and gets them back."""
+        return self.runtime_model != "context_coherent" and self.objective != "distance"

@@ -3,13 +3,13 @@
 import contextlib
 import functools
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Self
 
 from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import Sidecar
-from planner.models.expert_placement.fields import Fields, Goal
+from planner.models.expert_placement.fields import MOVE_PRICE, Fields, Goal
 from planner.models.expert_placement.inputs.arrays import InvalidFieldError
 from planner.models.expert_placement.inputs.routing import read_routing
 from planner.models.expert_placement.question import question, unused
@@ -32,6 +32,20 @@ class ExpertPlacement(Fields):
     _defaults = (
         Default(path="objective", value=_default_objective, meaning="the peak of every step"),
     )
+
+    def corrected(self) -> Self:
+        """Return the instance with times by forward pass and, in version 2, a price on moves."""
+        update: dict[str, Any] = {}
+        if self.topology.gpu_compute and self.workload.timed_by_pass is None:
+            update["workload"] = self.workload.model_copy(update={"timed_by_pass": True})
+        if (migration := self.migration) and self.takes_relative_price:
+            price = migration.relative_price
+            if price is None and self.schema_version > 1:
+                price = MOVE_PRICE
+            if price and "price" in migration.model_fields_set:
+                price = 0.0  # Stored data omits `price: 0`, so this field records it.
+            update["migration"] = migration.model_copy(update={"relative_price": price})
+        return self.model_copy(update=update) if update else self
 
     @functools.cached_property
     def view(self) -> View:

@@ -12,6 +12,7 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.inputs.routing import Routing
+from planner.models.expert_placement.layer_time import layer_times, missing_fields
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.replica_rules import Nearest
 from planner.models.expert_placement.view import MAX_ENTRIES, View
@@ -115,8 +116,16 @@ METRICS = {
     "inter_node_traffic": Measure(meaning="Traffic between nodes.", unit="tokens"),
     "busiest_link": Measure(meaning="The GPU pair with the most traffic over all layers."),
     "busiest_link_traffic": Measure(meaning="Traffic of that pair.", unit="tokens"),
+    "layer_time": Measure(
+        meaning="Mean time of an MoE layer in a pass of `workload.tokens_per_pass` tokens: the "
+        "slowest GPU's weight reads and FLOPs, plus dispatch and combine.",
+        label="MoE layer time",
+        unit=DURATION,
+        is_main=True,
+    ),
+    "layer_compute_time": Measure(meaning="`layer_time` without the exchange.", unit=DURATION),
     "compute_time": Measure(
-        meaning="Compute time of each layer's busiest GPU on all profile tokens, summed.",
+        meaning="`layer_compute_time`, summed over the layers and all passes of the profile.",
         unit=DURATION,
     ),
     "transfer_time": Measure(
@@ -133,6 +142,12 @@ METRICS = {
     "redundant_experts": Measure(meaning="Extra replicas per layer."),
     "experts_per_gpu": Measure(meaning="Slots of the fullest GPU over all layers."),
     "memory_per_gpu": Measure(meaning="Memory for the experts of the fullest GPU.", unit=SIZE),
+    "replica_memory": Measure(
+        meaning="Memory for the extra replicas, mean over the GPUs.",
+        label="replica memory per GPU",
+        unit=SIZE,
+        is_main=True,
+    ),
     "moves": Measure(
         meaning="Replicas that must be copied to a GPU.", label="replicas moved", is_main=True
     ),
@@ -293,15 +308,26 @@ def _traffic_metrics(view: View, plan: Placement, load: FloatArray) -> dict[str,
         "inter_node_traffic": float(links[~is_near].sum()),
         "busiest_link": f"GPU {source} to GPU {target}" if links.any() else None,
         "busiest_link_traffic": float(links.max()),
-        **_time_metrics(view, traffic, load),
+        **_time_metrics(view, plan, traffic, load),
     }
 
 
-def _time_metrics(view: View, traffic: FloatArray, load: FloatArray) -> dict[str, Metric]:
+def _time_metrics(
+    view: View, plan: Placement, traffic: FloatArray, load: FloatArray
+) -> dict[str, Metric]:
     """Return time estimates in seconds, from `traffic` [exchanges, G, G] and `load` [L, G]."""
-    topology, model = view.fields.topology, view.model
+    topology, work, model = view.fields.topology, view.fields.workload, view.model
     times: dict[str, FloatArray] = {}
-    if topology.gpu_compute and model.hidden and model.intermediate:
+    per_pass: dict[str, Metric] = {}
+    if work.tokens_per_pass and not missing_fields(view):
+        placed, trace = plan.by_gpu(view), view.profile.trace
+        layers = layer_times(view, view.profile, placed, costs.shares_of(view, placed, plan.shares))
+        tokens = load.sum(axis=1) / (model.experts_per_token or 1) if trace is None else len(trace)
+        times["compute_time"] = layers.experts * tokens / work.tokens_per_pass
+        per_pass["layer_compute_time"] = float(layers.experts.mean())
+        if view.fields.has_all_to_all:
+            per_pass["layer_time"] = layers.mean
+    elif not work.timed_by_pass and topology.gpu_compute and model.hidden and model.intermediate:
         shared = load.mean(axis=1) * (model.shared_experts or 0) / (model.experts_per_token or 1)
         # An expert has three weight matrices, and a token costs two FLOP per weight.
         per_token = 6 * model.hidden * model.intermediate / topology.gpu_compute
@@ -319,7 +345,7 @@ def _time_metrics(view: View, traffic: FloatArray, load: FloatArray) -> dict[str
     if len(times) == 2:
         times["time_proxy"] = times["compute_time"] + times["transfer_time"]
         times["time_proxy_worst"] = times["time_proxy"].max(keepdims=True)
-    return {name: float(seconds.sum()) for name, seconds in times.items()}
+    return per_pass | {name: float(seconds.sum()) for name, seconds in times.items()}
 
 
 def _busiest_port(traffic: FloatArray) -> FloatArray:
@@ -335,6 +361,8 @@ def _memory_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
     }
     if size:
         metrics["memory_per_gpu"] = held * size
+    if size and (replicas := int((placed >= 0).sum()) - view.layers * view.experts):
+        metrics["replica_memory"] = replicas * size / view.gpus
     if view.current is not None:
         received = costs.moves(view, placed)
         metrics |= {"moves": (moves := int(received.sum())), "moves_per_gpu": int(received.max())}

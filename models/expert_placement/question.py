@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, readable
 from planner.models.expert_placement.fields import Fields
+from planner.models.expert_placement.layer_time import missing_fields
 from planner.models.expert_placement.view import View
 
 _SPLITS = {
@@ -35,10 +36,24 @@ def question(fields: Fields, view: View) -> Iterator[tuple[str, str]]:
         batch = f" of {counted(fields.workload.batch_tokens, 'token')}"
         routing += fields._marked(batch, "workload.batch_tokens")
     yield "routing", routing
+    if fields.workload.tokens_per_pass or (fields.balances and fields.has_all_to_all):
+        yield "pass", _forward_pass(fields, view)
     meaning = _PEAKS.get(fields.objective, f"in a `{fields.runtime_model}` runtime")
     yield "objective", f"{fields._marked(f'`{fields.objective}`', 'objective')}, {meaning}"
     if view.has_replicas:
         yield "replicas", fields._marked(_SPLITS[fields.split], "split")
+    if view.price and fields.takes_relative_price:
+        yield "moves", f"each costs {view.price:,g} of load; `migration.price: 0` makes them free"
+
+
+def _forward_pass(fields: Fields, view: View) -> str:
+    """Return the size of a pass, or what an estimate of its time lacks."""
+    if (tokens := fields.workload.tokens_per_pass) is None:
+        return "not timed without `workload.tokens_per_pass`"
+    size = f"{counted(tokens, 'token')} over all GPUs"
+    if missing := missing_fields(view):
+        return f"{size}; not timed without {', '.join(f'`{path}`' for path in missing)}"
+    return size if fields.has_all_to_all else f"{size}; only dispatch and combine are timed"
 
 
 def unused(fields: Fields) -> Iterator[tuple[str, str]]:

@@ -117,10 +117,15 @@ class View:
         """Whether replicas take equal shares in every placement within the limits."""
         return self.fields.split != "uneven" and self.planning_rule is None
 
-    @property
+    @functools.cached_property
     def price(self) -> float:
         """The penalty per move, a replica that a GPU has to fetch."""
-        return self.fields.migration.price if self.fields.migration else 0.0
+        migration = self.fields.migration
+        if migration and migration.relative_price and self.fields.takes_relative_price:
+            mean_load = self.profile.weights.sum() / self.layers / self.speed.sum()
+            # Two significant digits keep the integer coefficients of the CP model small.
+            return float(f"{migration.relative_price * mean_load:.2g}")
+        return migration.price if migration else 0.0
 
     @property
     def counts_moves(self) -> bool:

@@ -67,6 +67,7 @@ expert_placement:
   Cluster: {path: cluster.base, catalog: clusters, hint: Sets the GPUs per node and their memory.}
   Nodes: {path: cluster.nodes, hint: They form one expert-parallel group.}
   Spare slots: {path: limits.extra_slots, hint: "For replicas, per GPU and layer."}
+  Tokens per pass: {path: workload.tokens_per_pass, hint: "Of one forward pass, over all GPUs; in decoding, the running requests."}
   Load skew: {path: workload.synthetic.skew, hint: Standard deviation of the log load between experts; DeepSeek-V3 has about 0.7.}
   Load drift: {path: workload.synthetic.drift, hint: "The same between steps. To deploy a plan, drop a recording into the page."}
 

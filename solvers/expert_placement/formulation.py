@@ -37,7 +37,7 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
         return "it supports the objectives load, step_load and activated_experts"
     if (reason := _refuses_load(view)) or has_integer_loads(view, list(range(view.layers))):
         return reason
-    return "CP-SAT needs integer loads and prices, equal GPUs, and no `split: uneven`"
+    return "CP-SAT needs integer loads, a round price, equal GPUs, and no `split: uneven`"
 
 
 def _refuses_load(view: View) -> str | None:

@@ -7,12 +7,13 @@ from itertools import pairwise
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.quantities import SIZE
+from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.inputs.routing import pair_counts
 from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.layer_time import layer_times
 from planner.models.expert_placement.metrics import step_balance
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
@@ -23,6 +24,8 @@ MAX_CELLS = 5_000_000
 """Entries of the trace, or of the traffic between GPUs, up to which the baseline is evaluated."""
 TIE = 0.005
 """Relative difference on held-out steps that is always a tie even if its noise is unknown."""
+NOTABLE_SAVING = 0.02
+"""Share of a layer's time from which the answer says that fewer replicas are faster."""
 
 _CONTIGUOUS, _CURRENT = "contiguous placement", "the current placement"
 _UNTESTED = "This holds for these loads only; record more windows to test it."
@@ -44,9 +47,32 @@ _OUTCOMES = {
 def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Headline:
     """Return the placement, with its gain on held-out tokens where there are any."""
     summary = _summary(instance, plan, outcome)
+    remarks = [summary.remark]
+    if "layer_time" in outcome.metrics and instance.balances and outcome.method != "eplb":
+        remarks += _time_remarks(instance.view, plan)
     if instance.workload.is_synthetic:
-        return replace(summary, remark=f"{summary.remark} {_SYNTHETIC}".strip())
-    return summary
+        remarks.append(_SYNTHETIC)
+    return replace(summary, remark=" ".join(remarks).strip())
+
+
+def _time_remarks(view: View, plan: Placement) -> Iterator[str]:
+    """Yield a layer's time beside EPLB's, and that with the fewest slots if it is shorter."""
+    earlier, scored = scored_pair(view, plan) or (view, plan)
+    routing, placed = earlier.evaluation or view.profile, scored.by_gpu(view)
+    own = layer_times(view, routing, placed, costs.shares_of(view, placed, scored.shares)).mean
+    _, eplb_placed, shares = _engine_eplb(earlier)
+    eplb = layer_times(view, routing, eplb_placed, shares).mean
+    subject = "On those steps an MoE layer" if earlier.evaluation else "An MoE layer"
+    yield f"{subject} takes about {readable(own, DURATION)} (EPLB: {readable(eplb, DURATION)})."
+    if (slots := -(-view.experts // view.gpus)) < view.slots:
+        fewest = replace(earlier, slots=slots)
+        placed = eplb_placement(fewest, earlier.profile.loads)
+        seconds = layer_times(fewest, routing, placed, costs.shares_of(fewest, placed)).mean
+        if seconds < (1 - NOTABLE_SAVING) * own:
+            yield (
+                f"Without spare slots it would take {readable(seconds, DURATION)}, as each active "
+                "replica is another read of weights."
+            )
 
 
 def _overview(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
@@ -73,7 +99,10 @@ def _summary(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
     baseline = Baseline(name=_CONTIGUOUS, method="contiguous", plan=lambda: in_order)
     if view.current is not None:
         decision += f" with {counted(metrics['moves'], 'move')}"
-        decision += f" ({readable(size, SIZE)})" if (size := metrics.get("migration_size")) else ""
+        if size := metrics.get("migration_size"):
+            pause = metrics.get("migration_pause")
+            pause_text = f", a pause of {readable(pause, DURATION)}" if pause else ""
+            decision += f" ({readable(size, SIZE)}{pause_text})"
         baseline = Baseline(name=_CURRENT, method="in_force")
     outcome_text, trace = _OUTCOMES[outcome.objective], view.profile.trace
     if outcome.objective in ("load", "step_load"):
@@ -81,7 +110,7 @@ def _summary(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         summed = joined([counted(count, noun) for noun, count in counts.items() if count > 1])
         balance = metrics["step_balance" if view.sums_steps else "peak_to_average"]
         outcome_text += (f" summed over {summed}" if summed else "") + f" (max/mean {balance:.2f})"
-    if view.price:
+    if view.price and metrics["moves"]:
         outcome_text += f", of which {view.price * metrics['moves']:,.6g} are the price of moves"
     overview = list(_overview(view, plan, outcome))
     summary = Headline(

@@ -29,16 +29,22 @@ def synthetic_loads(spread: Synthetic, model: Model) -> FloatArray:
         message = f"this needs the model's shape, with at most {MAX_EXPERTS:,} experts in all"
         fix = "Name a model, or give `model.layers` and `model.experts`."
         raise InvalidFieldError("routing-shape", "workload.synthetic", message, fix)
-    mix = _normal("mix", STEPS, TOPICS)
-    topics = np.tensordot(mix, _normal("topic", TOPICS, layers, experts), 1)
-    noise = _normal("noise", STEPS, layers, experts)
+    mix = normal("mix", STEPS, TOPICS)
+    topics = np.tensordot(mix, normal("topic", TOPICS, layers, experts), 1)
+    noise = normal("noise", STEPS, layers, experts)
     change = math.sqrt(TOPIC_SHARE / TOPICS) * topics + math.sqrt(1 - TOPIC_SHARE) * noise
-    weight = np.exp(spread.skew * _normal("popularity", layers, experts) + spread.drift * change)
+    weight = np.exp(spread.skew * normal("popularity", layers, experts) + spread.drift * change)
     return np.asarray(np.rint(TOKENS_PER_STEP * top_k * weight / weight.sum(axis=2, keepdims=True)))
 
 
-def _normal(stream: str, *shape: int) -> FloatArray:
+def normal(stream: str, *shape: int) -> FloatArray:
     """Return nearly standard normal numbers, each the sum of 12 uniform bytes (Irwin-Hall)."""
     data = hashlib.shake_128(stream.encode()).digest(12 * math.prod(shape))
     sums = np.frombuffer(data, dtype=np.uint8).reshape(*shape, 12).sum(axis=-1)
     return np.asarray(sums / 255 - 6)
+
+
+def uniform(stream: str, *shape: int) -> FloatArray:
+    """Return uniform numbers from 0 to below 1."""
+    data = hashlib.shake_128(stream.encode()).digest(4 * math.prod(shape))
+    return np.frombuffer(data, dtype="<u4").reshape(shape) / 2.0**32

@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import Any, get_args
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import ArrayLike, NDArray
 from pydantic import ValidationError
 
 from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.fields import MAX_SIZE, Goal, Model, Split
+from planner.models.expert_placement.fields import MAX_SIZE, MOVE_PRICE, Goal, Model, Split
 from planner.models.expert_placement.inputs.arrays import amounts_of, ids_of
 
 OPTIONS = {
@@ -95,9 +95,17 @@ def instance_of(
     if "gpus" not in options:
         comments["topology"] = "The recording does not describe the GPUs: enter yours."
     if current is not None and ("placement" in options or current.shape[1] % gpus == 0):
-        data["migration"] = {"placement": _stored(current)}
+        data["migration"] = {"placement": _stored(current), "relative_price": MOVE_PRICE}
         comments["migration"] = "The current placement; remove it if it ran on other GPUs."
     return InstanceData(data, comments=comments)
+
+
+def add_pass_size(data: InstanceData, routed: ArrayLike, top_k: int | None) -> None:
+    """State `tokens_per_pass`, given each pass's `routed` tokens in a layer, if top-k is known."""
+    if top_k:
+        counts = np.asarray(routed)
+        data["workload"]["tokens_per_pass"] = math.ceil(np.median(counts[counts > 0]) / top_k)
+        data.comments["workload"] = "`tokens_per_pass` is the median pass of the ranks read."
 
 
 def joined(windows: list[NDArray[Any]], kind: str = "loads") -> NDArray[Any]:

@@ -24,8 +24,10 @@ from planner.formats.expert_placement.files import (
 )
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
+    add_pass_size,
     instance_of,
     joined,
+    named_model,
     of_whole_decoder,
 )
 from planner.formats.format import Format
@@ -88,6 +90,13 @@ def read(source: Path, options: Options) -> InstanceData:
         if left_out:
             note(left_out)
         data = instance_of(source, options, kind, array, current=current, split="nearest")
+        if recording.tokens:
+            by_pass = (np.concatenate(parts) >= 0 for parts in recording.tokens.values())
+            add_pass_size(data, [ids.sum(axis=(0, 2)).max() for ids in by_pass], array.shape[2])
+        elif recording.passes:
+            add_pass_size(
+                data, array.sum(axis=2).max(axis=1), named_model(options).experts_per_token
+            )
         return of_whole_decoder(data)
 
 

@@ -24,6 +24,7 @@ from planner.formats.expert_placement.files import (
 )
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
+    add_pass_size,
     instance_of,
     named_model,
     of_whole_decoder,
@@ -81,6 +82,7 @@ def read(source: Path, options: Options) -> InstanceData:
         loads = np.zeros((step.max() + 1, layers.max() + 1, rows.shape[1]), dtype=rows.dtype)
         loads[step, layers] = rows
         data = of_whole_decoder(instance_of(source, options, "loads", loads))
+    add_pass_size(data, rows.sum(axis=1), named_model(options).experts_per_token)
     if len(set(layers)) - 1 == named_model(options).layers:
         data["model"]["layers"] = len(set(layers))
         data.comments["model"] = "The last layer is assumed to be the multi-token prediction layer."

@@ -10,6 +10,7 @@ import math
 import time
 from collections import Counter
 from dataclasses import replace
+from fractions import Fraction
 from typing import Any
 
 import numpy as np
@@ -150,18 +151,18 @@ class _LayerBounds:
 
 
 def _integer_scale(view: View) -> int:
-    """Return the factor that makes every replica's share of an integer load an integer."""
-    scale = math.lcm(*range(1, max_replicas(view) + 1))
+    """Return the factor that makes integers of the price, and of shares of integer loads."""
+    scale = math.lcm(*range(1, max_replicas(view) + 1), Fraction(str(view.price)).denominator)
     return scale * view.gpus if view.planning_rule else scale
 
 
 def has_integer_loads(view: View, layers: list[int]) -> bool:
     """Return whether the program of some layers has integer coefficients, as CP-SAT requires."""
-    numbers = np.append(step_weights(view, view.profile.step_count)[:, layers], view.price)
+    numbers = step_weights(view, view.profile.step_count)[:, layers]
     return (
         view.fields.split != "uneven"
         and bool((view.speed == 1).all() and (numbers == np.rint(numbers)).all())
-        and _integer_scale(view) < 1e13 / max(float(numbers.sum()), 1.0)
+        and _integer_scale(view) < 1e13 / max(float(numbers.sum()) + view.price, 1.0)
     )
 
 
