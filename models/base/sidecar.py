@@ -91,6 +91,8 @@ class SidecarContent:
     """The bytes of a YAML, JSON or TOML file, which holds a description and no arrays."""
     defaulted: set[str] = field(default_factory=set, compare=False)
     """Columns in which a reader has replaced empty cells by the default of their field."""
+    is_in_memory: bool = field(default=False, compare=False)
+    """Whether it was given as a numpy array, so that a result must write its `.npy` file."""
 
     def place(self, row: int) -> str:
         """Return where a row stands, for messages."""

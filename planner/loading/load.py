@@ -11,6 +11,7 @@ from planner.catalog import Problem, get
 from planner.loading.changes.links import with_nodes_of_links
 from planner.loading.changes.overrides import Override, Overrides, apply_overrides, parse_overrides
 from planner.loading.changes.written import for_change
+from planner.loading.data_files.in_memory import with_arrays_as_files
 from planner.loading.data_files.sidecars import KnownReader
 from planner.loading.documents.document import Document, from_data, from_text, load_document
 from planner.loading.documents.objects import keep_nodes
@@ -31,7 +32,7 @@ from planner.loading.validation.versions import (
 from planner.loading.words import same_word, show
 from planner.models.base.errors import InputError, refuse
 from planner.models.base.instance import Instance, Origin
-from planner.models.base.sidecar import SidecarReader
+from planner.models.base.sidecar import SidecarContent, SidecarReader
 
 _HEAD = ("problem", "schema_version")
 
@@ -94,10 +95,11 @@ def load_instance(
         keep_nodes(source, stored)
     if isinstance(source, Instance):
         return _replaced(source, overrides, folder) if overrides else source
-    changes = parse_overrides(overrides)
+    files: dict[str, SidecarContent] = {}
+    changes = parse_overrides(with_arrays_as_files(overrides, files))
     with paused_collector():
         if isinstance(source, Mapping):
-            document, name = from_data(source), None
+            document, name = from_data(with_arrays_as_files(source, files)), None
         elif isinstance(source, str) and "\n" in source:
             document, name = from_text(source, "<text>"), None
         elif not isinstance(source, str | os.PathLike):
@@ -108,7 +110,8 @@ def load_instance(
             folder = folder if folder is not None else Path(source).parent
         known = {format_path(path): value for path, value in changes}
         origin = Origin(source=name, overrides=known)
-        instance = build_instance(document, changes, folder_reader(folder), origin, "--set")
+        reader = KnownReader(files, folder_reader(folder)) if files else folder_reader(folder)
+        instance = build_instance(document, changes, reader, origin, "--set")
     keep_nodes(instance, source, overrides)
     return instance
 
@@ -123,10 +126,11 @@ def replace(instance: Typed, path: str, value: Any, *, folder: Path | None = Non
 
 
 def _replaced(instance: Instance, given: Overrides, folder: Path | None) -> Instance:
-    changes = parse_overrides(given, "replace")
+    files: dict[str, SidecarContent] = {}
+    changes = parse_overrides(with_arrays_as_files(given, files), "replace")
     known = {format_path(changed): new for changed, new in changes}
     overrides = {**instance.origin.overrides, **known}
-    reader = KnownReader(instance, folder_reader(folder))
+    reader = KnownReader(files, KnownReader(instance, folder_reader(folder)))
     written = for_change(instance, *(path for path, _ in changes))
     # Descriptions are expanded again, which regenerates their notes.
     notes = () if shared_paths(written, get(instance.problem)) else instance.origin.notes

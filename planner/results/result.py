@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 from planner.catalog import get
 from planner.catalog.problem import resolve
+from planner.loading.data_files.in_memory import write_arrays
 from planner.models.base.errors import CapabilityError
 from planner.results.document import document, read, seal, write
 from planner.results.headline import headline
@@ -121,7 +122,7 @@ class Result(ResultRecord):
 
         A reader never sees a half-written file: each is written under another name first.
         """
-        return write(self, Path(path))
+        return write(self, Path(path)) + write_arrays(self._instance, Path(path).parent)
 
     @classmethod
     def load(cls, path: str | Path) -> "Result":

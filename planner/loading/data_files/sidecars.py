@@ -4,7 +4,7 @@ import functools
 import hashlib
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from pydantic_core import PydanticCustomError
@@ -118,10 +118,14 @@ class FolderReader:
 
 
 class KnownReader:
-    """Serves the side-cars that an instance was read with; asks `other` for new ones."""
+    """Serves the side-cars that an instance was read with, or given ones; asks `other` for more."""
 
-    def __init__(self, instance: Instance, other: SidecarReader | None) -> None:
-        self._known = {car.file: car.content for car in instance.sidecars()}
+    def __init__(
+        self, known: Instance | Mapping[str, SidecarContent], other: SidecarReader | None
+    ) -> None:
+        if isinstance(known, Instance):
+            known = {car.file: car.content for car in known.sidecars()}
+        self._known = known
         self._other = other
 
     def __call__(self, file: str) -> SidecarContent:

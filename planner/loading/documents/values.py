@@ -120,6 +120,8 @@ class _Copier:
             raise refuse("too-many-values", message, "Move large tables into data files.")
         if type(value) in (str, float, int):
             return value
+        if isinstance(value, np.ndarray) and value.dtype.kind in "biuf" and value.itemsize <= 8:
+            return value.tolist()  # Its entries are counted already, and are plain.
         if is_sparse or isinstance(value, np.ndarray | np.generic):
             value = as_list(value.toarray() if is_sparse else value)
         if type(value) not in (dict, list):
