@@ -79,6 +79,8 @@ class Headline:
     """Up to about five rows of a label and a text, shown in place of a long plan's table."""
     exports: Sequence[str] | None = None
     """Those of `Problem.main_exports` that carry out this decision, if not all of them."""
+    export_options: Mapping[str, str] = field(default_factory=dict)
+    """The options that the answer recommends for these exports."""
 
 
 def joined(words: Sequence[str]) -> str:

@@ -15,6 +15,7 @@ from planner.models.gossip_rates.fields import ACCELERATED, MAX_MAGNITUDE, SYNCH
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import DENSE_SOLVE_NODES
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
+from planner.models.gossip_rates.slow_links import slow_sets, subgraph
 from planner.models.gossip_rates.view import edge_columns
 from planner.models.topologies.labels import EdgeMapping, node_labels, rank_order
 
@@ -61,6 +62,11 @@ class EdgeValues(ArrayForm):
         self.axes = {"edge": [(labels[a], labels[b]) for a, b in ends.tolist()]}
         self._index = EdgeMapping({edge: at for at, edge in enumerate(self.axes["edge"])})
         self.work_size = view.nodes**2
+        self._droppable = np.array([np.zeros(view.edges, dtype=bool), *slow_sets(view)])
+
+    def _dropped_set(self, rate: FloatArray) -> IntArray:
+        """Return the index of the largest set of slow links that rates (..., m) do not use."""
+        return np.asarray((abs(rate) @ self._droppable[1:].T == 0).sum(axis=-1))
 
     def _rates_and_calls(self, array: FloatArray) -> tuple[FloatArray, FloatArray]:
         values = array[..., self._column]
@@ -74,16 +80,22 @@ class EdgeValues(ArrayForm):
         view, is_left = self._instance.view, np.ones(len(plans), dtype=bool)
         scores = Scores(np.empty(len(plans)), ~is_left)
         if view.nodes <= DENSE_SOLVE_NODES or view.objective in SYNCHRONOUS:
-            scores, is_left = batch.score(view, *self._rates_and_calls(plans))
+            rate, calls = self._rates_and_calls(plans)
+            dropped_set = self._dropped_set(rate)
+            for index in np.unique(dropped_set):
+                rows, kept = dropped_set == index, subgraph(view, self._droppable[index])
+                part, is_left[rows] = batch.score(kept, rate[rows], calls[rows])
+                scores.value[rows], scores.feasible[rows] = part
         for at in np.flatnonzero(is_left):
             found = evaluate(self._instance, self.plan(plans[at]))
             scores.value[at], scores.feasible[at] = found.objectives[0].value, not found.violations
         return scores
 
     def plan(self, array: FloatArray) -> RatesPlan:
-        """Return the plan, which keeps every edge."""
+        """Return the plan, which keeps every edge but the slow links that it does not use."""
         rate, calls = self._rates_and_calls(array)
-        return RatesPlan(rate=rate, calls=calls)
+        dropped = np.flatnonzero(self._droppable[self._dropped_set(rate)])
+        return RatesPlan(rate=rate, calls=calls, dropped=dropped)
 
     def array(self, plan: GossipPlan) -> FloatArray:
         """Return the values of a plan in the listed order."""
@@ -93,8 +105,11 @@ class EdgeValues(ArrayForm):
             or len(plan.calls if self._has_calls else plan.rate) != view.edges
         ):
             raise CapabilityError(f"the plan does not give {self.quantity}")
-        if view.objective in ACCELERATED and view.usable[plan.dropped].any():
-            raise CapabilityError("an array cannot drop edges; give them `max_rate: 0` instead")
+        is_kept = view.usable & ~self._droppable[self._dropped_set(plan.rate)]
+        if view.objective in ACCELERATED and is_kept[plan.dropped].any():
+            raise CapabilityError(
+                "an array cannot drop these edges; give them `max_rate: 0` instead"
+            )
         values = (
             np.append(plan.calls, plan.rate - plan.calls).clip(0) if self._has_calls else plan.rate
         )

@@ -74,6 +74,13 @@ class MessagesCertificate(DualCertificate):
     """How G is computed: from all of L^+, or from sparse factors, with a larger rounding margin."""
 
 
+class SubgraphCertificate(MessagesCertificate):
+    """The multipliers of `messages`, for plans that drop exactly the given edges."""
+
+    kind: Literal["subgraph"] = "subgraph"  # type: ignore[assignment]
+    dropped: Integers
+
+
 class ReferenceCertificate(DualCertificate):
     """Rates whose gradient bounds a convex function of degree -1 (total resistance)."""
 
@@ -157,6 +164,7 @@ GossipCertificate = (
 CERTIFICATES = (
     EmbeddingCertificate,
     MessagesCertificate,
+    SubgraphCertificate,
     ReferenceCertificate,
     RadiusCertificate,
     PiecesCertificate,

@@ -12,6 +12,7 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.resistances import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
+from planner.models.gossip_rates.slow_links import edge_names
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
 
 REASONS = {
@@ -94,7 +95,7 @@ def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
     return Reason(
         code="binding-edge",
         constraint="budget.link" if instance.budget.link else "topology.edges",
-        where=_listed(_names(instance, saturated)),
+        where=_listed(edge_names(instance, saturated)),
         message="These edges are at their maximum rate.",
     )
 
@@ -121,7 +122,7 @@ def _most_resistive_edges(
     return Reason(
         code="binding-edge",
         constraint="topology.edges",
-        where=_listed(_names(instance, used[binding])),
+        where=_listed(edge_names(instance, used[binding])),
         message=f"These edges have the largest effective resistance.{bridge_note}",
     )
 
@@ -135,17 +136,12 @@ def _fiedler_cut(instance: GossipRates, used: IntArray, vector: FloatArray) -> R
     return Reason(
         code="slowest-cut",
         constraint="topology.edges",
-        where=_listed(_names(instance, crossing)),
+        where=_listed(edge_names(instance, crossing)),
         message=(
             f"These edges are the bottleneck cut between {smaller} and "
             f"{view.nodes - smaller} workers."
         ),
     )
-
-
-def _names(instance: GossipRates, edges: IntArray) -> list[str]:
-    names = instance.topology.names()
-    return [f"{names[a]} - {names[b]}" for a, b in instance.view.ends[edges].tolist()]
 
 
 def _listed(words: list[str]) -> str:

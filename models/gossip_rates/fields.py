@@ -173,6 +173,9 @@ class Budget(Record):
     """Number of edges to choose (`edge_selection`), not counting those with a `min_rate`."""
     matching: bool = False
     """Whether exchanges run in synchronous rounds, each of which is a matching."""
+    usable_rounds: bool | None = None
+    """Whether a round lasts as long as the slowest usable edge. It is on when solving; release
+    0.2.0 also counted forbidden edges."""
     clock: Positive | None = None
     """Wake-ups of each worker per second; at each it calls one peer. The plan then gives call
     rates per direction. Not allowed with `matching` or `min_rate`."""

@@ -51,6 +51,15 @@ class GossipRates(Fields):
     )
 
     def corrected(self) -> Self:
+        """Return the instance with its objective, and with rounds that skip forbidden edges."""
+        instance, edges = self._with_objective(), getattr(self.topology, "edges", ())
+        is_open = self.budget.matching and self.budget.usable_rounds is None
+        if not (is_open and self.message_size and any(edge.max_rate == 0 for edge in edges)):
+            return instance
+        budget = self.budget.model_copy(update={"usable_rounds": True})
+        return instance.model_copy(update={"budget": budget})
+
+    def _with_objective(self) -> Self:
         """Return the instance with the objective of its algorithm, unless one is given."""
         if self.algorithm is None or "objective" in self.model_fields_set:
             return self

@@ -77,7 +77,8 @@ def compile_view(instance: Fields) -> NetworkView:
     duration, max_rate = columns["duration"], columns["max_rate"]
     if budget.matching:
         # A round lasts as long as its longest exchange may.
-        duration = np.full(len(ends), float(duration.max()) if len(ends) else 1.0)
+        counted = duration[max_rate > 0] if budget.usable_rounds else duration
+        duration = np.full(len(ends), float(counted.max()) if len(counted) else 1.0)
     if budget.link:
         max_rate = np.minimum(max_rate, 1 / duration)
     # An exchange occupies both its ends, so a node budget of matchings holds as well.
@@ -108,15 +109,25 @@ def compile_view(instance: Fields) -> NetworkView:
 def _with_bandwidth_limits(instance: Fields, view: NetworkView) -> NetworkView:
     """Add the limits of links and NICs that no budget implies; others would rule out methods."""
     nic_rate = by_worker(instance.topology, "nic_rate", np.inf)
-    reachable = (view.total or np.inf) / view.cost
+    reachable = budgeted_rates(view)
     if view.concurrency is not None:
         nic_rate[view.concurrency <= 1] = np.inf
-        reachable = np.minimum(reachable, view.concurrency[view.ends].min(axis=1) / view.duration)
     size = exchange_size(instance)
     capacity = view.bandwidth / size
     max_rate = np.where(capacity < reachable, np.minimum(view.max_rate, capacity), view.max_rate)
     nic_time = size / nic_rate
     return replace(view, max_rate=max_rate, nic_time=nic_time if nic_time.any() else None)
+
+
+def budgeted_rates(view: NetworkView) -> FloatArray:
+    """Return the rate (m,) of each edge if it had the total budget and its workers to itself."""
+    concurrency = np.inf if view.concurrency is None else view.concurrency[view.ends].min(axis=1)
+    return np.minimum((view.total or np.inf) / view.cost, concurrency / view.duration)
+
+
+def exchange_times(instance: Fields) -> FloatArray:
+    """Return each edge's own duration (m,), where the view may have that of a whole round."""
+    return compile_view(instance.model_copy(update={"budget": Budget()})).duration
 
 
 def exchange_size(instance: Fields) -> float:

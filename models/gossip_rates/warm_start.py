@@ -159,9 +159,7 @@ def _map_plan(mapping: _IndexMap, plan: GossipPlan) -> GossipPlan:
         start = np.append(0, np.cumsum(np.bincount(matching, minlength=len(plan.share))))
         return plan.model_copy(update={"edge": edge[edge >= 0], "start": start.astype(np.int64)})
     rate = _reindex(mapping.edge, plan.rate)
-    was_dropped = np.zeros(len(plan.rate), dtype=bool)
-    was_dropped[plan.dropped] = True
-    dropped = np.flatnonzero((mapping.edge >= 0) & was_dropped[mapping.edge])
+    dropped = np.flatnonzero(np.isin(mapping.edge, plan.dropped))
     calls = plan.calls
     if len(calls):
         # Where the ends have changed places, the calls of the other direction come first.
@@ -246,6 +244,9 @@ def _map_edge_multipliers(
     mapped = {"reference": np.where(usable, np.where(rate > 0, rate, mean), 0.0)}
     if "theta" in values:
         mapped["theta"] = np.where(usable, _reindex(mapping.edge, values["theta"]), 0.0)
+    if "dropped" in values:
+        mapped["dropped"] = np.flatnonzero(np.isin(mapping.edge, values["dropped"]))
+        mapped["reference"][mapped["dropped"]] = 0
     return mapped
 
 

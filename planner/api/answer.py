@@ -70,6 +70,8 @@ def next_commands(export: MainExport | None, file: Path, data: Path | None = Non
     commands = []
     if export:
         options = ["--option", "example=true"] if export.is_example else []
+        for name, value in export.options.items():
+            options += ["--option", f"{name}={value}"]
         commands.append(["export", export.format, *source, "-o", export.file, *options])
     return [shlex.join(["planner", *words]) for words in (*commands, ["report", *source])]
 
@@ -79,6 +81,8 @@ def answer_html(result: Result) -> str:
     answer = answer_of(result)
     plan, export = answer.plan, main_export(result)
     options = ', options={"example": True}' if export and export.is_example else ""
+    if export and export.options:
+        options = f", options={dict(export.options)}"
     calls = [f'pl.export(result, "{export.format}", "{export.file}"{options})'] if export else []
     code = "\n".join([*calls, "pl.report(result)"])
     parts = [

@@ -4,7 +4,7 @@ import logging
 import tempfile
 import threading
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -36,6 +36,7 @@ class MainExport(NamedTuple):
     file: str
     is_example: bool = False
     """Whether it needs data of the user's site, for which its option `example` stands in."""
+    options: Mapping[str, str] = {}
 
 
 class Refusal(NamedTuple):
@@ -70,7 +71,8 @@ def main_export(result: "Result") -> MainExport | None:
                 continue
             kind = format_for(result.problem, name)
             if refusal_of(kind, result) is None:
-                return MainExport(name, files[name], "example" in kind.options)
+                options = parts.export_options if parts else {}
+                return MainExport(name, files[name], "example" in kind.options, options)
             # A format that the headline names may accept the plan in its default variant.
             if parts and parts.exports and not files[name].endswith(kind.suffixes[:1] or ""):
                 file = f"export{kind.suffixes[0]}"

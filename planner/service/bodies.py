@@ -268,6 +268,8 @@ class View(Record):
     """What `planner solve` prints."""
     export: tuple[str, str, bool] | None = None
     """The main export: its format, a name for its file, and whether to set the option `example`."""
+    export_options: dict[str, str] = {}
+    """The options that are recommended for it."""
 
 
 class Offered(Record):

@@ -201,7 +201,8 @@ def view(solved: Solved) -> View:
         fields=settings_of(posed, _written(result, body)),
         sidecars=list(result.instance.sidecars),
         answer=answer_of(result),
-        export=main_export(result),
+        export=(main.format, main.file, main.is_example) if (main := main_export(result)) else None,
+        export_options=dict(main.options) if main else {},
     )
 
 

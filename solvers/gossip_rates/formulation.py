@@ -1,16 +1,18 @@
 """Exposes the gossip SDP to `planner.formulate`: named CVXPY variables, and a plan decoder."""
 
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
-from planner.models.gossip_rates.evaluation.evaluate import EVERY_EDGE
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.plan import RatesPlan
+from planner.models.gossip_rates.plan import NO_EDGES, RatesPlan
+from planner.models.gossip_rates.slow_links import edge_scope, slow_sets, subgraph
 from planner.models.topologies.labels import EdgeMapping
+from planner.solvers.contract import Run
 from planner.solvers.formulation import Builder, Formulation
 from planner.solvers.gossip_rates import sdp
+from planner.solvers.gossip_rates.edge_choice.subgraphs import by_newton
 from planner.solvers.gossip_rates.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.limits import first_end_calls
 
@@ -28,8 +30,12 @@ def _refuses(instance: GossipRates) -> str | None:
     return None
 
 
-def _build(instance: GossipRates) -> Formulation:
-    view, names = instance.view, instance.topology.names()
+def _build(instance: GossipRates, *, every_edge: bool = False) -> Formulation:
+    dropped = NO_EDGES
+    if not every_edge and slow_sets(instance.view):
+        # The choice of edges is not convex, so the model takes it from the search.
+        dropped = cast("RatesPlan", by_newton(instance, Run()).plan).dropped
+    view, names = subgraph(instance.view, dropped), instance.topology.names()
     program = sdp.GossipSdp(view)
     problem, unit = program.problem(), program.unit
     edges = [(names[first], names[second]) for first, second in view.ends[program.used].tolist()]
@@ -45,6 +51,18 @@ def _build(instance: GossipRates) -> Formulation:
         variables["calls"] = {
             edge: unit * program.calls[index] for index, edge in enumerate(both_ways)
         }
+    kept, scope = edge_scope(instance, view.usable), f"every choice of {family}s within the limits"
+    if len(dropped):
+        scope += f", on {kept}; the option `every_edge` keeps slow links"
+    for first, second in view.ends[dropped].tolist():
+        variables[family][names[first], names[second]] = zero = 0 * program.rate[0]
+        for caller, peer in ((first, second), (second, first)) if "calls" in variables else ():
+            variables["calls"][names[caller], names[peer]] = zero
+
+    def decode(_: object) -> RatesPlan:
+        plan = program.plan() if is_relative else _plan(program)
+        return plan.model_copy(update={"dropped": dropped})
+
     scales = {
         "fastest_mixing": unit,
         "gradient_rate": unit,
@@ -58,9 +76,9 @@ def _build(instance: GossipRates) -> Formulation:
         objective=view.objective,
         unit=view.unit if view.objective in ("fastest_mixing", "gradient_rate") else "1",
         scale=scales.get(view.objective, 1.0),
-        scope=_RELATIVE if is_relative else f"every choice of {family}s within the limits",
-        bound_scope=EVERY_EDGE if is_relative or view.objective == "gradient_rate" else None,
-        decode=lambda _: program.plan() if is_relative else _plan(program),
+        scope=_RELATIVE if is_relative else scope,
+        bound_scope=kept if is_relative or view.objective == "gradient_rate" else None,
+        decode=decode,
     )
 
 

@@ -1,14 +1,25 @@
 """The one-sentence summary of a gossip plan, compared with uniform rates or Metropolis weights."""
 
+import numpy as np
+
+from planner.models.base.arrays import BoolArray
 from planner.models.base.readable import counted
 from planner.models.gossip_rates import evaluate
-from planner.models.gossip_rates.evaluation.bandwidth import faster_all_reduce
+from planner.models.gossip_rates.evaluation.bandwidth import (
+    faster_all_reduce,
+    overload_warnings,
+    suggested_fix,
+)
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
-from planner.models.gossip_rates.fields import SYNCHRONOUS
+from planner.models.gossip_rates.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.resistances import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
+from planner.models.gossip_rates.slow_links import edge_names, subgraph
+from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
-from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome
+from planner.solvers.gossip_rates.matchings import greedy_pairs
+from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome, named
 
 MAX_NODES = 400
 MAX_EDGES = 3_000
@@ -44,14 +55,45 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
         decision = f"Gossip on {_edges(instance, outcome)} at rates up to {highest}"
     words, comparative = _OUTCOMES[outcome.objective]
     is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
+    remarks = [faster_all_reduce(outcome.metrics) or _training_remark(instance, outcome)]
+    if isinstance(plan, RatesPlan) and outcome.objective == "gradient_rate":
+        remarks.insert(0, _dropped_remark(instance, plan))
+    rate = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
+    if any(overload_warnings(instance, rate)):
+        _, fix = suggested_fix(instance)
+        remarks.insert(0, f"These rates exceed the stated bandwidths. {fix}")
+    # The constants of accelerated gossip hold only at the planned rates.
+    is_greedy = outcome.objective not in ACCELERATED and greedy_pairs.refuses(view) is None
     return Headline(
         decision=decision,
         outcome=words,
         baselines=[baseline, tuned] if is_small else [],
         comparative=comparative,
-        remark=faster_all_reduce(outcome.metrics) or _training_remark(instance, outcome),
+        remark=" ".join(filter(None, remarks)),
         overview=_overview(instance, plan),
+        exports=["gossip-schedule"] if is_greedy else None,
+        export_options={"pairs": "greedy"} if is_greedy else {},
     )
+
+
+def _dropped_remark(instance: GossipRates, plan: RatesPlan) -> str:
+    """Return which links the plan leaves out, and which are bridges only because of that."""
+    view = instance.view
+    kept = subgraph(view, plan.dropped).usable
+    if not len(dropped := np.flatnonzero(view.usable & ~kept)):
+        return ""
+    remark = f"Leave out {named(edge_names(instance, dropped))}"
+    bridges = np.flatnonzero(_bridges(view, kept) & ~_bridges(view, view.usable))
+    if len(bridges):
+        remark += f"; then {named(edge_names(instance, bridges))} would have no alternative path"
+    return f"{remark}."
+
+
+def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
+    """Return the bridges (m,): at unit rates their resistance is 1, any other 1 - 1/n at most."""
+    resistance = np.zeros(view.edges)
+    resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))
+    return resistance > 1 - 0.5 / view.nodes
 
 
 def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.slow_links import slow_sets
 from planner.solvers.contract import Answer, Choice, Method, first_fit
 from planner.solvers.gossip_rates import sdp, time_estimates
 from planner.solvers.gossip_rates.baselines import d_optimal, matcha, rules, tree
@@ -25,9 +26,15 @@ def verification_seconds(instance: GossipRates, answer: Answer) -> float:
     return time_estimates.verification_seconds(instance.view)
 
 
-def _fits(why: str, above: int = -1) -> Callable[[GossipRates], str | None]:
-    """Return the `fits` of a method that `auto` takes for networks of more than `above` edges."""
-    return lambda instance: why.format(instance.view.edges) if instance.view.edges > above else None
+def _fits(why: str) -> Callable[[GossipRates], str | None]:
+    """Return the `fits` of a method that `auto` takes wherever it applies."""
+    return lambda instance: why
+
+
+def _fits_orbits(instance: GossipRates) -> str | None:
+    """Accept large graphs without slow links, which symmetry reduction cannot leave out."""
+    is_suited = instance.view.edges > newton.QUICK_EDGES and not slow_sets(instance.view)
+    return "symmetry leaves few rates to choose" if is_suited else None
 
 
 def _fits_unfolding(instance: GossipRates) -> str | None:
@@ -88,14 +95,14 @@ METHODS = (
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=orbits.refuses,
-        fits=_fits("symmetry leaves few rates to choose", above=newton.QUICK_EDGES),
+        fits=_fits_orbits,
         wins_on="barbell_150",
     ),
     Method(
         name="unfolding",
         proves="bounded",
         summary="SDP, by a built-in first-order method: iterative reweighting for large networks.",
-        entry=f"{_PACKAGE}.unfolding.unfolding:solve",
+        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_unfolding",
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=unfolding.refuses,
@@ -107,7 +114,7 @@ METHODS = (
         name="newton",
         proves="exact",
         summary="SDP, by a built-in interior-point method: exact, for up to a few thousand edges.",
-        entry=f"{_PACKAGE}.newton.newton:solve",
+        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_newton",
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=newton.refuses,
@@ -122,7 +129,7 @@ METHODS = (
         name="best_rule",
         proves="bounded",
         summary="An alias of `unfolding`.",
-        entry=f"{_PACKAGE}.unfolding.unfolding:solve",
+        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_unfolding",
         refuses=unfolding.refuses,
         instead="unfolding",
     ),
@@ -141,7 +148,7 @@ METHODS = (
         name="mix",
         proves="bounded",
         summary="An alias of `unfolding`.",
-        entry=f"{_PACKAGE}.unfolding.unfolding:solve",
+        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_unfolding",
         refuses=unfolding.refuses,
         instead="unfolding",
     ),
@@ -149,7 +156,7 @@ METHODS = (
         name="sdp",
         proves="exact",
         summary="SDP: the semidefinite program in CVXPY, with a dual certificate; small networks.",
-        entry=f"{_PACKAGE}.sdp:solve",
+        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_sdp",
         isolated=True,
         opening=_INITIAL,
         refuses=sdp.refuses,

@@ -12,7 +12,13 @@ from planner.models.base.readable import readable
 from planner.models.gossip_rates.fields import SYNCHRONOUS, EdgeList
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.overlay import link_rates
-from planner.models.gossip_rates.view import edge_columns, exchange_size, merge_parallel
+from planner.models.gossip_rates.slow_links import SLOWDOWNS, connecting_time, edge_names
+from planner.models.gossip_rates.view import (
+    edge_columns,
+    exchange_size,
+    exchange_times,
+    merge_parallel,
+)
 
 WARNINGS = {
     "gossip-over-capacity": (
@@ -24,6 +30,11 @@ WARNINGS = {
         "Synchronous weights minimise the number of rounds, however slow the links are.",
         "`algorithm: dsgd` with unequal bandwidths",
         "Remove slow links, or plan asynchronous rates.",
+    ),
+    "gossip-slow-round": (
+        "Every round waits for a slow link that the network can do without.",
+        "`budget.matching` with a backup link of a tenth of the bandwidth",
+        "Give the link `max_rate: 0`.",
     ),
     "gossip-all-reduce-faster": (
         "All workers can reach each other, and an all-reduce averages faster than the plan.",
@@ -73,8 +84,29 @@ def bandwidth_warnings(
             "`algorithm: a2cid2`."
         )
         yield PlanWarning(code="gossip-bandwidth-ignored", field="topology", message=message)
+    if instance.view.is_matching and instance.overlay == "given":
+        yield from _slow_rounds(instance)
+    yield from overload_warnings(instance, rate)
+
+
+def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
+    view, seconds = instance.view, exchange_times(instance)
+    needed = max(connecting_time(view, seconds), seconds[view.min_rate > 0].max(initial=0))
+    is_slow = view.usable & (seconds > min(SLOWDOWNS) * needed)
+    if is_slow.any():
+        (name,) = edge_names(instance, (seconds * is_slow).argmax(keepdims=True))
+        rest = readable(float(seconds[view.usable & ~is_slow].max()), DURATION)
+        message = (
+            f"Every round lasts {readable(float(view.duration[0]), DURATION)} because of {name}. "
+            f"Links of up to {rest} connect the network: try `max_rate: 0` on the slower ones."
+        )
+        yield PlanWarning(code="gossip-slow-round", field="budget.matching", message=message)
+
+
+def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanWarning]:
+    """Yield a warning if rates (m,) exceed the bandwidth of a link or a NIC."""
     is_enforced = instance.budget.bandwidth and instance.overlay == "given"
-    if instance.message_size is None or is_synchronous or is_enforced:
+    if instance.message_size is None or instance.objective in SYNCHRONOUS or is_enforced:
         return
     traffic = rate * exchange_size(instance)
     utilisation, load, name = max(
@@ -82,7 +114,7 @@ def bandwidth_warnings(
     )
     if utilisation <= FULL_UTILISATION:
         return
-    field, fix = _suggested_fix(instance)
+    field, fix = suggested_fix(instance)
     digits = 3 if utilisation > 1.01 else 7
     message = (
         f"{name} would carry {readable(load, LINK_RATE)}, {utilisation:.{digits}g} times its "
@@ -117,16 +149,21 @@ def _nic_loads(instance: GossipRates, traffic: FloatArray) -> Iterator[tuple[flo
             yield load / worker.nic_rate, load, f"The NIC of {worker.node}"
 
 
-def _suggested_fix(instance: GossipRates) -> tuple[str, str]:
+def suggested_fix(instance: GossipRates) -> tuple[str, str]:
     """Return the field that slows a plan down, and what to do with it."""
     if instance.objective == "edge_selection":
         is_listed = isinstance(instance.topology, EdgeList) and instance.topology.edges
         field = "topology.edges" if is_listed else "topology.edge_table"
         return field, f"Lower `max_rate` in `{field}`."
+    also = ""
     if instance.objective == "fewest_messages":
-        return "budget.total", "Lower `budget.total`; the number of messages stays the same."
+        if instance.budget.total is not None or instance.overlay != "given":
+            return "budget.total", "Lower `budget.total`; the number of messages stays the same."
+        # Under a limit, an algorithm changes to this objective by itself.
+        if instance.algorithm is None or instance._is_written("objective"):
+            also = " and `objective: gradient_rate`"
     if instance.overlay == "given":
-        return "budget.bandwidth", "Set `budget.bandwidth: true`."
+        return "budget.bandwidth", f"Set `budget.bandwidth: true`{also}."
     if instance.budget.node is None and not instance.budget.matching:
         return "budget.node", "Set `budget.node: 1`."
     return "budget.node", "Lower `budget.node` and any `concurrency` of a worker."

@@ -35,10 +35,9 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.mixing import Spectrum, metropolis_spectrum, spectrum
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
+from planner.models.gossip_rates.slow_links import edge_scope
 from planner.models.gossip_rates.view import NetworkView
 
-EVERY_EDGE = "every edge"
-"""Scope of the plans that drop no edge; bounds that use resistances are valid only for these."""
 MAXIMISED = ("fastest_mixing", "gradient_rate", "edge_selection")
 
 _PLACES = re.compile(r"edge \d+ \(nodes (\d+) and (\d+)\)|node (\d+)")
@@ -97,7 +96,7 @@ def _evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
     metrics = _metrics(view, rate, kept, spectral) | all_reduce_times(instance)
     warnings = () if value is None else tuple(bandwidth_warnings(instance, rate, metrics))
     evaluation = _result(view, value, metrics, violations)
-    scope = EVERY_EDGE if kept[view.usable].all() else "some edges"
+    scope = edge_scope(instance, kept)
     return evaluation.model_copy(update={"scope": scope, "warnings": warnings})
 
 

@@ -22,9 +22,9 @@ from planner.models.gossip_rates.certificate import (
     PiecesCertificate,
     RadiusCertificate,
     ReferenceCertificate,
+    SubgraphCertificate,
     TreesCertificate,
 )
-from planner.models.gossip_rates.evaluation.evaluate import EVERY_EDGE
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.proofs.bounds import (
@@ -46,6 +46,7 @@ from planner.models.gossip_rates.proofs.infeasible import (
 )
 from planner.models.gossip_rates.proofs.normalisation import is_off_scale
 from planner.models.gossip_rates.proofs.spanning_trees import check_trees
+from planner.models.gossip_rates.slow_links import EVERY_EDGE, edge_scope, subgraph
 from planner.models.gossip_rates.view import NetworkView
 
 CLAIMS = {
@@ -90,6 +91,8 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
             Violation(code="certificate-value", constraint="certificate", where=where)
         )
     scope = EVERY_EDGE if isinstance(certificate, MessagesCertificate) else None
+    if isinstance(certificate, SubgraphCertificate):
+        scope = edge_scope(instance, subgraph(view, certificate.dropped).usable)
     return CheckedBound(bounds={view.objective: value}, scope=scope, violations=tuple(violations))
 
 
@@ -98,6 +101,7 @@ def bound_of(view: NetworkView, certificate: GossipCertificate) -> float | None:
     checks: dict[type, Callable[..., float | None]] = {
         EmbeddingCertificate: _embedding,
         MessagesCertificate: _messages,
+        SubgraphCertificate: _subgraph,
         ReferenceCertificate: _reference,
         RadiusCertificate: _radius,
         CasesCertificate: branch_certificate_bound,
@@ -177,6 +181,11 @@ def _messages(view: NetworkView, proof: MessagesCertificate) -> float | None:
     if view.objective == "gradient_rate":
         return gradient_bound(*arguments, duals)
     return messages_bound(*arguments) if view.objective == "fewest_messages" else None
+
+
+def _subgraph(view: NetworkView, proof: SubgraphCertificate) -> float | None:
+    may_drop = np.isin(proof.dropped, np.flatnonzero(view.min_rate == 0)).all()
+    return _messages(subgraph(view, proof.dropped), proof) if may_drop else None
 
 
 def _reference(view: NetworkView, proof: ReferenceCertificate) -> float | None:

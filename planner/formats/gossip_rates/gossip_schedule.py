@@ -3,12 +3,16 @@
 Rates become one matching per slot; prefer that to random clocks if workers are busy more than half
 of the time. A fixed matrix is one slot, and its CSV form has the column `weight`.
 
+For SGD with one exchange per step, use `pairs=greedy`. Each of its 2 x `length` slots pairs the
+workers whose models differ most, on the plan's edges but not at its rates.
+
 The JSON form has `nodes` (in rank order), `slots`, `weights` (parallel to `slots`) and, up to 2,000
 workers, `error_after`: the relative mean squared error after each slot. A period takes
 `lockstep_period` if each slot waits for its busiest worker. For rates, `lockstep_lambda_2` is the
 algebraic connectivity in lockstep, and `largest_error` the rounding error of an edge's share.
 """
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,6 +23,7 @@ from planner.formats.options import Options
 
 if TYPE_CHECKING:
     from planner.models.gossip_rates.instance import GossipRates
+    from planner.models.gossip_rates.view import NetworkView
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -27,7 +32,11 @@ FORMAT = Format(
     problems=("gossip_rates",),
     suffixes=(".csv", ".json"),
     write="planner.formats.gossip_rates.gossip_schedule:write",
-    options={"length": "for rates: exchanges of the busiest worker per period (default: 32)"},
+    check="planner.formats.gossip_rates.gossip.planned:planned",
+    options={
+        "length": "for rates: exchanges of the busiest worker per period (default: 32)",
+        "pairs": "for rates: `planned` (default), or `greedy`, which trains faster in one-peer SGD",
+    },
     target=Target(
         program="torch.distributed",
         loaded_in=("PyTorch 2.13.0",),
@@ -39,6 +48,11 @@ ERROR_NODES = 2_000
 """`error_after` needs a dense matrix."""
 LOCKSTEP_SHARE = 0.9
 """Share of the plan's algebraic connectivity below which the export warns."""
+_ROUNDED = "the shares of the matchings are rounded. Raise the option `length`"
+_WAITING = (
+    "workers wait for the end of each slot. Solve with `budget.matching: true` for rounds that run "
+    "as planned"
+)
 
 
 def write(result: "Result", instance: "GossipRates", path: Path, options: Options) -> list[Path]:
@@ -49,13 +63,24 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     from planner.formats.gossip_rates.gossip.slots import errors_after, periodic
     from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
     from planner.models.gossip_rates.laplacian.matrices import node_sums
+    from planner.models.gossip_rates.view import exchange_times
+    from planner.solvers.gossip_rates.matchings.greedy_pairs import greedy_slots, refuses
 
     found, view = planned(result, instance), instance.view
     length = options.whole("length", 32, least=1, most=100_000)
+    is_greedy = options.choice("pairs", ("planned", "greedy"), "planned") == "greedy"
+    if is_greedy and (reason := refuses(view)):
+        fix = "Leave it out, or solve with `objective: fastest_mixing` and only `budget.node: 1`."
+        raise options.refuse("pairs", reason, fix)
     if found.is_synchronous:
         slots, weights = [found.used.tolist()], [found.rate.tolist()]
     else:
         slots = periodic(found, length)
+        if is_greedy:
+            view = replace(view, duration=exchange_times(instance))
+            slots = _better_cycle(view, greedy_slots(view, found.used, 2 * length), slots)
+        elif "pairs" not in options and not refuses(view):
+            note("Plain SGD usually trains faster with `--option pairs=greedy`.", is_warning=False)
         weights = [[0.5] * len(slot) for slot in slots]
     pairs = [
         [[found.names[a], found.names[b]] for a, b in view.ends[slot].tolist()] for slot in slots
@@ -69,11 +94,11 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         mixing, _ = fiedler(view.nodes, found.ends, counts[found.used] / period)
         values |= {"largest_error": float(off.max()), "lockstep_lambda_2": mixing}
         stated = result.metrics.get("lambda_2")
-        if isinstance(stated, float) and mixing < LOCKSTEP_SHARE * stated:
+        if not is_greedy and isinstance(stated, float) and mixing < LOCKSTEP_SHARE * stated:
+            cause = _ROUNDED if view.is_matching else _WAITING
             note(
                 f"In lockstep the algebraic connectivity is {mixing:.3g} instead of the plan's "
-                f"{stated:.3g}, as each slot waits for its slowest exchange. Solve with "
-                "`budget.matching: true` for rounds that run as planned."
+                f"{stated:.3g}, as {cause}."
             )
     if path.suffix != ".json":
         rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
@@ -84,3 +109,18 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     if view.nodes <= ERROR_NODES:
         values["error_after"] = errors_after(found, slots, weights)
     return write_json(path, values)
+
+
+def _better_cycle(
+    view: "NetworkView", greedy: list[list[int]], planned: list[list[int]]
+) -> list[list[int]]:
+    """Return the slots under which the workers' models stay closer, with a note if it needs one."""
+    from planner.models.gossip_rates.fields import ACCELERATED
+    from planner.solvers.gossip_rates.matchings.greedy_pairs import disagreement
+
+    if disagreement(view, greedy) >= disagreement(view, planned):
+        note("Greedy pairs do no better here, so the slots follow the planned rates.")
+        return planned
+    if view.objective in ACCELERATED:
+        note("Greedy pairs are for plain SGD; the plan's momentum constants do not apply.")
+    return greedy

@@ -17,6 +17,7 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import components, pseudo_inverse
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.check import with_bound
+from planner.models.gossip_rates.slow_links import subgraph
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Budget, Run
 from planner.solvers.gossip_rates.infeasible import prove_infeasible
@@ -38,6 +39,8 @@ Mask = np.ndarray
 def refuses(instance: GossipRates) -> str | None:
     """Return why pruning does not apply to an instance, or `None`."""
     view = instance.view
+    if view.objective == "gradient_rate":
+        return "`auto` drops slow links; dropping others raises this objective, not training speed"
     if view.objective != "fewest_messages":
         return f"dropping edges does not help `{view.objective}`"
     if view.edges > MAX_EDGES:
@@ -102,12 +105,12 @@ def _lower_bound(view: NetworkView, run: Run) -> tuple[EmbeddingCertificate | No
 
 def _optimise_support(view: NetworkView, kept: Mask, run: Run, gap: float = 1e-6) -> Support:
     """Return the best rates on a connected set of edges."""
-    subgraph = replace(view, max_rate=np.where(kept, view.max_rate, 0.0))
-    model = rates_model(subgraph)
+    support = subgraph(view, ~kept)
+    model = rates_model(support)
     assert model is not None
     assert model.resistance is not None
     solution = newton.optimise(
-        subgraph, model, _sub_run(run, 1.0, gap), quiet=True, prove=gap < COMPARISON_GAP
+        support, model, _sub_run(run, 1.0, gap), quiet=True, prove=gap < COMPARISON_GAP
     )
     theta = np.zeros(view.edges)
     theta[model.used] = model.resistance.dual
