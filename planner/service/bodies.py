@@ -268,7 +268,7 @@ class View(Record):
     """What `planner solve` prints."""
     export: tuple[str, str, bool] | None = None
     """The main export: its format, a name for its file, and whether to set the option `example`."""
-    export_options: dict[str, str] = {}
+    export_options: dict[str, str] = Field(default_factory=dict)
     """The options that are recommended for it."""
 
 

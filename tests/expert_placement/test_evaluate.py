@@ -58,7 +58,7 @@ def test_nearest_loads_agree_with_the_recursion(make):
 def test_times_and_sizes(make):
     instance = make(
         {"gpus": 2, "gpu_bandwidth": "1 GB/s", "gpu_compute": "6 TFLOP/s"},
-        LOADS,
+        LOADS | {"timed_by_pass": False},
         model={"hidden": 1000, "intermediate": 1000},
         migration={"placement": [[0, 2, 1, 3]]},
     )

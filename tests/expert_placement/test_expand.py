@@ -36,7 +36,7 @@ def pool(name, gpu, **fields):
 
 
 def test_rates_equal_those_written_by_hand():
-    loads = {"workload": {"loads": [list(range(1, 257))]}}
+    loads = {"workload": {"loads": [list(range(1, 257))], "tokens_per_pass": 512}}
     shared = pl.load(
         HEAD
         | loads
@@ -45,7 +45,8 @@ def test_rates_equal_those_written_by_hand():
     )
     topology = {"gpus": 16, "nodes": 2, "inter_node_cost": 450 / 45}
     topology |= {"gpu_bandwidth": "450 GB/s", "node_bandwidth": "360 GB/s"}
-    topology |= {"gpu_compute": "647.9928 TFLOP/s"}  # 65.52 % of 989
+    topology |= {"gpu_compute": "1217.085 TFLOP/s"}  # 61.5 % of 1,979
+    topology |= {"gpu_memory_bandwidth": "2780.5 GB/s"}  # 83 % of 3,350
     model = {"name": "deepseek-v3", "layers": 1, "bytes_per_weight": 1}
     written = pl.load(HEAD | loads | {"topology": topology, "model": model})
     assert shared.topology == written.topology

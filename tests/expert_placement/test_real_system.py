@@ -304,7 +304,10 @@ SIZES = {"hidden": 8, "intermediate": 8}
         ),
         (
             TWO_NODES | {"gpu_compute": "1 TFLOP/s"},
-            {"model": SIZES | {"shared_experts": 1}},
+            {
+                "model": SIZES | {"shared_experts": 1},
+                "workload": {"loads": [[50, 50]], "timed_by_pass": False},
+            },
             "model.experts_per_token",
             2,
             "one routed expert",

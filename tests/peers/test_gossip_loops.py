@@ -24,8 +24,8 @@ def solve(source, **overrides):
     return pl.solve(pl.load(source, overrides=overrides))
 
 
-def exported(result, format, path):
-    pl.export(result, format, path)
+def exported(result, format, path, **options):
+    pl.export(result, format, path, options=options)
     return json.loads(path.read_text(encoding="utf-8"))
 
 
@@ -80,8 +80,11 @@ def test_six_ranks_have_the_stated_errors(over_gloo, tmp_path):
     rates = schedule_of(solve(FILES["workers.yaml"], algorithm="a2cid2"), tmp_path)
     assert len(weights["nodes"]) == 6
     assert min(map(len, rates["slots"])) < 3, "some ranks must be idle"
-    of_weights, of_rates = over_gloo(weights, rates)
-    for schedule, errors in ((weights, of_weights), (rates, of_rates)):
+    mixing = solve(FILES["workers.yaml"], objective="fastest_mixing", budget={"node": 1})
+    greedy = exported(mixing, "gossip-schedule", tmp_path / "greedy.json", pairs="greedy")
+    assert greedy["slots"] != schedule_of(mixing, tmp_path)["slots"]
+    of_weights, of_rates, of_greedy = over_gloo(weights, rates, greedy)
+    for schedule, errors in ((weights, of_weights), (rates, of_rates), (greedy, of_greedy)):
         period = errors[: len(schedule["slots"])]
         assert period == pytest.approx(schedule["error_after"], abs=1e-12, rel=0)
         assert errors[-1] <= TARGET

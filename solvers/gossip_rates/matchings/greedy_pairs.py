@@ -12,6 +12,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.matrices import components, edge_forms
 from planner.models.gossip_rates.view import NetworkView
+from planner.solvers.gossip_rates.matchings.peeling import greedy_matching
 
 MAX_NODES = 2_000
 """The state is a dense matrix."""
@@ -40,6 +41,7 @@ def refuses(view: NetworkView) -> str | None:
 def greedy_slots(view: NetworkView, edges: IntArray, count: int) -> list[list[int]]:
     """Return slots of `edges` that each remove the most disagreement per second."""
     limits = np.unique(np.quantile(view.duration[edges], SLOT_QUANTILES, method="lower"))
+    allowed = np.isin(np.arange(view.edges), edges) & (view.duration <= limits[:, None])
     identity, slots = np.eye(view.nodes), []
     state, gram = np.zeros_like(identity), np.zeros_like(identity)
     for _ in range(2 * count):
@@ -47,10 +49,9 @@ def greedy_slots(view: NetworkView, edges: IntArray, count: int) -> list[list[in
         gram = PERSISTENCE**2 * gram + PERSISTENCE * (state + state.T) + identity
         state = PERSISTENCE * state + identity
         gain = edge_forms(gram, view.ends).round(6)  # Rounding errors must not break ties.
-        order = edges[np.argsort(-gain[edges], kind="stable")]
-        choices = [_matching(view, order[view.duration[order] <= limit]) for limit in limits]
+        choices = [greedy_matching(view, gain * mask) for mask in allowed]
         speeds = [gain[slot].sum() / view.duration[slot].max() for slot in choices]
-        slots.append(choices[int(np.argmax(speeds))])
+        slots.append(choices[int(np.argmax(speeds))].tolist())
         _average(view.ends[slots[-1]], state, gram, gram.T)
     return slots[count:]  # The first half is a warm-up.
 
@@ -72,16 +73,6 @@ def disagreement(view: NetworkView, slots: list[list[int]]) -> float:
         squares += float(np.vdot(state, state))
     slot_time = float(np.mean([view.duration[slot].max() for slot in slots]))
     return slot_time * math.sqrt(squares / len(slots) / view.nodes)
-
-
-def _matching(view: NetworkView, order: IntArray) -> list[int]:
-    """Return the maximal matching that takes edges in this order."""
-    is_free, slot = [True] * view.nodes, []
-    for edge, a, b in zip(order.tolist(), *view.ends[order].T.tolist(), strict=True):
-        if is_free[a] and is_free[b]:
-            is_free[a] = is_free[b] = False
-            slot.append(edge)
-    return slot
 
 
 def _average(pairs: IntArray, *matrices: FloatArray) -> None:

@@ -61,7 +61,7 @@ def peel(
         if is_exact:
             urgency[is_busiest] += view.nodes
         weight = urgency[view.ends].sum(axis=1) + preference * residual / residual.max()
-        matching = (max_weight_matching if is_exact else _greedy)(
+        matching = (max_weight_matching if is_exact else greedy_matching)(
             view, np.where(residual > 0, weight, 0.0)
         )
         share = residual[matching].min()
@@ -101,7 +101,7 @@ def peel_coarsely(
         weight = urgency[view.ends].sum(axis=1) + preference * residual / residual.max()
         # The last steps are too short to repay an exact matching.
         is_exact = exact is not None and exact.stopping() is None and load.max() > 1 / levels
-        matching = (max_weight_matching if is_exact else _greedy)(
+        matching = (max_weight_matching if is_exact else greedy_matching)(
             view, np.where(residual >= step, weight, 0.0)
         )
         share = float(residual[matching].min())
@@ -123,7 +123,7 @@ def max_weight_matching(view: NetworkView, weight: FloatArray) -> IntArray:
     return np.array(sorted(edge_of[min(pair), max(pair)] for pair in pairs), dtype=np.int64)
 
 
-def _greedy(view: NetworkView, weight: FloatArray) -> IntArray:
+def greedy_matching(view: NetworkView, weight: FloatArray) -> IntArray:
     """Return a maximal matching of the edges of positive weight, the heaviest first."""
     order = np.argsort(-weight, kind="stable")[: np.count_nonzero(weight)]
     busy: set[int] = set()

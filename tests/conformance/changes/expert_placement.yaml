@@ -5,6 +5,7 @@
 - {set: {model.base: deepseek-v3, model.layers: 2}, objective: refused, says: Remove `model.layers`}
 - {set: {cluster.nodes: 3}, objective: falls, slow: true}
 - {set: {cluster.base: dgx_a100}, objective: rises, metric: compute_time, slow: true}
+- {set: {workload.tokens_per_pass: 512}, objective: falls, metric: layer_time, slow: true}
 - {set: {job.parameter_bytes: 1}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {topology.failed_gpus: [0]}, objective: rises, slow: true}
 - {set: {topology.speeds: [0.5, 1, 1, 1, 1, 1, 1, 1]}, objective: rises, slow: true}

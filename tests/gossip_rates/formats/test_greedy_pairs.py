@@ -1,0 +1,98 @@
+"""The option `pairs=greedy` of `gossip-schedule`, replayed in one-peer gradient descent."""
+
+import json
+import shlex
+from pathlib import Path
+
+import networkx as nx
+import numpy as np
+import pytest
+from click.testing import CliRunner
+
+import planner as pl
+from planner.api.answer import next_commands
+from planner.cli.main import main
+from planner.formats.applicable import main_export
+
+
+def solve(graph, **fields):
+    question = {"problem": "gossip_rates", "objective": "fastest_mixing", "budget": {"node": 1}}
+    return pl.solve(question | {"topology": graph} | fields)
+
+
+@pytest.fixture
+def schedule(tmp_path):
+    def export(result, pairs="greedy"):
+        pl.export(result, "gossip-schedule", tmp_path / "slots.json", options={"pairs": pairs})
+        return json.loads((tmp_path / "slots.json").read_bytes())
+
+    return export
+
+
+def training_error(cycle):
+    """Return the steady squared error when worker i minimises |x - e_i|^2 / 2."""
+    targets = np.eye(len(cycle["nodes"]))
+    models, errors = np.full_like(targets, targets.mean()), []
+    for step in range(400):
+        models -= 0.02 * (models - targets)
+        a, b = np.array(cycle["slots"][step % len(cycle["slots"])], dtype=int).T
+        assert len({*a, *b}) == 2 * len(a)
+        models[a] = models[b] = (models[a] + models[b]) / 2
+        errors.append(models.var())
+    return np.mean(errors[200:])
+
+
+@pytest.mark.parametrize("graph", [nx.petersen_graph(), nx.balanced_tree(2, 3)])
+def test_greedy_pairs_keep_the_models_closer(schedule, graph):
+    result = solve(graph)
+    greedy = schedule(result)
+    assert all(graph.has_edge(int(a), int(b)) for slot in greedy["slots"] for a, b in slot)
+    assert training_error(greedy) < 0.8 * training_error(schedule(result, "planned"))
+
+
+def test_a_full_mesh_of_16_averages_in_four_slots_like_an_exponential_graph(schedule):
+    assert schedule(solve(nx.complete_graph(16)))["error_after"][3] < 1e-20
+
+
+def test_a_star_keeps_the_planned_cycle(schedule, caplog):
+    result = solve(nx.star_graph(70))
+    assert schedule(result)["slots"] == schedule(result, "planned")["slots"]
+    assert "do no better" in caplog.text
+
+
+def test_rounds_do_not_hide_a_slow_link(schedule):
+    graph = nx.cycle_graph(4)
+    nx.set_edge_attributes(graph, "100 GB/s", "bandwidth")
+    graph.edges[0, 1]["bandwidth"] = "1 GB/s"
+    cycle = schedule(solve(graph, message_size="1 GB", budget={"matching": True}))
+    assert cycle["lockstep_period"] == pytest.approx(64 * 0.01)
+
+
+@pytest.mark.parametrize(
+    ("fields", "edge"),
+    [
+        ({"budget": {"total": 1}}, {}),
+        ({"budget": {"clock": 1}}, {}),
+        ({"budget": {"node": 0.5}}, {}),
+        ({"objective": "fdla"}, {}),
+        ({}, {"min_rate": 0.1}),
+        ({}, {"max_rate": 0.5}),
+    ],
+)
+def test_limits_on_rates_rule_them_out(schedule, fields, edge):
+    result = solve(nx.Graph([(0, 1, edge), (1, 2, {})]), **fields)
+    assert not main_export(result).options
+    with pytest.raises(pl.InputError, match="pairs"):
+        schedule(result)
+
+
+def test_the_printed_command_writes_them_unless_gossip_has_momentum(
+    schedule, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    result = solve(nx.petersen_graph())
+    result.save("result.json")
+    command, _ = next_commands(main_export(result), Path("result.json"))
+    assert CliRunner().invoke(main, shlex.split(command)[1:]).exit_code == 0
+    assert json.loads(Path("schedule.json").read_bytes()) == schedule(result)
+    assert not main_export(solve(nx.path_graph(3), objective="gradient_rate")).options
