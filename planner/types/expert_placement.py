@@ -103,6 +103,7 @@ else:
             gpu_bandwidth: _input.Quantity | None = ...,
             node_bandwidth: _input.Quantity | None = ...,
             gpu_compute: _input.Quantity | None = ...,
+            gpu_memory_bandwidth: _input.Quantity | None = ...,
             gpu_memory: _input.Quantity | None = ...,
         ) -> None: ...
 
@@ -133,6 +134,8 @@ else:
             held_back: float | str | None = ...,
             pairs: _typing.Literal["primary", "all"] = ...,
             batch_tokens: int = ...,
+            tokens_per_pass: int | None = ...,
+            timed_by_pass: bool | None = ...,
             risk: float = ...,
         ) -> None: ...
 
@@ -154,6 +157,7 @@ else:
             *,
             placement: _ArrayFile | _input.Fields | _input.Array | str | _abc.Sequence[_typing.Any],
             price: float = ...,
+            relative_price: float | None = ...,
         ) -> None: ...
 
     class Limits(_Limits):

@@ -143,6 +143,7 @@ else:
             link: bool = ...,
             edges: int | None = ...,
             matching: bool = ...,
+            usable_rounds: bool | None = ...,
             clock: float | None = ...,
             bandwidth: bool | None = ...,
         ) -> None: ...
