@@ -11,7 +11,9 @@ topology:
   gpu_bandwidth: 160 GB/s
   node_bandwidth: 3200 Gbit/s
   gpu_compute: 1 PFLOP/s
+  gpu_memory_bandwidth: 2.8 TB/s
 workload:
+  tokens_per_pass: 65536
   loads: {file: deepseek_loads.npz}
 limits: {redundant_experts: 32}
 objective: load

@@ -8,6 +8,7 @@ cluster: {base: dgx_h100, nodes: 4}
 model: {base: deepseek-v3}
 job: {parameter_bytes: 1}
 workload:
+  tokens_per_pass: 65536
   loads: {file: deepseek_loads.npz}
 limits: {redundant_experts: 32}
 objective: load

@@ -1,7 +1,7 @@
 problem: expert_placement
 schema_version: 1
 name: mixtral like
-description: Affinity through all 32 layers of a model like Mixtral, on two nodes.
+description: ExFlow's affinity placement through all 32 layers of a model like Mixtral, on two nodes.
 source: Synthetic routing of instances/generators/expert_routing.py.
 
 runtime_model: context_coherent
