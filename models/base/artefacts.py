@@ -1,5 +1,7 @@
 """The base classes of plans and certificates."""
 
+from typing import ClassVar
+
 import numpy as np
 
 from planner.models.base.record import Record
@@ -25,6 +27,9 @@ class Certificate(_Artefact):
     """Data from which a bound is recomputed without a solver: dual variables, lengths or cuts."""
 
     kind: str
+
+    _is_transferable: ClassVar[bool] = True
+    # False if its scope was chosen for one instance, and may exclude the best plan of another.
 
 
 def _same(one: object, other: object) -> bool:

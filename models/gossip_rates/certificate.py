@@ -80,6 +80,8 @@ class SubgraphCertificate(MessagesCertificate):
     kind: Literal["subgraph"] = "subgraph"  # type: ignore[assignment]
     dropped: Integers
 
+    _is_transferable = False  # It would still hold after a dropped link has become fast.
+
 
 class ReferenceCertificate(DualCertificate):
     """Rates whose gradient bounds a convex function of degree -1 (total resistance)."""

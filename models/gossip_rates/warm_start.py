@@ -52,6 +52,8 @@ def carry_over(
         plan = _map_plan(mapping, before)
         if isinstance(plan, RatesPlan) and isinstance(before, RatesPlan):
             plan = _rescale_to_default_budget(old, new, before, plan)
+    if certificate is not None and not certificate._is_transferable:
+        return plan, None
     if certificate is not None and _proof_fits(old.view, certificate):
         if isinstance(certificate, CasesCertificate):
             certificate = _map_branch_certificate(mapping, certificate)
@@ -244,9 +246,6 @@ def _map_edge_multipliers(
     mapped = {"reference": np.where(usable, np.where(rate > 0, rate, mean), 0.0)}
     if "theta" in values:
         mapped["theta"] = np.where(usable, _reindex(mapping.edge, values["theta"]), 0.0)
-    if "dropped" in values:
-        mapped["dropped"] = np.flatnonzero(np.isin(mapping.edge, values["dropped"]))
-        mapped["reference"][mapped["dropped"]] = 0
     return mapped
 
 

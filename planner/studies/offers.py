@@ -40,6 +40,8 @@ class Offer:
         # Reasons for rejected demands are a method's own, and refer to its instance.
         if not (given.is_optimal and given.bound_verified) or given.why:
             return None
+        if given.certificate is not None and not given.certificate._is_transferable:
+            return None
         try:
             result = self._judged(instance, renamed=renamed)
         except Exception:  # Evaluators owe nothing to plans of other shapes.

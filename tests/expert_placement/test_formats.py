@@ -153,6 +153,22 @@ def test_slots_of_a_dump_are_mapped_back_by_phase(tmp_path):
     assert imported("sglang-recorder", path, phase="decode").profile.trace.tolist() == [[[1], [2]]]
 
 
+def test_only_dumps_of_single_passes_state_their_size(tmp_path):
+    def pass_size(dump, **options):
+        dump["last_physical_to_logical_map"] = [list(range(8))] * 32
+        (tmp_path / "a.json").write_text(json.dumps(dump))
+        data = pl.import_("sglang-recorder", tmp_path / "a.json", options=options)
+        return data["workload"].get("tokens_per_pass")
+
+    counts = [[3] * 8] * 32
+    of_rank = {"forward_pass_id": 1, "global_physical_count": counts}
+    assert pass_size({"records": [of_rank] * 2}, model="mixtral-8x7b") == 24
+    assert pass_size({"records": [of_rank]}) is None
+    assert pass_size({"logical_count": [counts]}, model="mixtral-8x7b") is None
+    of_rank = {"forward_pass_id": 1, "topk_ids_of_layer": [[[1, 2], [3, 4], [-1, -1]]] * 32}
+    assert pass_size({"records": [of_rank] * 3}) == 6
+
+
 def test_dumps_of_torch(tmp_path):
     torch = pytest.importorskip("torch")
     stat, passes, tokens = (

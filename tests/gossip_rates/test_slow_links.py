@@ -7,7 +7,8 @@ import yaml
 
 import planner as pl
 from planner.models.gossip_rates import check_certificate
-from planner.models.gossip_rates.slow_links import edge_scope
+from planner.models.gossip_rates.slow_links import edge_scope, slow_sets
+from planner.studies.offers import Offer
 
 
 def with_backup(**link):
@@ -68,10 +69,10 @@ def test_the_certificate_holds_for_no_other_edges(solved, dropped):
     assert check_certificate(pl.load(with_backup()), proof).violations
 
 
-def test_the_proof_follows_reordered_edges(solved):
-    changed = with_backup(bandwidth="0.5 Gbit/s")
-    changed["topology"]["edges"].reverse()
-    assert pl.recertify(changed, solved).status == "optimal"
+def test_a_plan_is_not_recertified_once_its_dropped_link_is_fast(solved):
+    changed = with_backup(bandwidth="10 Gbit/s")
+    assert Offer("slow", solved).judged(pl.load(changed), renamed=False) is None
+    assert pl.recertify(changed, solved).status == "feasible"
 
 
 def test_long_scopes_differ():
@@ -114,3 +115,8 @@ def test_the_lead_says_how_to_fit_the_bandwidths(algorithm):
     fitted = pl.solve(data, overrides=[line.replace(": ", "=") for line in lines])
     assert fitted.plan.rate[1] == pytest.approx(0.125, rel=1e-5)
     assert "exceed" not in fitted.headline
+
+
+def test_the_slowest_link_can_go_alone():
+    graph = network(nx.path_graph(6), [(0, 2, 60), (0, 3, 30), (0, 4, 10), (0, 5, 1)])
+    assert [slow.sum() for slow in slow_sets(pl.load(graph).view)] == [1, 2, 3]

@@ -47,4 +47,4 @@ def normal(stream: str, *shape: int) -> FloatArray:
 def uniform(stream: str, *shape: int) -> FloatArray:
     """Return uniform numbers from 0 to below 1."""
     data = hashlib.shake_128(stream.encode()).digest(4 * math.prod(shape))
-    return np.frombuffer(data, dtype="<u4").reshape(shape) / 2.0**32
+    return np.asarray(np.frombuffer(data, dtype="<u4").reshape(shape) / 2.0**32)

@@ -94,7 +94,7 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
     needed = max(connecting_time(view, seconds), seconds[view.min_rate > 0].max(initial=0))
     is_slow = view.usable & (seconds > min(SLOWDOWNS) * needed)
     if is_slow.any():
-        (name,) = edge_names(instance, (seconds * is_slow).argmax(keepdims=True))
+        (name,) = edge_names(instance, (seconds * is_slow).argmax(axis=0, keepdims=True))
         rest = readable(float(seconds[view.usable & ~is_slow].max()), DURATION)
         message = (
             f"Every round lasts {readable(float(view.duration[0]), DURATION)} because of {name}. "

@@ -23,6 +23,7 @@ from planner.models.gossip_rates.slow_links import slow_sets, subgraph
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates import sdp
 from planner.solvers.gossip_rates.infeasible import prove_infeasible
+from planner.solvers.gossip_rates.initial_plan import is_quick
 from planner.solvers.gossip_rates.newton import newton
 from planner.solvers.gossip_rates.unfolding import unfolding
 
@@ -59,13 +60,15 @@ def best_subgraph(solve: Solve, instance: GossipRates, run: Run) -> Answer:
     if not sets or prove_infeasible(instance) is not None:
         return solve(instance, run)
     candidates = [_Candidate(dropped) for dropped in (NO_EDGES, *map(np.flatnonzero, sets))]
-    search = _Search(solve, instance, run, candidates)
+    search = _Search(instance, run, candidates)
+    # Reweighting reaches a rough gap much sooner than an interior-point method.
+    screen = solve if is_quick(instance) or unfolding.refuses(instance) else unfolding.solve
     for candidate in candidates:
         if search.best.answer.plan is None or run.stopping() is None:
-            search.improve(candidate, max(SCREENING_GAP, run.budget.gap), 1 / len(candidates))
+            search.improve(candidate, screen, SCREENING_GAP, 1 / len(candidates))
     for candidate in sorted(candidates, key=lambda each: -each.lower):
         if search.may_gain(candidate) and run.stopping() is None:
-            search.improve(candidate, run.budget.gap, 1.0)
+            search.improve(candidate, solve, run.budget.gap, 1.0)
     stops = (
         run.stopping() or each.answer.stopped_by for each in filter(search.may_gain, candidates)
     )
@@ -74,7 +77,6 @@ def best_subgraph(solve: Solve, instance: GossipRates, run: Run) -> Answer:
 
 @dataclass
 class _Search:
-    solve: Solve
     instance: GossipRates
     run: Run
     candidates: list[_Candidate]
@@ -86,12 +88,12 @@ class _Search:
     def may_gain(self, candidate: _Candidate) -> bool:
         return candidate.upper > self.best.lower * (1 + self.run.budget.gap)
 
-    def improve(self, candidate: _Candidate, gap: float, time_share: float) -> None:
+    def improve(self, candidate: _Candidate, solve: Solve, gap: float, time_share: float) -> None:
         """Solve a candidate's subgraph to a gap, within a share of the time left."""
         view, part = subgraph(self.instance.view, candidate.dropped), self.run.part(time_share)
         part.budget, part.options = replace(part.budget, gap=gap), self.run.options
         part.listener = lambda progress, found: self._submit(candidate, found, progress.objective)
-        answer = self.solve(self.instance.model_copy(update={"view": view}), part)
+        answer = solve(self.instance.model_copy(update={"view": view}), part)
         if isinstance(answer.plan, RatesPlan):
             if answer.stopped_by is None:
                 candidate.answer = Answer()  # The final plan is rounded, and replaces the iterates.

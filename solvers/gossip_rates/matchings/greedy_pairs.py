@@ -8,7 +8,7 @@ import math
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import IntArray
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.matrices import components, edge_forms
 from planner.models.gossip_rates.view import NetworkView
@@ -75,7 +75,7 @@ def disagreement(view: NetworkView, slots: list[list[int]]) -> float:
     return slot_time * math.sqrt(squares / len(slots) / view.nodes)
 
 
-def _average(pairs: IntArray, *matrices: FloatArray) -> None:
+def _average(pairs: IntArray, *matrices: np.ndarray) -> None:
     """Average the rows of disjoint pairs (k, 2), in place."""
     i, j = pairs.T
     for matrix in matrices:
