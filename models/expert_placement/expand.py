@@ -43,10 +43,6 @@ def expand(
             expansion.fields.setdefault("model", {}).update(precision)
         expansion.sources["model.bytes_per_weight"] = "job.parameter_bytes"
         expansion.uses.add("job.parameter_bytes")
-    if cluster is not None and given_at(given, "workload.tokens_per_pass") is not None:
-        weight_bytes = given_at(given, "model.bytes_per_weight") or (job or Job()).parameter_bytes
-        with contextlib.suppress(TypeError, ValueError):  # Validation reports what is no number.
-            _add_kernel_rates(expansion, interconnect(cluster).pools, float(weight_bytes))
     return expansion
 
 
@@ -73,6 +69,9 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
     if given.get("schema_version") != 1:
         topology["gpu_memory"] = quantity(min(pool.gpu.memory for pool in links.pools), SIZE)
     expansion.fields["topology"] = topology | _compute_rates(links.pools)
+    has_rates = all(pool.gpu.peak and pool.gpu.memory_bandwidth for pool in links.pools)
+    if has_rates and given_at(given, "workload.tokens_per_pass") is not None:
+        expansion.fields["topology"] |= _kernel_rates(links.pools, given)
     expansion.notes += links.notes
     expansion.sources["topology"] = "cluster"
     expansion.uses.add("cluster")
@@ -93,21 +92,21 @@ def _compute_rates(pools: tuple[Pool, ...]) -> dict[str, Any]:
     return {**fields, "speeds": by_gpu}
 
 
-def _add_kernel_rates(expansion: Expansion, pools: tuple[Pool, ...], weight_bytes: float) -> None:
-    """Add the rates of expert kernels at speed 1; of several kinds of GPU, the lowest."""
-    if not all(pool.gpu.peak and pool.gpu.memory_bandwidth for pool in pools):
-        return
-    topology, flops, bandwidths = expansion.fields["topology"], [], []
-    bits = 4 * round(2 * weight_bytes)  # Scales add a little to quantised weights.
+def _kernel_rates(pools: tuple[Pool, ...], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the rates of expert kernels at speed 1; of several kinds of GPU, the lowest."""
     rates = [gpu_value(pool, "peak") * pool.fit.matrix_efficiency for pool in pools]
-    for pool, rate in zip(pools, rates, strict=True):
-        # A GPU without units for this precision computes in 16 bits.
-        peak = {4: pool.gpu.peak_4bit, 8: pool.gpu.peak_8bit}.get(bits) or gpu_value(pool, "peak")
-        speed = rate / max(rates)
-        flops.append(peak / speed)
-        bandwidths.append(gpu_value(pool, "memory_bandwidth") / speed)
-    topology["gpu_compute"] = quantity(COMPUTE_EFFICIENCY * min(flops), COMPUTE)
-    topology["gpu_memory_bandwidth"] = quantity(MEMORY_EFFICIENCY * min(bandwidths), RATE)
+
+    def lowest(figure: str) -> float:
+        # A GPU without units for a precision computes in 16 bits.
+        values = (getattr(pool.gpu, figure) or gpu_value(pool, "peak") for pool in pools)
+        return min(value * (max(rates) / rate) for value, rate in zip(values, rates, strict=True))
+
+    fields = {
+        "gpu_memory_bandwidth": quantity(MEMORY_EFFICIENCY * lowest("memory_bandwidth"), RATE)
+    }
+    for bits in () if given_at(given, "topology.gpu_compute") else ("", "_8bit", "_4bit"):
+        fields[f"gpu_compute{bits}"] = quantity(COMPUTE_EFFICIENCY * lowest(f"peak{bits}"), COMPUTE)
+    return fields
 
 
 def _add_model(expansion: Expansion, model: Transformer) -> None:

@@ -177,7 +177,11 @@ class Topology(Record):
     node_bandwidth: LinkRate | None = None
     """Bandwidth of a node over all its NICs, per direction; for time estimates."""
     gpu_compute: Compute | None = None
-    """Sustained FLOP/s of a GPU of speed 1, at the weights' precision; for time estimates."""
+    """Sustained FLOP/s of a GPU of speed 1; for time estimates."""
+    gpu_compute_8bit: Compute | None = None
+    """The same with weights of one byte; by default `gpu_compute`."""
+    gpu_compute_4bit: Compute | None = None
+    """The same with weights of half a byte; by default `gpu_compute`."""
     gpu_memory_bandwidth: Rate | None = None
     """Sustained rate at which that GPU reads weights; for time estimates."""
     gpu_memory: Size | None = None

@@ -97,8 +97,11 @@ def kernel_time(view: View, active: FloatArray, tokens: FloatArray) -> FloatArra
     topology, size = view.fields.topology, view.expert_bytes or 0.0
     read_time = active * size / (topology.gpu_memory_bandwidth or np.inf)
     flops = 2 * tokens * size / view.model.bytes_per_weight
+    bits = 4 * round(2 * view.model.bytes_per_weight)  # Scales add a little to quantised weights.
+    quantised_rate = {4: topology.gpu_compute_4bit, 8: topology.gpu_compute_8bit}.get(bits)
+    arithmetic_time = flops / (quantised_rate or topology.gpu_compute or np.inf)
     # Reads and arithmetic overlap, though not fully where they take about equally long.
-    return np.asarray(LAUNCH_TIME + np.hypot(read_time, flops / (topology.gpu_compute or np.inf)))
+    return np.asarray(LAUNCH_TIME + np.hypot(read_time, arithmetic_time))
 
 
 def exchange_time(view: View, tokens: float) -> float:

@@ -361,7 +361,8 @@ def _memory_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
     }
     if size:
         metrics["memory_per_gpu"] = held * size
-    if size and (replicas := int((placed >= 0).sum()) - view.layers * view.experts):
+    if size and view.fills_slots:
+        replicas = int((placed >= 0).sum()) - view.layers * view.experts
         metrics["replica_memory"] = replicas * size / view.gpus
     if view.current is not None:
         received = costs.moves(view, placed)

@@ -103,6 +103,8 @@ else:
             gpu_bandwidth: _input.Quantity | None = ...,
             node_bandwidth: _input.Quantity | None = ...,
             gpu_compute: _input.Quantity | None = ...,
+            gpu_compute_8bit: _input.Quantity | None = ...,
+            gpu_compute_4bit: _input.Quantity | None = ...,
             gpu_memory_bandwidth: _input.Quantity | None = ...,
             gpu_memory: _input.Quantity | None = ...,
         ) -> None: ...

@@ -45,7 +45,8 @@ def test_rates_equal_those_written_by_hand():
     )
     topology = {"gpus": 16, "nodes": 2, "inter_node_cost": 450 / 45}
     topology |= {"gpu_bandwidth": "450 GB/s", "node_bandwidth": "360 GB/s"}
-    topology |= {"gpu_compute": "1217.085 TFLOP/s"}  # 61.5 % of 1,979
+    topology |= {"gpu_compute": "608.235 TFLOP/s", "gpu_compute_4bit": "608.235 TFLOP/s"}
+    topology |= {"gpu_compute_8bit": "1217.085 TFLOP/s"}  # 61.5 % of 989 and 1,979
     topology |= {"gpu_memory_bandwidth": "2780.5 GB/s"}  # 83 % of 3,350
     model = {"name": "deepseek-v3", "layers": 1, "bytes_per_weight": 1}
     written = pl.load(HEAD | loads | {"topology": topology, "model": model})

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.models.expert_placement.layer_time import kernel_time
 
 MODEL = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
 RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "gpu_bandwidth": "4 GB/s"}
@@ -28,11 +29,11 @@ def timed(make):
     return microseconds
 
 
-def deepseek(loads, tokens, spare=0, cluster="dgx_h100", **model):
+def deepseek(loads, tokens, spare=0):
     return {
         "problem": "expert_placement",
-        "model": DEEPSEEK | model,
-        "cluster": {"base": cluster, "nodes": 2},
+        "model": DEEPSEEK,
+        "cluster": {"base": "dgx_h100", "nodes": 2},
         "limits": {"extra_slots": spare},
         "workload": {"loads": loads, "tokens_per_pass": tokens},
     }
@@ -81,8 +82,10 @@ def test_the_published_decode_kernel():
     ("cluster", "size", "peak"), [("dgx_h100", 1, 1979), ("dgx_h100", 2, 989), ("dgx_a100", 1, 312)]
 )
 def test_flops_are_at_the_weights_precision(cluster, size, peak):
-    instance = pl.load(deepseek([[1] * 256], 512, cluster=cluster, bytes_per_weight=size))
-    assert instance.topology.gpu_compute == pytest.approx(0.615e12 * peak)
+    changes = {"cluster.base": cluster, "model.layers": 1, "model.bytes_per_weight": size}
+    view = pl.load(pl.new("expert_placement"), overrides=changes).view
+    expected = 22e-6 + 1000 * 6 * 2880**2 / (0.615e12 * peak)
+    assert kernel_time(view, active=0, tokens=1000) == pytest.approx(expected)
 
 
 @pytest.mark.parametrize(("tokens", "skew", "helps"), [(512, 0.7, False), (65536, 1.6, True)])
