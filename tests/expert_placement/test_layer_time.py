@@ -105,3 +105,23 @@ def test_no_time_is_stated_without_the_size_of_a_pass():
         pl.solve(instance, "eplb").metrics
     )
     assert "`workload.tokens_per_pass`" in dict(instance._question())["pass"]
+
+
+def test_even_loads_still_wait_for_the_busiest_gpu(timed):
+    # The larger half of 100 fair coin tosses is 53.98 on average.
+    assert timed([[0.25] * 4], 100)[1] == pytest.approx(26 + 53.98 / 2 / 0.485, rel=0.015)
+
+
+def test_the_published_exchange():
+    """aiconfigurator 095f58a, `wideep_deepep_ll_perf`: 96 tokens on each of 16 H100."""
+    data, in_fp8 = deepseek([[48] * 256], 96 * 16), {"model.bytes_per_activation": 1.5}
+    metrics = pl.solve(data, "contiguous", overrides=in_fp8).metrics
+    exchange = metrics["layer_time"] - metrics["layer_compute_time"]
+    assert exchange == pytest.approx(81.2e-6 + 145.8e-6, rel=0.03)
+
+
+def test_the_headline_gives_the_time_of_eplb():
+    data = deepseek([np.arange(256) + 0.5], 65536)
+    own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
+    times = (1e3 * result.metrics["layer_time"] for result in (own, eplb))
+    assert "about {:.3g} ms (EPLB: {:.3g} ms)".format(*times) in own.headline

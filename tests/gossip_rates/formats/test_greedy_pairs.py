@@ -13,6 +13,7 @@ import planner as pl
 from planner.api.answer import next_commands
 from planner.cli.main import main
 from planner.formats.applicable import main_export
+from planner.solvers.gossip_rates.matchings.greedy_pairs import disagreement
 
 
 def solve(graph, **fields):
@@ -96,3 +97,10 @@ def test_the_printed_command_writes_them_unless_gossip_has_momentum(
     assert CliRunner().invoke(main, shlex.split(command)[1:]).exit_code == 0
     assert json.loads(Path("schedule.json").read_bytes()) == schedule(result)
     assert not main_export(solve(nx.path_graph(3), objective="gradient_rate")).options
+
+
+def test_the_disagreement_of_a_ring_by_hand():
+    # After each slot, a worker is off by a quarter of each of the last four gradients.
+    ring = {"kind": "family", "family": "cycle", "size": [4], "bandwidth": "1 GB/s"}
+    view = pl.load({"problem": "gossip_rates", "topology": ring, "message_size": "3 GB"}).view
+    assert disagreement(view, [[0, 3], [1, 2]]) == pytest.approx(3 * 0.5)
