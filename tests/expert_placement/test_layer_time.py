@@ -124,4 +124,4 @@ def test_the_headline_gives_the_time_of_eplb():
     data = deepseek([np.arange(256) + 0.5], 65536)
     own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
     times = (1e3 * result.metrics["layer_time"] for result in (own, eplb))
-    assert "about {:.3g} ms (EPLB: {:.3g} ms)".format(*times) in own.headline
+    assert "about {:.1f} ms (EPLB: {:.1f} ms)".format(*times) in own.headline

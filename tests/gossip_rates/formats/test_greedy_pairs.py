@@ -13,7 +13,7 @@ import planner as pl
 from planner.api.answer import next_commands
 from planner.cli.main import main
 from planner.formats.applicable import main_export
-from planner.solvers.gossip_rates.matchings.greedy_pairs import disagreement
+from planner.solvers.gossip_rates.matchings.greedy_pairs import disagreement, greedy_slots
 
 
 def solve(graph, **fields):
@@ -104,3 +104,15 @@ def test_the_disagreement_of_a_ring_by_hand():
     ring = {"kind": "family", "family": "cycle", "size": [4], "bandwidth": "1 GB/s"}
     view = pl.load({"problem": "gossip_rates", "topology": ring, "message_size": "3 GB"}).view
     assert disagreement(view, [[0, 3], [1, 2]]) == pytest.approx(3 * 0.5)
+
+
+def test_the_hub_of_a_star_takes_the_leaf_that_differs_most_per_second():
+    graph = nx.Graph((0, leaf, {"bandwidth": f"{leaf} GB/s"}) for leaf in (1, 2, 3))
+    view = pl.load({"problem": "gossip_rates", "topology": graph, "message_size": "1 GB"}).view
+    models, expected = np.zeros((4, 4)), []
+    for _ in range(40):
+        models = 0.99 * models + np.eye(4)
+        edge = (np.square(models[1:] - models[0]).sum(axis=1) * [1, 2, 3]).argmax()
+        models[[0, edge + 1]] = models[[0, edge + 1]].mean(axis=0)
+        expected.append([edge])
+    assert greedy_slots(view, np.arange(3), 20) == expected[20:]
