@@ -245,8 +245,8 @@ class Migration(Record):
     price: Cost = 0.0
     """Penalty per move, added to the objective `step_load`, `load` or `activated_experts`."""
     relative_price: Annotated[float, Field(ge=0, le=1e6), NUMBER] | None = None
-    """The penalty as a share of a GPU's mean load in a layer, for a load objective with no `price`
-    and no limit on moves. In version 2 it is 7e-5 by default; `price: 0` makes moves free."""
+    """The penalty as a share of a GPU's mean load in a layer, for a load objective with no `price`.
+    Version 2 sets 7e-5 unless moves are limited; `price: 0` makes them free."""
 
 
 class Limits(Record):
@@ -322,10 +322,9 @@ class Fields(Instance):
         return self.objective in LOAD_OBJECTIVES
 
     @property
-    def takes_relative_price(self) -> bool:
-        """Whether the objective can count moves, and no absolute price or limit restrains them."""
-        is_limited = self.limits.moves is not None or self.limits.moves_per_gpu is not None
-        return bool(self.migration and self.balances and not (self.migration.price or is_limited))
+    def limits_moves(self) -> bool:
+        """Whether there is a limit on moves."""
+        return self.limits.moves is not None or self.limits.moves_per_gpu is not None
 
     @property
     def has_all_to_all(self) -> bool:

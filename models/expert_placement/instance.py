@@ -38,9 +38,9 @@ class ExpertPlacement(Fields):
         update: dict[str, Any] = {}
         if self.topology.gpu_compute and self.workload.timed_by_pass is None:
             update["workload"] = self.workload.model_copy(update={"timed_by_pass": True})
-        if (migration := self.migration) and self.takes_relative_price:
+        if (migration := self.migration) and self.balances and not migration.price:
             price = migration.relative_price
-            if price is None and self.schema_version > 1:
+            if price is None and self.schema_version > 1 and not self.limits_moves:
                 price = MOVE_PRICE
             if price and "price" in migration.model_fields_set:
                 price = 0.0  # Stored data omits `price: 0`, so this field records it.

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.expert_placement.fields import Fields
+from planner.models.expert_placement.fields import MOVE_PRICE, Fields
 from planner.models.expert_placement.layer_time import missing_fields
 from planner.models.expert_placement.view import View
 
@@ -42,8 +42,11 @@ def question(fields: Fields, view: View) -> Iterator[tuple[str, str]]:
     yield "objective", f"{fields._marked(f'`{fields.objective}`', 'objective')}, {meaning}"
     if view.has_replicas:
         yield "replicas", fields._marked(_SPLITS[fields.split], "split")
-    if view.price and fields.takes_relative_price:
-        yield "moves", f"each costs {view.price:,g} of load; `migration.price: 0` makes them free"
+    if view.price:
+        unit = "experts" if fields.objective == "activated_experts" else "tokens"
+        yield "moves", f"each costs {view.price:,g} {unit}; `migration.price: 0` makes them free"
+    elif fields.limits_moves:
+        yield "moves", f"free up to the limit; `migration.relative_price: {MOVE_PRICE}` saves some"
 
 
 def _forward_pass(fields: Fields, view: View) -> str:
@@ -52,7 +55,10 @@ def _forward_pass(fields: Fields, view: View) -> str:
         return "not timed without `workload.tokens_per_pass`"
     size = f"{counted(tokens, 'token')} over all GPUs"
     if missing := missing_fields(view):
-        return f"{size}; not timed without {', '.join(f'`{path}`' for path in missing)}"
+        rates = "a `cluster` in place of the GPUs of `topology`"
+        needs = dict.fromkeys(rates if "topology" in path else "`model.name`" for path in missing)
+        lacking = f"`{missing[0]}`" if len(missing) == 1 else " and ".join(needs)
+        return f"{size}; not timed without {lacking}"
     return size if fields.has_all_to_all else f"{size}; only dispatch and combine are timed"
 
 
@@ -66,6 +72,8 @@ def unused(fields: Fields) -> Iterator[tuple[str, str]]:
         yield "workload.pairs", "only a trace has pairs of experts to count"
     if limits.slots_per_gpu or limits.redundant_experts is not None:
         yield "limits.extra_slots", "`redundant_experts` or `slots_per_gpu` sets the slots"
+    if fields.migration and fields.migration.price:
+        yield "migration.relative_price", "`migration.price` is used instead"
     if fields.balances:
         for name in ("intra_node_cost", "inter_node_cost", "distance"):
             yield f"topology.{name}", f"`{fields.objective}` counts load, not traffic"

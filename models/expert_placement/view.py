@@ -121,7 +121,7 @@ class View:
     def price(self) -> float:
         """The penalty per move, a replica that a GPU has to fetch."""
         migration = self.fields.migration
-        if migration and migration.relative_price and self.fields.takes_relative_price:
+        if migration and migration.relative_price and self.fields.balances and not migration.price:
             mean_load = self.profile.weights.sum() / self.layers / self.speed.sum()
             # Two significant digits keep the integer coefficients of the CP model small.
             return float(f"{migration.relative_price * mean_load:.2g}")
@@ -130,8 +130,7 @@ class View:
     @property
     def counts_moves(self) -> bool:
         """Whether moves have a price or a limit."""
-        limits = self.fields.limits
-        return self.price > 0 or limits.moves is not None or limits.moves_per_gpu is not None
+        return self.price > 0 or self.fields.limits_moves
 
     @property
     def sums_steps(self) -> bool:

@@ -22,10 +22,11 @@ from planner.solvers.expert_placement.load.migration import plan_migration, repa
 from planner.solvers.expert_placement.pins import GroupAssignmentError, repair_pins
 from planner.solvers.expert_placement.symmetry import relabelled
 from planner.solvers.expert_placement.traffic.search import initial_affinity_placement
+from planner.solvers.rebalancing.search import QUICK
 
 DRAWS = 20
 """Number of placements that the baseline `random` samples."""
-INITIAL_MIGRATION_SECONDS = 0.2
+INITIAL_MIGRATION_SECONDS = 3.0
 """Time that the initial solution may spend on moves from the current placement."""
 
 
@@ -93,9 +94,8 @@ def report_initial_solution(instance: ExpertPlacement, run: Run) -> Answer | Non
     _report_if_feasible(instance, start, run)
     if view.counts_moves and not run.stopping():
         # The first moves gain the most, and a short time limit ends before the worker makes any.
-        moved = plan_migration(
-            view, placed, run.part(0.5, seconds=INITIAL_MIGRATION_SECONDS), start
-        )
+        part = run.part(0.8, seconds=INITIAL_MIGRATION_SECONDS)
+        moved = plan_migration(view, placed, part, start, QUICK)
         if moved is not None:
             _report_if_feasible(instance, moved, run)
     return None

@@ -52,7 +52,9 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         remarks += _time_remarks(instance.view, plan)
     if instance.workload.is_synthetic:
         remarks.append(_SYNTHETIC)
-    return replace(summary, remark=" ".join(remarks).strip())
+    is_exflow = instance.runtime_model == "context_coherent" and not instance.view.fills_slots
+    exports = ["exflow"] if is_exflow else ["sglang", "eplb"]
+    return replace(summary, remark=" ".join(remarks).strip(), exports=exports)
 
 
 def _time_remarks(view: View, plan: Placement) -> Iterator[str]:

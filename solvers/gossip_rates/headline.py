@@ -15,7 +15,7 @@ from planner.models.gossip_rates.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.resistances import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
-from planner.models.gossip_rates.slow_links import edge_names, subgraph
+from planner.models.gossip_rates.slow_links import edge_names, slow_sets, subgraph
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
 from planner.solvers.gossip_rates.matchings import greedy_pairs
@@ -82,7 +82,9 @@ def _dropped_remark(instance: GossipRates, plan: RatesPlan) -> str:
     kept = subgraph(view, plan.dropped).usable
     if not len(dropped := np.flatnonzero(view.usable & ~kept)):
         return ""
-    remark = f"Leave out {named(edge_names(instance, dropped))}"
+    is_slow = any(slow[dropped].all() for slow in slow_sets(view))
+    links = "slow " * is_slow + ("link" if len(dropped) == 1 else "links")
+    remark = f"The plan leaves out the {links} {named(edge_names(instance, dropped))}"
     bridges = np.flatnonzero(_bridges(view, kept) & ~_bridges(view, view.usable))
     if len(bridges):
         remark += f"; then {named(edge_names(instance, bridges))} would have no alternative path"

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.formats.applicable import main_export
 from planner.models.expert_placement import explain, table
 from planner.models.expert_placement.plan import Placement, Trial
 from planner.solvers.expert_placement.load.greedy import eplb
@@ -236,3 +237,7 @@ def test_explanation_table_and_export_show_steps_behind_a_balanced_total(make, t
     with caplog.at_level(logging.WARNING):
         pl.export(pl.evaluate(instance, plan), "eplb", tmp_path / "map.json")
     assert "1.0000 times the mean load. Per step, max/mean is 1.8000." in caplog.text
+
+
+def test_a_coherent_runtime_is_offered_the_export_for_exflow(shipped):
+    assert main_export(pl.solve(shipped("tiny_chain"))).format == "exflow"

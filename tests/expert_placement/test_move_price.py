@@ -5,6 +5,8 @@ import pytest
 
 import planner as pl
 from planner.models.expert_placement.fields import MOVE_PRICE
+from planner.solvers.contract import Run
+from planner.solvers.expert_placement.load.migration import plan_migration
 from planner.solvers.rebalancing import policy
 
 RUNNING = {
@@ -28,6 +30,7 @@ def test_the_price_is_that_of_the_balancer():
         ({"migration.price": 0.25}, 0.25, 2),
         ({"limits.moves": 2}, 0, 2),
         ({"limits.moves_per_gpu": 1}, 0, 2),
+        ({"limits.moves": 2, "migration.relative_price": 0.01}, 200, 0),
         ({"schema_version": 1}, 0, 2),
     ],
 )
@@ -45,7 +48,7 @@ def test_an_import_states_the_price_and_can_still_be_changed(tmp_path):
     options = {"gpus": 2, "kind": "loads", "placement": str(tmp_path / "map.npy")}
     data = pl.import_("expert-routing", tmp_path / "loads.npy", options=options)
     assert pl.load(data).view.price == 1.4
-    for change in ("migration.price=0", "objective=distance", "limits.moves=1"):
+    for change in ("migration.price=0", "objective=distance"):
         assert pl.load(data, overrides=[change]).view.price == 0
 
 
@@ -71,3 +74,9 @@ def test_a_failed_gpu_moves_few_replicas():
     assert priced.metrics["moves"] < free.metrics["moves"] / 4
     assert priced.metrics["peak_to_average"] < 1.01 * free.metrics["peak_to_average"]
     assert "GB, a pause of " in priced.headline
+
+
+def test_a_stopped_descent_does_not_fall_back_on_a_fresh_placement():
+    view, run = pl.load(RUNNING, overrides={"workload.loads": [[60, 60, 40, 40]]}).view, Run()
+    run.stop()
+    assert (plan_migration(view, np.array([[[0, 2], [1, 3]]]), run) == view.current).all()

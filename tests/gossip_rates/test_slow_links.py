@@ -33,7 +33,7 @@ def solved():
 def test_the_plan_is_as_good_as_without_the_link(solved, tmp_path):
     assert solved.value == pytest.approx(pl.solve(pl.new("gossip_rates")).value, rel=1e-6)
     assert (solved.status, solved.bound_scope) == ("optimal", "every edge but nyc - sea")
-    assert "Leave out `nyc - sea`." in solved.headline
+    assert "the slow link `nyc - sea`." in solved.headline
     solved.save(tmp_path / "result.json")
     assert pl.verify(tmp_path / "result.json").ok
 
@@ -86,7 +86,7 @@ def test_a_link_with_a_minimum_rate_stays():
 
 def test_new_bridges_are_named():
     result = pl.solve(network(nx.path_graph(4), [(0, 2, 1)]))
-    assert "Leave out `0 - 2`; then `0 - 1` and `1 - 2` would have no" in result.headline
+    assert "the slow link `0 - 2`; then `0 - 1` and `1 - 2` would have no" in result.headline
 
 
 @pytest.mark.exhaustive

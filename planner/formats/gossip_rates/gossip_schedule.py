@@ -23,7 +23,6 @@ from planner.formats.options import Options
 
 if TYPE_CHECKING:
     from planner.models.gossip_rates.instance import GossipRates
-    from planner.models.gossip_rates.view import NetworkView
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -35,7 +34,7 @@ FORMAT = Format(
     check="planner.formats.gossip_rates.gossip.planned:planned",
     options={
         "length": "for rates: exchanges of the busiest worker per period (default: 32)",
-        "pairs": "for rates: `planned` (default), or `greedy`, which trains faster in one-peer SGD",
+        "pairs": "for rates: `planned` (default), or `greedy`, for one-peer SGD",
     },
     target=Target(
         program="torch.distributed",
@@ -48,6 +47,8 @@ ERROR_NODES = 2_000
 """`error_after` needs a dense matrix."""
 LOCKSTEP_SHARE = 0.9
 """Share of the plan's algebraic connectivity below which the export warns."""
+_GREEDY = "Greedy pairs are for plain SGD; the plan's rates and momentum constants do not apply."
+_NO_GAIN = "Greedy pairs do no better here, so the slots follow the planned rates."
 _ROUNDED = "the shares of the matchings are rounded. Raise the option `length`"
 _WAITING = (
     "workers wait for the end of each slot. Solve with `budget.matching: true` for rounds that run "
@@ -64,12 +65,12 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
     from planner.models.gossip_rates.laplacian.matrices import node_sums
     from planner.models.gossip_rates.view import exchange_times
-    from planner.solvers.gossip_rates.matchings.greedy_pairs import greedy_slots, refuses
+    from planner.solvers.gossip_rates.matchings import greedy_pairs
 
     found, view = planned(result, instance), instance.view
     length = options.whole("length", 32, least=1, most=100_000)
     is_greedy = options.choice("pairs", ("planned", "greedy"), "planned") == "greedy"
-    if is_greedy and (reason := refuses(view)):
+    if is_greedy and (reason := greedy_pairs.refuses(view)):
         fix = "Leave it out, or solve with `objective: fastest_mixing` and only `budget.node: 1`."
         raise options.refuse("pairs", reason, fix)
     if found.is_synchronous:
@@ -78,8 +79,10 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         slots = periodic(found, length)
         if is_greedy:
             view = replace(view, duration=exchange_times(instance))
-            slots = _better_cycle(view, greedy_slots(view, found.used, 2 * length), slots)
-        elif "pairs" not in options and not refuses(view):
+            greedy = greedy_pairs.greedy_slots(view, found.used, 2 * length)
+            slots = min(slots, greedy, key=lambda cycle: greedy_pairs.disagreement(view, cycle))
+            note(_GREEDY if slots is greedy else _NO_GAIN, is_warning=slots is not greedy)
+        elif "pairs" not in options and not greedy_pairs.refuses(view):
             note("Plain SGD usually trains faster with `--option pairs=greedy`.", is_warning=False)
         weights = [[0.5] * len(slot) for slot in slots]
     pairs = [
@@ -109,18 +112,3 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     if view.nodes <= ERROR_NODES:
         values["error_after"] = errors_after(found, slots, weights)
     return write_json(path, values)
-
-
-def _better_cycle(
-    view: "NetworkView", greedy: list[list[int]], planned: list[list[int]]
-) -> list[list[int]]:
-    """Return the slots under which the workers' models stay closer, with a note if it needs one."""
-    from planner.models.gossip_rates.fields import ACCELERATED
-    from planner.solvers.gossip_rates.matchings.greedy_pairs import disagreement
-
-    if disagreement(view, greedy) >= disagreement(view, planned):
-        note("Greedy pairs do no better here, so the slots follow the planned rates.")
-        return planned
-    if view.objective in ACCELERATED:
-        note("Greedy pairs are for plain SGD; the plan's momentum constants do not apply.")
-    return greedy

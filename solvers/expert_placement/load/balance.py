@@ -78,6 +78,9 @@ def solve(view: View, run: Run) -> Answer:
     wants_steady = _steady_option(view, run)
     search_run = run.part(0.3 if view.counts_moves else 0.85)
     initial = quick_placement(view, search_run)
+    if view.price:  # The longer search may leave no time for the descent that saves moves.
+        early = finish_answer(view, initial, proof, run, QUICK)
+        run.report("search", answer=early, bound=proof.bound)
     placed = best = improve_placement(view, initial, iterations, search_run)
     if wants_steady and not search_run.stopping():
         placed = reduce_step_peaks(view, best, initial, search_run)
@@ -85,6 +88,8 @@ def solve(view: View, run: Run) -> Answer:
         # An interrupted run keeps the plan with the lowest objective.
         placed = best
     answer = replace(finish_answer(view, placed, proof, run), stopped_by=stopped)
+    if view.price:
+        answer = run.better(answer, proof.bound)
     if changed := int((placed != best).any(axis=(1, 2)).sum()):
         note = (
             f"In {counted(changed, 'layer')} the peak was raised by up to "

@@ -57,10 +57,14 @@ def plan_migration(
     descend(
         state, depth._replace(sources=SOURCES), budget, DISCOUNT * view.price, run.stopping, paths
     )
+    # Beside an unfinished descent, `fresh` would win with many moves that are not needed.
+    excludes_fresh = view.price > 0 and not view.fields.limits_moves and run.stopping()
     options, counts, costs = [], [], []
     for layer, path in enumerate(paths):
         stride = len(path) // CHECKPOINTS + 1 if view.sums_steps else 1
-        placed = np.array([*path[:-1:stride], path[-1], fresh[layer]])
+        placed = np.array(
+            [*path[:-1:stride], path[-1], path[-1] if excludes_fresh else fresh[layer]]
+        )
         by_gpu = (holdings(placed, view.experts) & ~view.held[layer]).sum(axis=2)
         cost = _candidate_costs(view, layer, placed) + view.price * by_gpu.sum(axis=1)
         if limits.moves_per_gpu is not None:
