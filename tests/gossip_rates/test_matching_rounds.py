@@ -200,14 +200,14 @@ def test_coarse_peeling_serves_faint_edges_and_never_too_much():
 
 def test_a_stop_within_the_peeling_still_beats_equal_rounds(monkeypatch):
     """The first matchings do not connect the network; equal rounds fill the rest of the time."""
-    instance, run, greedy, steps = large(0.0), Run(), peeling._greedy, itertools.count(1)
+    instance, run, greedy, steps = large(0.0), Run(), peeling.greedy_matching, itertools.count(1)
 
     def stopping(view, weight):
         if next(steps) == 8:
             run.stop()
         return greedy(view, weight)
 
-    monkeypatch.setattr(peeling, "_greedy", stopping)
+    monkeypatch.setattr(peeling, "greedy_matching", stopping)
     answer = matching_rounds.solve(instance, run)
     result = pl.evaluate(instance, answer.plan)
     assert (answer.stopped_by, result.violations) == ("interrupt", ())
