@@ -20,6 +20,7 @@ from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import interconnect
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.fields import MAX_SIZE, moe_sizes, named_sizes
+from planner.models.expert_placement.layer_time import COMPUTE_EFFICIENCY, MEMORY_EFFICIENCY
 
 _OTHER_COSTS = ("distance", "intra_node_cost")
 """Fields of `topology` with which the user sets the unit of costs."""
@@ -68,6 +69,9 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
     if given.get("schema_version") != 1:
         topology["gpu_memory"] = quantity(min(pool.gpu.memory for pool in links.pools), SIZE)
     expansion.fields["topology"] = topology | _compute_rates(links.pools)
+    has_rates = all(pool.gpu.peak and pool.gpu.memory_bandwidth for pool in links.pools)
+    if has_rates and given_at(given, "workload.tokens_per_pass") is not None:
+        expansion.fields["topology"] |= _kernel_rates(links.pools, given)
     expansion.notes += links.notes
     expansion.sources["topology"] = "cluster"
     expansion.uses.add("cluster")
@@ -86,6 +90,23 @@ def _compute_rates(pools: tuple[Pool, ...]) -> dict[str, Any]:
         return fields
     by_gpu = [speed for pool, speed in zip(pools, speeds, strict=True) for _ in range(pool.gpus)]
     return {**fields, "speeds": by_gpu}
+
+
+def _kernel_rates(pools: tuple[Pool, ...], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the rates of expert kernels at speed 1; of several kinds of GPU, the lowest."""
+    rates = [gpu_value(pool, "peak") * pool.fit.matrix_efficiency for pool in pools]
+
+    def lowest(figure: str) -> float:
+        # A GPU without units for a precision computes in 16 bits.
+        values = (getattr(pool.gpu, figure) or gpu_value(pool, "peak") for pool in pools)
+        return min(value * (max(rates) / rate) for value, rate in zip(values, rates, strict=True))
+
+    fields = {
+        "gpu_memory_bandwidth": quantity(MEMORY_EFFICIENCY * lowest("memory_bandwidth"), RATE)
+    }
+    for bits in () if given_at(given, "topology.gpu_compute") else ("", "_8bit", "_4bit"):
+        fields[f"gpu_compute{bits}"] = quantity(COMPUTE_EFFICIENCY * lowest(f"peak{bits}"), COMPUTE)
+    return fields
 
 
 def _add_model(expansion: Expansion, model: Transformer) -> None:

@@ -52,6 +52,8 @@ def carry_over(
         plan = _map_plan(mapping, before)
         if isinstance(plan, RatesPlan) and isinstance(before, RatesPlan):
             plan = _rescale_to_default_budget(old, new, before, plan)
+    if certificate is not None and not certificate._is_transferable:
+        return plan, None
     if certificate is not None and _proof_fits(old.view, certificate):
         if isinstance(certificate, CasesCertificate):
             certificate = _map_branch_certificate(mapping, certificate)
@@ -159,9 +161,7 @@ def _map_plan(mapping: _IndexMap, plan: GossipPlan) -> GossipPlan:
         start = np.append(0, np.cumsum(np.bincount(matching, minlength=len(plan.share))))
         return plan.model_copy(update={"edge": edge[edge >= 0], "start": start.astype(np.int64)})
     rate = _reindex(mapping.edge, plan.rate)
-    was_dropped = np.zeros(len(plan.rate), dtype=bool)
-    was_dropped[plan.dropped] = True
-    dropped = np.flatnonzero((mapping.edge >= 0) & was_dropped[mapping.edge])
+    dropped = np.flatnonzero(np.isin(mapping.edge, plan.dropped))
     calls = plan.calls
     if len(calls):
         # Where the ends have changed places, the calls of the other direction come first.

@@ -46,6 +46,8 @@ class Offer:
         # So is this warning, which an equal instance shares.
         if self._warnings and not renamed:
             return None
+        if given.certificate is not None and not given.certificate._is_transferable:
+            return None
         try:
             result = self._judged(instance, renamed=renamed)
         except Exception:  # Evaluators owe nothing to plans of other shapes.
