@@ -31,8 +31,8 @@ class Outcome:
     baselines: Mapping[str, float | None] = field(default_factory=dict)
     """The objectives of the result's baselines, by name."""
     bound_scope: str | None = None
-    asked: str | None = None
-    """The method or scheme that the user named."""
+    options: Mapping[str, Any] = field(default_factory=dict)
+    """Those of the run; `method` is the method or scheme that the user named."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -104,6 +104,7 @@ def _figures(row: "Row", found: "Comparison") -> dict[str, str]:
     for name, value in row.metrics.items():
         measure = measures.get(name)
         is_main = measure is None or measure.is_main
+        is_main |= name == "alpha_beta_time" and _startup(found) > 0
         if name in left_out or isinstance(value, list) or not is_main:
             continue
         listed = [
@@ -117,17 +118,23 @@ def _figures(row: "Row", found: "Comparison") -> dict[str, str]:
     return figures
 
 
+def _startup(found: "Comparison") -> float:
+    """Return the start-up time of a collective if it is long enough to state."""
+    if found.problem != "flow_splitting":
+        return 0.0
+    from planner.models.flow_splitting.timing import stated_startup
+
+    times = ({**x.metrics, "completion_time": x.value} for x in found.results.values())
+    return max(map(stated_startup, times), default=0.0)
+
+
 def _remarks(found: "Comparison") -> Iterator[str]:
     """Yield whose bound is another, which figures are means, and which methods did not run."""
     yield from (f"{row.method}: {row.meaning}" for row in found.rows if row.meaning)
     yield from (f"{mark} among {plans_with(scope)}" for scope, mark in _marks(found).items())
     yield from _other_bounds(found)
-    if found.problem == "flow_splitting":
-        from planner.models.flow_splitting.timing import stated_startup
-
-        times = ({**x.metrics, "completion_time": x.value} for x in found.results.values())
-        if startup := max(map(stated_startup, times), default=0):
-            yield f"Every routing needs another {shown.quantity(startup, 's')} of start-up time."
+    if startup := _startup(found):
+        yield f"Every routing needs another {shown.quantity(startup, 's')} of start-up time."
     for row in found.rows:
         result = found.results.get(row.method.partition(" ")[0])
         if result is not None and result.solver_bound is not None:

@@ -116,7 +116,7 @@ def parts_of(result: ResultRecord, instance: Instance) -> Headline | None:
         metrics={**result.metrics, **{each.name: each.value for each in result.objectives}},
         baselines={name: each.objective.value for name, each in result.baselines.items()},
         bound_scope=result.bound_scope,
-        asked=result.provenance.options.get("method"),
+        options=result.provenance.options,
     )
     try:
         return hook(instance, result.plan, outcome)

@@ -3,14 +3,14 @@ flow_splitting:
   Servers: {path: "cluster.pools[0].nodes", hint: Each has 8 GPUs and 8 NICs of 400 Gbit/s.}
   Leaves: {path: cluster.fabrics.eth.leaves, hint: The servers fill them in order.}
   Spines: {path: cluster.fabrics.eth.spines, hint: Each has one link to every leaf.}
-  Rails:
-    path: cluster.fabrics.eth.rails
-    choices: {None: null, One per NIC: {count: 8}}
   Leaf-spine link rate: {path: cluster.fabrics.eth.link_rate}
   Operation:
     path: workload.collective.operation
     choices: {All-reduce: all_reduce, All-gather: all_gather, Reduce-scatter: reduce_scatter, All-to-all: all_to_all}
   Buffer size: {path: workload.collective.size, hint: The full buffer of one GPU.}
+  Rails:
+    path: cluster.fabrics.eth.rails
+    choices: {None: null, One per NIC: {count: 8}}
   Failed links:
     path: cluster.fabrics.eth.failed_links
     choices:

@@ -59,7 +59,7 @@ def _required_plan(decision: "Decision", result: Result) -> str | None:
         value = baseline.value
         if value is not None and any(x.series.sign * (value - x.value) > 0 for x in limits):
             method = baseline.method
-            hint = f"; to choose for it, add `--vary method={method}` or `methods: [{method}]`"
+            hint = f"; to choose for it, run only `--vary method={method}` or `methods: [{method}]`"
             missed = f"The limit is missed by {baseline.name} ({limits[0].series.text(value, 3)})"
             return f"{parts.decision}. {missed}{hint if method else ''}."
     return None

@@ -43,12 +43,13 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     if not is_hashed(instance.view):
         return _on_graph(instance, plan, flows, outcome)
     startup = stated_startup(outcome.metrics)
+    is_tuned = outcome.options.get("method") == "ecmp_tuned"
     summary = Headline(
         decision=_decision(instance, plan, flows, outcome),
         outcome=f"completion time {_time_words(instance, plan, outcome, startup)}",
         startup=startup,
         overview=_overview(instance, plan, flows, outcome),
-        exports=["nccl-env" if uses_ecmp(plan) else "plan-csv"],
+        exports=["nccl-env" if uses_ecmp(plan) or is_tuned else "plan-csv"],
     )
     if getattr(instance.topology, "spines", None) == 0:
         return replace(summary, decision="No flow leaves its leaf, so there are no paths to choose")
@@ -75,10 +76,12 @@ def _decision(instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outc
         share = f"{pinned:,} of the {len(plan.flow):,} flows between leaves"
         return f"Pin {share}, and leave the rest {to_ecmp}"
     if outcome.method == "ecmp":
-        return f"Hash {all_flows} with ECMP"
+        count = outcome.options.get("queue_pairs")
+        setting = f" and `NCCL_IB_QPS_PER_CONNECTION={count}`" if count else ""
+        return f"Hash {all_flows} with ECMP{setting}"
     if outcome.method == "tables":
         return f"Route {all_flows} by the forwarding tables"
-    if outcome.asked in SPRAYING:
+    if outcome.options.get("method") in SPRAYING:
         return f"Spray the packets of {all_flows} over all paths, at best"
     if split is None:
         return f"Spread {all_flows} over {'many paths' if instance.view.network else 'the spines'}"
@@ -154,10 +157,13 @@ def _against_ecmp(
     if instance.is_infiniband:
         baseline = Baseline(name="random static routes on average", value=time)
         remark = ON_INFINIBAND
-    elif outcome.asked in SPRAYING:
+    elif outcome.options.get("method") in SPRAYING:
         summary = replace(summary, exports=[])
     elif uses_ecmp(plan):
-        advice = EXPORT_BOTH if is_worthwhile else SMALL_GAIN * (time > outcome.value)
+        has_prefixes = all(step.flows.target_host.min() >= 0 for step in instance.view.steps)
+        advice = (
+            EXPORT_BOTH * has_prefixes if is_worthwhile else SMALL_GAIN * (time > outcome.value)
+        )
         baseline = replace(baseline, name=f"ECMP alone with {counted(count, 'queue pair')}")
         if not (pinned := _pinned_flows(instance, plan)):
             return replace(summary, remark=f"NCCL's default of 1 takes {default}.")

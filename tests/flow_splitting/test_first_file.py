@@ -31,10 +31,16 @@ def codes(result):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(("spines", "rings_per_link"), [(2, 4), (4, 2), (6, 2), (8, 1)])
+@pytest.mark.parametrize(
+    ("spines", "rings_per_link"),
+    [
+        *((spines, pytest.approx(8 / spines)) for spines in (2, 4, 8)),
+        (6, pytest.approx(1.556, rel=0.005)),  # Two rings are hashed, as 64 balls into 6 bins.
+    ],
+)
 def test_the_template_loads_as_routes_on_any_number_of_spines(spines, rings_per_link, tmp_path):
     result = pl.solve(changed({f"{FABRIC}.spines": spines}))
-    assert result.value == pytest.approx(rings_per_link * RING_TIME)
+    assert result.value / RING_TIME == rings_per_link
     assert not result.warnings
     files = {name: tmp_path / name for name in ("addresses", "neighbours")}
     files["addresses"].write_text(

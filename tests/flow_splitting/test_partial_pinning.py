@@ -287,3 +287,16 @@ def test_per_target_keeps_its_time_and_names_the_value_only_where_it_gains():
 )
 def test_the_answer_names_the_wiring(overrides, wiring):
     assert dict(template(**overrides)._question())["wiring"] == wiring
+
+
+def test_no_routes_are_advised_for_flows_that_end_at_a_leaf():
+    data = small()
+    assert "frr-policy" in pl.evaluate(data, plan([0, 1, -1], 64)).headline
+    data["workload"]["flows"][0]["to"] = "leaf1"
+    assert "frr-policy" not in pl.evaluate(data, plan([0, 1, -1], 64)).headline
+
+
+def test_routes_over_a_failed_link_ask_for_a_new_export_after_its_repair(tmp_path):
+    result = pl.evaluate(small(failed_links=[["leaf0", "spine0"]]), plan([0, 1, 1]))
+    pl.export(result, "frr-policy", tmp_path / "r.txt", options={"example": True})
+    assert "load again after its repair" in (tmp_path / "r.txt").read_text()

@@ -5,6 +5,7 @@ import pytest
 import yaml
 
 import planner as pl
+from planner.formats.applicable import main_export
 from planner.studies.offers import Offer
 
 SPINES = "cluster.fabrics.eth.spines"
@@ -111,3 +112,9 @@ def test_a_neighbouring_case_does_not_inherit_the_saving_from_ecmp():
     offer = Offer("7 spines", result)
     assert offer.judged(pl.load(data | {"limits": {"parts_per_flow": 1}}), renamed=False) is None
     assert offer.judged(pl.load(data), renamed=True).warnings == result.warnings != ()
+
+
+def test_tuned_ecmp_names_its_queue_pairs_in_a_released_file():
+    result = pl.solve(template("per_target"), "ecmp_tuned")
+    assert "`NCCL_IB_QPS_PER_CONNECTION=16`" in result.headline
+    assert main_export(result).format == "nccl-env"

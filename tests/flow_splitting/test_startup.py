@@ -86,7 +86,8 @@ def test_compare_states_the_startup_and_adds_it_to_the_mean_of_ecmp(tmp_path):
     (row,) = pl.compare(data, ["ecmp"]).rows
     assert row.metrics["alpha_beta_time"] == pytest.approx(row.objective.value + 127 * 3.4e-6)
     (path := tmp_path / "small.yaml").write_text(yaml.safe_dump(data))
-    printed = CliRunner().invoke(main, ["compare", str(path), "-m", "auto"]).stdout
+    printed = CliRunner().invoke(main, ["compare", str(path), "-m", "auto,ecmp"]).stdout
+    assert "617 us" in printed
     assert "another 432 us of start-up" in printed
 
 

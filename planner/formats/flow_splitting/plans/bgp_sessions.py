@@ -84,6 +84,8 @@ def pins_by_switch(
     down = [" ".join(session) for session, link in sessions.items() if not routes.rate[link]]
     if down:
         notes += [f"Taken as down: {choices(down)}. Of parallel links, list the failed ones last."]
+    if not routes.rate[hops.link].all():
+        notes += ["Some routes name a link that is down. Export and load again after its repair."]
     pins: dict[str, Pins] = {}
     for (switch, neighbour), link in sessions.items():
         is_downlink = link >= routes.first[1]
