@@ -77,6 +77,8 @@ class Headline:
     """Returns parts that depend on a baseline; it shares the baselines' time limit."""
     overview: Sequence[tuple[str, str]] = ()
     """Up to about five rows of a label and a text, shown in place of a long plan's table."""
+    details: Sequence[tuple[str, str]] = ()
+    """Rows that follow the plan, however long it is."""
     exports: Sequence[str] | None = None
     """Those of `Problem.main_exports` that carry out this decision, if not all of them."""
 

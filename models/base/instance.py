@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, Self, get_a
 import numpy as np
 from pydantic import BaseModel, Field, PrivateAttr
 
+from planner.models.base.artefacts import Plan
 from planner.models.base.defaults import Default, steps_of
 from planner.models.base.errors import Issue
 from planner.models.base.record import Record, Text
@@ -164,6 +165,10 @@ class Instance(Record):
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Return the instance with those fields as in a result's data, on which its plan rests."""
         return self
+
+    def _other_preparation(self, plan: Plan) -> Self | None:
+        """Return the instance with other such fields, if a plan on its own may rest on them."""
+        return None
 
     def __eq__(self, other: object) -> bool:
         """Return whether two instances say the same, whatever has been computed from them."""

@@ -7,18 +7,22 @@ from typing import Any, Self, cast
 
 from pydantic import PrivateAttr
 
+from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.defaults import DEFAULTS
 from planner.models.entanglement_scheduling.demands import (
     count_demands,
     has_fractional_periods,
 )
+from planner.models.entanglement_scheduling.fitting.admission import WarmStart
+from planner.models.entanglement_scheduling.fitting.search import fitted_timing
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Hardware
+from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.question import question, unused, unused_by_requests
 from planner.models.entanglement_scheduling.rates.period_search import search_periods
-from planner.models.entanglement_scheduling.timing import tuned_timing
+from planner.models.entanglement_scheduling.timing import uniform_timing
 from planner.models.entanglement_scheduling.validation import find_issues
 from planner.models.entanglement_scheduling.view import View, compile_view
 
@@ -34,6 +38,8 @@ class EntanglementScheduling(Fields):
 
     # Whether a time limit interrupted the protocol search on which the periods are based.
     _has_partial_periods: bool = PrivateAttr(default=False)
+    # The timetable for which the periods were chosen.
+    _warm_start: WarmStart = PrivateAttr(default_factory=dict)
 
     @functools.cached_property
     def view(self) -> View:
@@ -89,12 +95,14 @@ class EntanglementScheduling(Fields):
         """Choose the timing and `limits.periods`, so that no later search can change them."""
         if self.mode == "reservations" or self.workload.kind == "requests":
             return self
-        if "view" in vars(self) and self.hardware.link_success == "auto":  # Tuned for the view.
+        if "view" in vars(self) and self._has_open_timing:  # It was chosen for the view.
             return cast("Self", self.view.instance)
         tuned, trial_periods = self, None
         with stop_when(is_over):
-            if self.hardware.link_success == "auto":
-                timing, trial_periods = tuned_timing(self)
+            if self._is_fitted:
+                return self._with_fitted_timing()
+            if self._has_open_timing:
+                timing, trial_periods = uniform_timing(self)
                 tuned = self._with_chosen("hardware", **timing)
             if self.limits.rates != "delivered" or self.limits.periods is not None:
                 return tuned
@@ -102,6 +110,26 @@ class EntanglementScheduling(Fields):
         prepared = tuned._with_periods(periods if is_complete else trial_periods or periods)
         prepared._has_partial_periods = not is_complete
         return prepared
+
+    @property
+    def _has_open_timing(self) -> bool:
+        return self.hardware.link_success in ("auto", "uniform")
+
+    def _with_fitted_timing(self) -> Self:
+        fitted = self._with_chosen("hardware", link_success="fitted")
+        if self.limits.periods is not None:
+            return fitted._with_chosen("protocols", widened=True) if self._has_open_timing else self
+        timing = fitted_timing(fitted)
+        prepared = cast("Self", timing.instance)
+        prepared._warm_start = timing.warm_start
+        prepared._has_partial_periods = not timing.is_complete
+        return prepared
+
+    def _other_preparation(self, plan: Plan) -> Self | None:
+        """Return the uniform timing of `published`, `operations` and the plans of 0.2.0."""
+        if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
+            return self._with_chosen("hardware", link_success="uniform")
+        return None
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Reuse the choices of a stored result if they suit this instance, or make new ones."""
@@ -113,16 +141,21 @@ class EntanglementScheduling(Fields):
             slot = (Hardware(slot=hardware["slot"]) if "slot" in hardware else Hardware()).slot
             if slot != self.hardware.slot:
                 return self._with_chosen("hardware", slot=slot)._prepared_as(stored)
-        if self.hardware.link_success == "auto":
-            timing = {"link_success": hardware.get("link_success")}
-            if timing["link_success"] in (None, "auto"):  # Only a timetable stores a choice.
-                timing = tuned_timing(self)[0]
-            return self._with_chosen("hardware", **timing)._prepared_as(stored)
+        if self._has_open_timing:
+            success = hardware.get("link_success")
+            # Only a timetable stores a choice.
+            if success in (None, "auto", "uniform") or (
+                success == "fitted" and not self._allows_fitting
+            ):
+                return self._prepared()
+            return self._with_chosen("hardware", link_success=success)._prepared_as(stored)
+        if stored.get("protocols", {}).get("widened") and not self.protocols.widened:
+            return self._with_chosen("protocols", widened=True)._prepared_as(stored)
         needs_periods = self.limits.rates == "delivered" and self.limits.periods is None
         fits = len(periods) == count_demands(self) and math.lcm(*periods) <= self.limits.hyperperiod
         return self._with_periods(periods) if needs_periods and fits else self._prepared()
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the input errors that involve several fields; see `validation`."""
-        needs_trials = self.hardware.link_success == "auto"
+        needs_trials = self._has_open_timing
         yield from find_issues(self, lambda: compile_view(self) if needs_trials else self.view)

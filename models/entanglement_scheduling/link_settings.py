@@ -20,7 +20,7 @@ from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 FIBRE_SPEED = 2.0675e8
 """Metres per second of light in fibre."""
 LINK_SUCCESSES = (0.85, 0.95, 0.7, 0.99, 0.5, 0.3, 0.15)
-"""The values that `link_success: auto` tries; the first is used in validation, and wins a tie."""
+"""What `link_success: uniform` tries; the first is used in validation, and wins a tie."""
 TELECOM_LOSS = 0.2
 """Attenuation of standard fibre at 1550 nm, in dB/km."""
 LinkSettings = tuple["LinkSetting", ...]
@@ -35,7 +35,8 @@ class LinkSetting:
     rate: float
     """Mean pairs per second."""
     slots: int
-    """Duration of one generation, which follows from `hardware.link_success`."""
+    """Duration of one generation, which follows from `hardware.link_success`; under `fitted`, the
+    shortest one."""
     success: float
     """Probability that a pair comes within them: 1 - exp(-rate * slots * slot length)."""
     bright: float | None = None
@@ -68,7 +69,7 @@ def settings_of(
         capabilities = profile(hardware.profile, length)
     elif capabilities is None:
         capabilities = single_click(hardware.single_click, length)
-    settings = tuple(_setting(capability, hardware) for capability in capabilities)
+    settings = tuple(_setting(capability, length, hardware) for capability in capabilities)
     usable = tuple(setting for setting in settings if written or setting.slots <= MAX_PERIOD)
     if usable or not settings:
         return usable
@@ -124,12 +125,16 @@ def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
     return tuple(capabilities)
 
 
-def _setting(capability: Capability, hardware: Hardware) -> LinkSetting:
+def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkSetting:
     rate, slot = capability.rate, hardware.slot
     if hardware.link_success is None:
         slots = period_slots(rate, slot)
+    elif hardware.link_success == "fitted":
+        # The herald must arrive, unless a given rate shows that the link is faster than its length.
+        slots = min(math.ceil(min(length / FIBRE_SPEED, 1 / rate) / slot), MAX_PERIOD)
     else:
-        target = LINK_SUCCESSES[0] if hardware.link_success == "auto" else hardware.link_success
+        given = hardware.link_success
+        target = LINK_SUCCESSES[0] if isinstance(given, str) else given
         slots = math.ceil(-math.log1p(-target) / (rate * slot))
     success = -math.expm1(-rate * slots * slot)
     return LinkSetting(capability.fidelity, rate, max(1, slots), success, capability.bright)

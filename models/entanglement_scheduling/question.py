@@ -40,6 +40,7 @@ def question(view: View) -> Iterator[tuple[str, str]]:
     error = marked(f"{hardware.swap_error:g}", "hardware.swap_error")
     yield "noise", f"coherence time {coherence}; swap success {success}, error {error}"
     generation = f"link success {hardware.link_success or 'after the mean wait'}"
+    generation = "generations fitted to periods" if view.is_fitted else generation
     generation = marked(generation, "hardware.link_success")
     most = instance.protocols.routes
     if instance.mode == "reservations":

@@ -1,17 +1,13 @@
 """Choice of the slot and of `link_success`: settings of the timetable, not of the hardware."""
 
-import math
 from contextlib import suppress
 
 from planner.models.base.errors import StoppedError
-from planner.models.base.quantities import DURATION
-from planner.models.base.readable import readable
 from planner.models.entanglement_scheduling.demands import count_demands
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Demands
 from planner.models.entanglement_scheduling.link_settings import LINK_SUCCESSES
 from planner.models.entanglement_scheduling.network import all_settings
-from planner.models.entanglement_scheduling.protocols.candidates import MAX_DISTILLED_LINKS
 from planner.models.entanglement_scheduling.rates.period_search import (
     FirstFit,
     first_fit_score,
@@ -47,9 +43,19 @@ def derived_slot(instance: Fields, resolution: int = RESOLUTION) -> float:
     # A demand between neighbours needs no swap, and may be faster than one.
     attempt = generation + min(instance.hardware.swap, 1 / max(rates))
     wanted = LATENCY_SLOT if instance.objective == "latency" else attempt / resolution
-    shortest = 1 / (min(rates) * instance.limits.hyperperiod)
+    return round_slot(wanted, 1 / (min(rates) * instance.limits.hyperperiod))
+
+
+def round_slot(wanted: float, shortest: float) -> float:
+    """Return the longest round slot up to `wanted`, but none below `shortest`."""
     allowed = [slot for slot in ROUND_SLOTS if slot >= shortest] or ROUND_SLOTS[-1:]
     return max((slot for slot in allowed if slot <= wanted), default=allowed[0])
+
+
+def has_free_slot(instance: Fields) -> bool:
+    """Return whether the slot is left to the solve, which the default of `fine_slot` marks."""
+    is_default = instance.hardware.fine_slot == derived_slot(instance, FINE_RESOLUTION)
+    return is_default and instance.objective != "latency"
 
 
 def is_tunable(instance: Fields) -> bool:
@@ -57,9 +63,10 @@ def is_tunable(instance: Fields) -> bool:
     return isinstance(instance.workload, Demands) and instance.limits.rates == "delivered"
 
 
-def tuned_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
+def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
     """Return the hardware fields and periods with which first fit admits most without distillation.
 
+    Plan files of 0.2.0 count in the slots and periods that this chooses, so it must not change.
     Long generations suit routes of many links, and short ones suit short coherence times. If
     `protocols.time_limit` interrupts the trials, the best finished one is returned.
     """
@@ -77,29 +84,6 @@ def tuned_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
                 break
     best = max(ranks, key=ranks.__getitem__, default=0)
     return trials[best], periods.get(best)
-
-
-def slot_advice(instance: Fields, value: float = -math.inf) -> str:
-    """Return a sentence on a shorter slot with which first fit exceeds a value, if any."""
-    if not isinstance(instance.workload, Demands) or instance.limits.rates != "delivered":
-        return ""
-    demands, is_latency = instance.workload.demands, instance.objective == "latency"
-    slot, shorter = instance.hardware.slot, derived_slot(instance)
-    if shorter >= slot:
-        shorter = float(f"{max(slot / RESOLUTION, ROUND_SLOTS[0]):.1g}")
-    if len(instance.topology.graph().links) > MAX_DISTILLED_LINKS:
-        instance = _without_distillation(instance)
-    score, _ = _trial(instance, slot=shorter)
-    is_feasible = score.mandatory == sum(demand.mandatory or is_latency for demand in demands)
-    if not is_feasible or score.value <= round(value, 9):
-        return ""
-    present, _ = _trial(instance)
-    if (score.mandatory, score.value) <= (present.mandatory, present.value):
-        return ""
-    return (
-        f"Rounding to slots of {readable(slot, DURATION)} causes rejections: "
-        f"`--set 'hardware.slot={readable(shorter, DURATION)}'` admits more."
-    )
 
 
 def _without_distillation(instance: Fields) -> Fields:

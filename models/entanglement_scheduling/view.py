@@ -9,6 +9,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.demands import DemandSpec, compile_demands
+from planner.models.entanglement_scheduling.fitting.options import fitted_candidates
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.input.workload import Requests, Tasks
@@ -69,6 +70,11 @@ class View:
         return self.instance.limits.rates == "delivered"
 
     @property
+    def is_fitted(self) -> bool:
+        """Whether the generations of a candidate are fitted to its demand's period."""
+        return self.instance.hardware.link_success == "fitted"
+
+    @property
     def slot(self) -> float:
         """Seconds of a slot."""
         return self.network.physics.slot
@@ -100,6 +106,8 @@ class View:
 
     def candidates_for(self, demand: DemandSpec, rules: Protocols) -> tuple[CandidateProtocol, ...]:
         """Search for the candidates of any demand under any rules, as what-if analyses need."""
+        if self.is_fitted:
+            return fitted_candidates(self.network, demand, rules)
         request = demand.request if self.counts_pairs else None
         query = *demand.ends_and_fidelity, demand.period, rules, request
         candidates = find_candidates(self.network, *query)

@@ -49,12 +49,13 @@ def answer_of(result: Result, comparing: float = 0.0) -> Answer:
     warnings = warnings_of(result)
     is_current = not is_outdated(warnings)
     question, metrics = _training(result) or (_question(result), metric_rows(result))
+    parts = headline_parts(result)
     return Answer(
         headline=result.headline,
         warnings=[str(each) for each in warnings],
         question=question,
         plan=_plan(result) if is_current else Section("Plan"),
-        metrics=metrics if is_current else [],
+        metrics=[*(parts.details if parts else ()), *metrics] if is_current else [],
         proof=[
             ("proof", proof_line(result) if is_current else STALE),
             ("method", _method(result, comparing)),

@@ -122,7 +122,17 @@ def prepared_with_plan(source: PlanSource, instance: Instance) -> tuple[Instance
         source = stored.parse(Result)
     if isinstance(source, Result) and source.problem == instance.problem:
         instance = instance._prepared_as(source.instance.data)
-    return instance, plan_of(source, instance)
+    plan = plan_of(source, instance)
+    if (other := instance._other_preparation(plan)) is None:
+        return instance, plan
+    evaluate = problem_of(instance).model_package().evaluate
+    if not (usual := evaluate(instance, plan)).violations:
+        return instance, plan
+    # A malformed plan has no metrics, and only some of its violations.
+    own, others = (
+        (not each.metrics, len(each.violations)) for each in (usual, evaluate(other, plan))
+    )
+    return other if others < own else instance, plan
 
 
 def plan_of(source: PlanSource, instance: Instance) -> Plan:

@@ -1,7 +1,10 @@
 """The headline of a result: admitted demands, compared with plain reservations or EDF."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from typing import Any
+
+import numpy as np
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
@@ -17,10 +20,10 @@ from planner.models.entanglement_scheduling.plan import (
 )
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.question import span
+from planner.models.entanglement_scheduling.reasons.causes import cause_of, mean_use
 from planner.models.entanglement_scheduling.reservations.candidates import candidates_of
 from planner.models.entanglement_scheduling.reservations.evaluate import value_of
 from planner.models.entanglement_scheduling.reservations.physics import RATE_SHARE
-from planner.models.entanglement_scheduling.timing import slot_advice
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.entanglement_scheduling.answers import admits_mandatory
 from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan, tuned_edf_plan
@@ -40,6 +43,8 @@ MAX_SLOTS = 20_000
 """Sizes up to which the baseline is scheduled; each demand needs a search for its protocols."""
 LISTED = 8
 """Demands that a row of the overview names."""
+EXPLAINED = 4
+"""Rejected demands whose cause the answer gives."""
 NOTABLE_GAP = 1.2
 """Ratio of the requested to the admitted value, above which the headline names the scope."""
 
@@ -69,7 +74,9 @@ def _reservations(
         overview=list(_overview(view, plan, outcome)),
         exports=("sequence",) if admitted else (),
     )
-    return replace(parts, refined=lambda: _compared(view, parts, outcome, other_mode="timetable"))
+    if instance.mode != "reservations":  # A given plan leaves `auto` as it is.
+        view = replace(view, instance=instance._with_fields(mode="reservations"))
+    return _with_details(view, plan, parts, outcome, other_mode="timetable")
 
 
 def _allocation(
@@ -118,7 +125,9 @@ def headline(
         name = "tuned earliest deadline first"
         baselines.append(Baseline(name=name, plan=lambda: tuned_edf_plan(instance)))
     if (even := outcome.baselines.get("even_allocation")) is not None:
-        baselines = [Baseline(name="a timetable on an even allocation", value=even)]
+        baselines = [
+            Baseline(name="a timetable of these periods on an even allocation", value=even)
+        ]
     decision = f"Admit {admitted:,} of {demands}"
     parts = Headline(
         decision=f"{decision} in a cycle of {cycle}" if admitted else decision,
@@ -130,12 +139,45 @@ def headline(
         overview=list(_overview(view, plan, outcome)),
         exports=None if admitted else (),
     )
+    if admitted and view.counts_pairs:
+        parts = replace(parts, details=[("margin", _margins(view, plan, outcome.metrics))])
+    return _with_details(view, plan, parts, outcome, other_mode="reservations")
+
+
+def _margins(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> str:
+    """Return the smallest surplus of an admitted demand in rate, and in delivered fidelity."""
+    surplus = metrics["delivered_rate"] / view.rate[plan.demand] - 1
+    targets = [view.demands[j].ends_and_fidelity[2] for j in plan.demand]
+    lead = np.subtract(metrics["fidelity_decohered"], targets)
+    slowest, noisiest = (view.described(plan.demand[each.argmin()]) for each in (surplus, lead))
+    return (
+        f"smallest in rate {100 * surplus.min():z.2f} %, for {slowest}; "
+        f"in fidelity {lead.min():z.4f}, for {noisiest}"
+    )
+
+
+def _with_details(
+    view: View,
+    plan: EntanglementPlan | ReservationPlan,
+    parts: Headline,
+    outcome: Outcome,
+    other_mode: str,
+) -> Headline:
+    """Return parts that add the baselines and the causes of rejections if there is time."""
+    rejected = [] if view.is_rigid else sorted({*range(len(view.demands))} - {*plan.demand})
+    # Without time for the causes, the answer says where to find them.
+    pointer = [("why not", "`planner explain` gives the cause of every rejection")]
 
     def refined() -> Headline:
-        advice = slot_advice(instance, outcome.value) if admitted < len(view.demands) else ""
-        return _with_remarks(_compared(view, parts, outcome, other_mode="reservations"), advice)
+        use, rows = mean_use(view, plan), list(parts.details)
+        for j in rejected[:EXPLAINED]:
+            label = "why not" if j == rejected[0] else ""
+            rows.append((label, f"{view.described(j)}: {cause_of(view, use, j)}"))
+        if others := rejected[EXPLAINED:]:
+            rows.append(("", f"`planner explain` has {len(others):,} more"))
+        return replace(_compared(view, parts, outcome, other_mode), details=rows)
 
-    return replace(parts, refined=refined)
+    return replace(parts, details=[*parts.details, *(pointer if rejected else ())], refined=refined)
 
 
 def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) -> Headline:

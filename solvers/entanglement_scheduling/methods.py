@@ -205,6 +205,9 @@ METHODS = (
 
 def variants(instance: EntanglementScheduling, method: str) -> dict[str, EntanglementScheduling]:
     """Return the modes that a method plans under `mode: auto`; none if that is a timetable."""
+    if method in ("published", "operations") and instance._is_fitted:
+        # They build their own protocols, from generations of one length per link setting.
+        return {"timetable": instance._with_chosen("hardware", link_success="uniform")}
     if instance.mode != "auto" or not instance._allows_reservations:
         return {}
     reserved = {"reservations": instance._with_fields(mode="reservations")}

@@ -20,6 +20,11 @@ INPUT_ERRORS = {
         "`mode: reservations` with `jitter: zero`",
         "Remove `mode`, or change the field that the message names.",
     ),
+    "fitting-unsupported": (
+        "Generations can be fitted only for listed demands of delivered pairs.",
+        "`link_success: fitted` with `fidelity: ideal`",
+        "Write `link_success: auto`.",
+    ),
     "jitter-value": (
         "The jitter limit is neither a known keyword nor a duration.",
         "`jitter: often`",
@@ -102,6 +107,18 @@ class Fields(Instance):
     @property
     def _allows_reservations(self) -> bool:
         return self.mode in ("auto", "reservations") and not self._against_reservations()
+
+    @property
+    def _allows_fitting(self) -> bool:
+        is_listed = self.workload.kind == "demands"  # Random demands depend on the generations.
+        return is_listed and self.limits.rates == "delivered" and "pareto" in self.protocols.schemes
+
+    @property
+    def _is_fitted(self) -> bool:
+        """Whether generations are or will be fitted; `latency` would reward hopeless attempts."""
+        if self.hardware.link_success == "auto":
+            return self._allows_fitting and self.objective != "latency"
+        return self.hardware.link_success == "fitted"
 
     def _with_periods(self, periods: Sequence[int]) -> Self:
         return self._with_chosen("limits", periods=tuple(periods))

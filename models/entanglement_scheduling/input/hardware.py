@@ -83,10 +83,11 @@ class Hardware(NamedRecord):
 
     slot: Slot = 0.01
     """Length of a time slot, from a nanosecond to 100,000 s. For listed demands, version 2
-    defaults to about a tenth of the fastest generation and a swap."""
+    leaves it to the solve, starting from about a tenth of the fastest generation and a swap."""
     fine_slot: Slot | None = None
-    """A shorter slot that `link_success: auto` also tries, and takes if it admits more. Without a
-    `slot`, version 2 defaults to about a fifth of the default slot."""
+    """A shorter slot, which `link_success: fitted` takes and `uniform` also tries. Without a
+    `slot`, version 2 defaults to about a fifth of the default slot; that value lets `fitted`
+    choose any slot."""
     swap: Positive = 0.01
     """Duration of an entanglement swap, rounded up to slots (at most a million). Version 2
     defaults to 1 ms."""
@@ -117,11 +118,14 @@ class Hardware(NamedRecord):
     """Your own table for `links: nv`, in place of the published one."""
     single_click: SingleClick = SingleClick()
     """Parameters for `links: single_click`."""
-    link_success: Annotated[float, Field(ge=1e-6, lt=1), SHARE] | Literal["auto"] | None = None
+    link_success: (
+        Annotated[float, Field(ge=1e-6, lt=1), SHARE] | Literal["auto", "fitted", "uniform"] | None
+    ) = None
     """Target success probability of a generation, which sets its number of slots. By default a
     generation lasts the mean time between pairs and succeeds with probability 0.63 to 0.78.
-    `auto` chooses it by trial schedules when solving, and is the default of version 2 for listed
-    demands of delivered pairs."""
+    `fitted` gives each generation the length that its demand and period need. `uniform` chooses
+    one number by trial schedules. `auto` is `fitted` where that applies, and is the default of
+    version 2 for listed demands of delivered pairs."""
 
     @property
     def profile(self) -> LinkProfile | None:
@@ -145,8 +149,12 @@ class Protocols(Record):
     reservation_routes: Literal["auto"] | None = None
     """Replaces `routes` for standing reservations. Version 2 sets it if `routes` is not given, and
     a meshed network is too large for the alternative routes of a timetable."""
+    widened: bool = False
+    """Under `link_success: fitted`, whether candidates may take further routes and distil. A solve
+    turns it on if swaps on the shortest routes reject a demand, and stores it in the result."""
     most: Annotated[int, Field(strict=True, ge=1, le=1_000), WHOLE] = 6
-    """Most candidate protocols per demand; with `routes: auto`, per route."""
+    """Most candidate protocols per demand; with `routes: auto`, per route. Under `link_success:
+    fitted`, each route has up to this many that distil, and as many (at most six) that do not."""
     fidelity: Literal["ideal", "decohered"] = "ideal"
     """Which fidelity must reach `min_fidelity`. `decohered` includes memory decoherence and gate
     noise, and makes `rate` count delivered pairs. `ideal` is the model of the paper: pairs may

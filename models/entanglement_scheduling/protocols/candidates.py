@@ -134,7 +134,7 @@ def all_candidates(
             candidates.append(
                 CandidateProtocol(
                     protocol,
-                    _on_nodes(on_chain.shape, nodes),
+                    on_nodes(on_chain.shape, nodes),
                     on_chain.quality,
                     path,
                     on_chain.scheme,
@@ -181,7 +181,7 @@ def swapped_length(network: Network, source: int, target: int, min_fidelity: flo
 
 
 @dataclass(frozen=True, slots=True)
-class _ChainCandidate:
+class ChainCandidate:
     """A candidate protocol with the node and link indices of its chain."""
 
     protocol: Protocol
@@ -198,7 +198,7 @@ def _protocols_on(
     distillation: tuple[Scheme, ...],
     fidelity_model: str,
     for_lanes: bool,
-) -> tuple[_ChainCandidate, ...]:
+) -> tuple[ChainCandidate, ...]:
     """Return the protocols of a chain that reach a fidelity and fit its qubits."""
     candidates: list[tuple[str, Protocol]] = []
     if "published" in schemes:
@@ -208,8 +208,15 @@ def _protocols_on(
         front = pareto_protocols(chain, min_fidelity, distillation, fidelity_model)
         candidates += [("pareto", protocol) for protocol in front]
     if for_lanes:
-        unstored = [(scheme, _without_storage(chain, protocol)) for scheme, protocol in candidates]
+        unstored = [(scheme, without_storage(chain, protocol)) for scheme, protocol in candidates]
         candidates = list(dict.fromkeys(candidates + unstored))
+    return assessed(chain, candidates, min_fidelity, fidelity_model)
+
+
+def assessed(
+    chain: Chain, candidates: list[tuple[str, Protocol]], min_fidelity: float, fidelity_model: str
+) -> tuple[ChainCandidate, ...]:
+    """Return those of some schemes' protocols that are valid, reach a fidelity and fit a chain."""
     network, kept = network_of(chain), []
     capacity = network.capacity
     for scheme, protocol in candidates:
@@ -223,11 +230,11 @@ def _protocols_on(
             continue
         shape = shape_of(network, protocol, 0, chain.hops)
         if (peak_use(shape, len(capacity)) <= capacity).all():
-            kept.append(_ChainCandidate(protocol, shape, quality, scheme))
+            kept.append(ChainCandidate(protocol, shape, quality, scheme))
     return tuple(kept)
 
 
-def _without_storage(chain: Chain, protocol: Protocol) -> Protocol:
+def without_storage(chain: Chain, protocol: Protocol) -> Protocol:
     """Return a protocol that uses no storage at nodes with several communication qubits."""
 
     def unstored(link: Link) -> Link:
@@ -243,7 +250,7 @@ def _without_storage(chain: Chain, protocol: Protocol) -> Protocol:
     return Protocol(operations=tuple(operations))
 
 
-def _on_nodes(shape: Shape, nodes: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Shape:
+def on_nodes(shape: Shape, nodes: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Shape:
     """Return the shape of a chain on the pools of the nodes that it lies on."""
     pool = 2 * nodes[shape.pool // 2] + shape.pool % 2
     return Shape(shape.length, pool, shape.begin, shape.end)

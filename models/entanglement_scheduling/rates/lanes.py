@@ -47,17 +47,17 @@ class RateRequest:
         attempts = float(self.attempts(success, period))
         return math.ceil(attempts) if attempts <= limit else None
 
-    def least_success(self, period: int) -> float:
-        """Return the success probability at which one lane suffices; above 1 if it never does."""
-        from scipy.special import betaincinv
-
-        least = self._pairs_per_slot() * period
+    def least_success(self, period: int | IntArray, lanes: int | IntArray = 1) -> FloatArray:
+        """Return the success probability at which the lanes suffice; above 1 if they never do."""
+        least = np.asarray(self._pairs_per_slot() * period / lanes)
         if self.confidence is None:
             return least
-        pairs, attempts = self._pairs_per_window(), int(self._whole_periods(period))
-        if attempts < pairs:
-            return math.inf
-        return max(least, float(betaincinv(pairs, attempts - pairs + 1, self.confidence)))
+        from scipy.special import betaincinv
+
+        pairs = float(self._pairs_per_window())
+        failures = lanes * self._whole_periods(period).astype(np.float64) - pairs
+        confident = betaincinv(pairs, np.maximum(failures, 0) + 1, self.confidence)
+        return np.where(failures < 0, np.inf, np.maximum(least, confident))
 
     def probability(self, success: float, period: int, lanes: int) -> float | None:
         """Return the least probability that a window brings its pairs; `None` without a window."""

@@ -60,3 +60,9 @@ def fit_periods(periods: Sequence[int], limit: int) -> list[int]:
     return [
         int(period) for period in divisors[np.searchsorted(divisors, periods, side="right") - 1]
     ]
+
+
+def divisors_of(slots: int) -> list[int]:
+    """Return the periods that a hyperperiod allows, ascending."""
+    small = [period for period in range(1, math.isqrt(slots) + 1) if slots % period == 0]
+    return sorted({*small, *(slots // period for period in small)})

@@ -7,7 +7,6 @@ from planner.models.entanglement_scheduling.evaluation.rates import period_notes
 from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
 from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of
 from planner.models.entanglement_scheduling.reasons.unserved import candidate_hint, why_unserved
-from planner.models.entanglement_scheduling.timing import slot_advice
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
@@ -34,7 +33,7 @@ _SHOWN = 8
 
 
 def _period_hint(view: View) -> str:
-    return "".join(f" {note}" for note in (*period_notes(view), slot_advice(view.instance)) if note)
+    return "".join(f" {note}" for note in period_notes(view))
 
 
 def _hints(view: View) -> str:

@@ -21,6 +21,7 @@ from planner.models.entanglement_scheduling.evaluation.free_slots import find_st
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.timetable import occupation
+from planner.models.entanglement_scheduling.fitting.options import options_of
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.network import apportion
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
@@ -30,10 +31,8 @@ from planner.models.entanglement_scheduling.rates.lane_periods import (
     choose_periods,
 )
 from planner.models.entanglement_scheduling.rates.period_search import reference_for
-from planner.models.entanglement_scheduling.rates.periods import rate_to_request
+from planner.models.entanglement_scheduling.rates.periods import divisors_of, rate_to_request
 from planner.models.entanglement_scheduling.reasons.relaxations import (
-    divisors_of,
-    helpful_link_success,
     highest_rate,
     longer_periods,
     lower_fidelities,
@@ -72,14 +71,15 @@ class InsertionProbe:
         )
         return any(starts is not None for starts in attempts)
 
-    def admits(
-        self, demand: DemandSpec, rules: Protocols | None = None, view: View | None = None
-    ) -> bool:
-        """Return whether the demand would fit if it, the rules or the links were changed."""
-        view = view or self.view
+    def admits(self, demand: DemandSpec, rules: Protocols | None = None) -> bool:
+        """Return whether the demand would fit if it or the rules were changed."""
+        view = self.view
         rules = rules or view.instance.protocols
         if view.is_rigid:
             return self.fits(view.shapes[view.demands.index(self.spec)], demand.period)
+        if view.is_fitted:
+            options = options_of(view.network, demand, rules, divisors_of(view.hyperperiod))
+            return any(self.fits([own.shape.with_lanes(own.lanes)], own.period) for own in options)
         if view.counts_pairs:
             # As in a new solve, the period follows from the demand.
             if (reference := reference_for(view, demand, rules)) is None:
@@ -123,15 +123,12 @@ class InsertionProbe:
         return None
 
     def helpful_settings(self) -> tuple[str, ...]:
-        """Return, as text, settings of `protocols` and `hardware` that each admit the demand."""
+        """Return, as text, settings of `protocols` that each admit the demand."""
         view, demand = self.view, self.spec
         if view.is_rigid:
             return ()
         more = more_protocols(view.instance.protocols)
-        return (
-            *(text for text, rules in more if self.admits(demand, rules)),
-            *helpful_link_success(view, lambda other: self.admits(demand, view=other)),
-        )
+        return tuple(text for text, rules in more if self.admits(demand, rules))
 
 
 REASONS = {
@@ -167,7 +164,7 @@ class Rejection:
     qubit: int | None = None
     """A pool in which one more qubit would admit it."""
     rules: tuple[str, ...] = ()
-    """Settings of `protocols` and `hardware` that would each admit it."""
+    """Settings of `protocols` and `topology` that would each admit it."""
     message: str = ""
 
 

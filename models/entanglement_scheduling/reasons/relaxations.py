@@ -9,8 +9,8 @@ import numpy as np
 
 from planner.models.entanglement_scheduling.demands import DemandSpec
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.network import all_settings
 from planner.models.entanglement_scheduling.protocols.routes import is_connected
+from planner.models.entanglement_scheduling.rates.periods import divisors_of
 from planner.models.entanglement_scheduling.view import View
 
 FIDELITY_STEP = 0.05
@@ -23,14 +23,6 @@ SEPARABLE_FIDELITY = 0.5
 """Werner states up to this fidelity are not entangled."""
 MIN_RATE_SHARE = 1e-6
 """Share of the requested rate below which no rate is tried."""
-LINK_SUCCESSES = (0.98, 0.85, 0.63, 0.45, 0.3, 0.15)
-"""Shorter generations fail more often, but their pairs wait less."""
-
-
-def divisors_of(slots: int) -> list[int]:
-    """Return the periods that a hyperperiod allows, ascending."""
-    small = [period for period in range(1, math.isqrt(slots) + 1) if slots % period == 0]
-    return sorted({*small, *(slots // period for period in small)})
 
 
 def longer_periods(view: View, demand: DemandSpec) -> list[int]:
@@ -78,22 +70,6 @@ def highest_rate(demand: DemandSpec, is_served: Callable[[DemandSpec], bool]) ->
         else:
             unserved = middle
     return served or None
-
-
-def serving_link_success(view: View, is_served: Callable[[View], object]) -> float | None:
-    """Return the first `link_success` under which a demand is served, if any."""
-    for success in LINK_SUCCESSES if view.counts_pairs else ():
-        settings = all_settings(view.instance._with_chosen("hardware", link_success=success))
-        even = view.network.even and replace(view.network.even, settings=settings)
-        if is_served(replace(view, network=replace(view.network, settings=settings, even=even))):
-            return success
-    return None
-
-
-def helpful_link_success(view: View, is_served: Callable[[View], object]) -> list[str]:
-    """Return `serving_link_success` as text, if there is one."""
-    success = serving_link_success(view, is_served)
-    return [f"`hardware.link_success` {success:g}"] if success else []
 
 
 def more_protocols(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:

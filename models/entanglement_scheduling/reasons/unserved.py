@@ -2,20 +2,20 @@
 
 from planner.models.entanglement_scheduling.demands import DemandSpec
 from planner.models.entanglement_scheduling.evaluation.shortfalls import link_name
-from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     all_candidates,
 )
 from planner.models.entanglement_scheduling.protocols.routes import is_connected, routes_of
-from planner.models.entanglement_scheduling.rates.lane_periods import choose_periods
-from planner.models.entanglement_scheduling.rates.period_search import reference_for
 from planner.models.entanglement_scheduling.rates.periods import rate_to_request
+from planner.models.entanglement_scheduling.reasons.alone import (
+    attainable,
+    in_words,
+    is_served_under,
+)
 from planner.models.entanglement_scheduling.reasons.relaxations import (
     SEPARABLE_FIDELITY,
-    helpful_link_success,
-    highest_rate,
     lower_fidelities,
     more_distillation,
     more_protocols,
@@ -88,11 +88,9 @@ def why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str
     between = f"from {names[0]} to {names[1]}"
     if view.with_qubits(view.network.communication).candidates_for(demand, view.instance.protocols):
         return f"Its protocols {between} need more qubits in all. Raise `topology.qubit_budget`."
-    if view.counts_pairs and (slow := _slow_link(view, demand)):
-        return slow + _settings_hint(view, demand)
+    if view.counts_pairs:
+        return _why_not_delivered(view, demand, between)
     longer = _candidates(view, demand, demand.min_fidelity)
-    if longer and view.counts_pairs:
-        return _why_no_lanes(view, demand, between)
     if longer:
         shortest = min(candidate.shape.length for candidate in longer)
         message = (
@@ -109,7 +107,7 @@ def why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str
             f"No candidate protocol {between} reaches a fidelity of {demand.min_fidelity:g}"
             f"{reached}. Lower `min_fidelity`, or give better links under `hardware.capabilities`"
         )
-    return message + _settings_hint(view, demand) + _link_success_hint(view)
+    return message + _settings_hint(view, demand)
 
 
 def _slow_link(view: View, demand: DemandSpec) -> str:
@@ -127,42 +125,20 @@ def _slow_link(view: View, demand: DemandSpec) -> str:
     return ""
 
 
-def _why_no_lanes(view: View, demand: DemandSpec, between: str) -> str:
-    """Return why protocols that reach the fidelity do not deliver the rate."""
-    rules = view.instance.protocols
-    if (reference := reference_for(view, demand, rules)) is not None:
-        (period,) = choose_periods([reference], MAX_PERIOD)
-        return (
-            f"No protocol delivers its rate in a period of {demand.period} slots, but one does in "
-            f"{period}. Set that in `limits.periods`, or lower the rate."
-        )
-    rate = highest_rate(demand, lambda slower: reference_for(view, slower, rules) is not None)
+def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
+    """Return what a demand for delivered pairs can get instead, and what else to change."""
     more = "raise `topology.qubit_budget`" if view.network.spare else "add qubits"
-    if rate is None and demand.request.confidence is not None:
-        message = f"No rate reaches this confidence. Lower it, lengthen `window`, or {more}"
-    elif rate is None:
-        message = f"Almost every attempt fails. Lower `min_fidelity`, or {more}"
-    else:
-        message = (
-            f"Even without other demands, a timetable on these qubits delivers at most {rate:g} "
-            f"pairs per second {between} at this quality, on one route. Ask for no more, or {more}"
-        )
-    return message + _settings_hint(view, demand) + _link_success_hint(view)
-
-
-def _link_success_hint(view: View) -> str:
-    if not view.counts_pairs:
-        return ""
-    success = view.instance.hardware.link_success or "unset"
-    return f" These limits hold for `hardware.link_success` {success}; try other values."
+    fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more}"
+    if demand.request.confidence is not None:
+        fix += ", or lower `confidence` or lengthen `window`"
+    nearest = in_words(attainable(view, demand))
+    return f"No candidate protocol {between} meets its targets; {nearest}. {fix}{_settings_hint(view, demand)}"
 
 
 def _candidates(view: View, demand: DemandSpec, fidelity: float) -> list[CandidateProtocol]:
     source, target, _ = demand.ends_and_fidelity
     rules = view.instance.protocols
-    return all_candidates(
-        view.network, source, target, fidelity, rules, for_lanes=view.counts_pairs
-    )
+    return all_candidates(view.network, source, target, fidelity, rules, for_lanes=False)
 
 
 def _settings_hint(view: View, demand: DemandSpec) -> str:
@@ -198,9 +174,7 @@ def best_fidelity(view: View, demand: DemandSpec) -> float | None:
 def helpful_rules(view: View, demand: DemandSpec) -> list[str]:
     """Return, as text, the settings under which a demand has a candidate protocol."""
     rules = view.instance.protocols
-    serve = reference_for if view.counts_pairs else View.candidates_for
+    serve = is_served_under if view.counts_pairs else View.candidates_for
     more = (*more_protocols(rules), *more_distillation(rules))
-    return [
-        *(text for text, other in more if serve(view, demand, other)),
-        *helpful_link_success(view, lambda other: serve(other, demand, rules)),
-    ]
+    helpful = [text for text, other in more if serve(view, demand, other)]
+    return [] if helpful and serve(view, demand, rules) else helpful

@@ -11,11 +11,10 @@ from planner.models.base.readable import counted
 from planner.models.base.table import Column, Table
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
-from planner.models.entanglement_scheduling.rates.period_search import reference_for
+from planner.models.entanglement_scheduling.reasons.alone import attainable, in_words
 from planner.models.entanglement_scheduling.reasons.relaxations import (
     SEPARABLE_FIDELITY,
     rounded_down,
-    serving_link_success,
 )
 from planner.models.entanglement_scheduling.reservations.candidates import (
     candidates_at,
@@ -26,7 +25,7 @@ from planner.models.entanglement_scheduling.reservations.candidates import (
     routes_for,
 )
 from planner.models.entanglement_scheduling.reservations.evaluate import route_violations
-from planner.models.entanglement_scheduling.timing import MAX_DEMANDS, is_tunable
+from planner.models.entanglement_scheduling.timing import MAX_DEMANDS
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
@@ -82,17 +81,10 @@ def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:
 
 
 def _timetable_hint(view: View, demand: int) -> str:
-    """Return whether a timetable serves a demand that reservations do not serve even alone."""
-    spec, rules = view.demands[demand], view.instance.protocols
-    is_quick = len(view.demands) <= MAX_DEMANDS and is_tunable(view.instance)
-    if not is_quick or candidates_of(view, demand):
+    """Return what either mode gives a demand that reservations do not serve even alone."""
+    if len(view.demands) > MAX_DEMANDS or candidates_of(view, demand):
         return ""
-    if success := serving_link_success(view, lambda other: reference_for(other, spec, rules)):
-        return (
-            " A timetable serves it alone: `--set mode=timetable "
-            f"--set hardware.link_success={success:g} --set '{spec.field}.mandatory=true'`."
-        )
-    return " No timetable was found for it either."
+    return f" No reservation meets its targets; {in_words(attainable(view, view.demands[demand]))}."
 
 
 def mandatory_reasons(view: View) -> tuple[Reason, ...]:

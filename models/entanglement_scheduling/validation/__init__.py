@@ -34,6 +34,10 @@ def find_issues(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
         message = f"standing reservations do not support {obstacle}"
         fix = "Change that field, or remove `mode`."
         issues.append(Issue(code="mode-unsupported", loc=("mode",), message=message, fix=fix))
+    if instance._is_fitted and not instance._allows_fitting:
+        message = "`fitted` needs listed demands, `limits.rates: delivered` and the scheme `pareto`"
+        loc, fix = ("hardware", "link_success"), "Write `auto`."
+        issues.append(Issue(code="fitting-unsupported", loc=loc, message=message, fix=fix))
     if isinstance(instance.workload, Requests):
         yield from issues or find_request_issues(compile_network(instance), instance.workload)
         return

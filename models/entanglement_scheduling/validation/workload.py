@@ -219,7 +219,7 @@ def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
             message=f"{demand.rate:g} pairs per second are more than one per slot of {slot_text}",
             fix=f"Request at most {most}, split the demand, or shorten `hardware.slot`.",
         )
-    elif slots > MAX_PERIOD:
+    elif slots > MAX_PERIOD and instance.hardware.link_success != "fitted":
         least = limit(1 / (slot * MAX_PERIOD), FREQUENCY, upper=False)
         yield Issue(
             code="period-too-long",

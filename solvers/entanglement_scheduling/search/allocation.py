@@ -30,6 +30,7 @@ from planner.solvers.entanglement_scheduling.search.certification import (
     infeasible_answer,
 )
 from planner.solvers.entanglement_scheduling.search.incumbent import ScheduleIncumbent
+from planner.solvers.entanglement_scheduling.search.insertion import warm_start
 
 
 class Method(Protocol):
@@ -126,6 +127,7 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     if search.incumbent.proof.infeasible:
         return Answer(infeasible=True, certificate=search.incumbent.proof.certificate)
 
+    search.submit(warm_start(instance.view, strict=method is exact.strict) or None)
     for_peaks = search.propose(run, is_relaxed=False)
     search.submit(for_peaks.starts)
     if for_peaks.allocation is not None and search.has_gap(math.inf):

@@ -37,7 +37,12 @@ from planner.solvers.entanglement_scheduling.search.certification import (
     infeasible_answer,
 )
 from planner.solvers.entanglement_scheduling.search.incumbent import ScheduleIncumbent, is_better
-from planner.solvers.entanglement_scheduling.search.insertion import by_density, greedy_schedule
+from planner.solvers.entanglement_scheduling.search.insertion import (
+    best_schedule,
+    by_density,
+    greedy_schedule,
+    warm_start,
+)
 
 STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0
 """Share of a component's time, and most seconds, for its strictly periodic warm start."""
@@ -56,8 +61,10 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
     jobs = jobs_of(view)
+    greedy = greedy_schedule(view, by_density(jobs.jobs), run.stopping)
+    known = warm_start(view, strict=strict)
     incumbent = ScheduleIncumbent(
-        view, run, proof, greedy_schedule(view, by_density(jobs.jobs), run.stopping)
+        view, run, proof, best_schedule(view, greedy, known) if known else greedy
     )
     components = independent_components(jobs)
     uses_lagrangian = (

@@ -15,7 +15,12 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.answers import answer_for
 from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import NO_BOUND
 from planner.solvers.entanglement_scheduling.model.jobs import jobs_of
-from planner.solvers.entanglement_scheduling.search.insertion import by_density, greedy_schedule
+from planner.solvers.entanglement_scheduling.search.insertion import (
+    best_schedule,
+    by_density,
+    greedy_schedule,
+    warm_start,
+)
 
 SECONDS_PER_REPETITION = 3e-5
 """Time to verify and write one repetition of a protocol."""
@@ -37,6 +42,10 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
         max(SECONDS_PER_REPETITION * repetitions, MIN_RESERVE * limit), MAX_RESERVE * limit
     )
     clock = run.part(seconds=max(0.0, limit - reserve - run.elapsed()) if limit else None)
+    if known_starts := warm_start(view):
+        answer = answer_for(view.with_known_candidates(), known_starts, NO_BOUND, notes=(NOTE,))
+        if answer.plan is not None:
+            run.report("insertion", answer=answer)
     complete = view.is_rigid or _search_protocols(view, clock.part(SEARCH_SHARE))
     begun = run.elapsed()
     answer = _insert_greedily(view if complete else view.with_known_candidates(), clock, run)
@@ -59,9 +68,9 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
 
 def _insert_greedily(view: View, clock: Run, run: Run) -> Answer:
     """Return the greedy schedule built within `clock`; report it if complete or the first plan."""
-    if view.network.even is not None:
-        view = view.with_qubits(view.network.even.communication)
-    starts = greedy_schedule(view, by_density(jobs_of(view).jobs), clock.stopping)
+    even = view.with_qubits(view.network.even.communication) if view.network.even else view
+    starts = greedy_schedule(even, by_density(jobs_of(even).jobs), clock.stopping)
+    starts = best_schedule(view, starts, warm_start(view))
     answer = answer_for(view, starts, NO_BOUND, notes=(NOTE,))
     if answer.plan is not None and not (run.has_plan and clock.stopping()):
         run.report("insertion", answer=answer)

@@ -1,6 +1,7 @@
 """Greedy first-fit insertion of periodic jobs, and the priority rules that order them."""
 
 from collections.abc import Callable, Iterable
+from typing import cast
 
 import numpy as np
 
@@ -8,8 +9,13 @@ from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
 from planner.models.entanglement_scheduling.evaluation.qubit_assignment import assign_qubits
 from planner.models.entanglement_scheduling.evaluation.timetable import build_timetable
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.entanglement_scheduling.answers import tile_starts
+from planner.solvers.entanglement_scheduling.answers import (
+    admits_mandatory,
+    schedule_value,
+    tile_starts,
+)
 from planner.solvers.entanglement_scheduling.model.interval_model import Starts
 from planner.solvers.entanglement_scheduling.model.jobs import Job
 from planner.solvers.entanglement_scheduling.sizes import table_fits_memory
@@ -107,3 +113,25 @@ def greedy_schedule(view: View, jobs: Iterable[Job], should_stop: Callable[[], o
             break
         schedule.insert(job)
     return schedule.starts
+
+
+def warm_start(view: View, *, strict: bool = False) -> Starts:
+    """Return the timetable for which the periods were chosen, as far as it is valid in a view."""
+    starts: Starts = {}
+    for demand, (protocol, times) in cast(
+        "EntanglementScheduling", view.instance
+    )._warm_start.items():
+        protocols = [candidate.protocol for candidate in view.candidates_of(demand)]
+        if protocol in protocols and not (strict and (np.diff(times) != view.period[demand]).any()):
+            starts[demand] = protocols.index(protocol), times
+    # Under a budget, the view may have another allocation.
+    has_budget = starts and view.instance.topology.qubit_budget
+    return {} if has_budget and PartialSchedule(view, starts).free.min() < 0 else starts
+
+
+def best_schedule(view: View, *schedules: Starts) -> Starts:
+    """Return the first schedule of the best value, if possible with all mandatory demands."""
+    sign = -1 if view.instance.objective == "latency" else 1
+    return max(
+        schedules, key=lambda own: (admits_mandatory(view, own), sign * schedule_value(view, own))
+    )

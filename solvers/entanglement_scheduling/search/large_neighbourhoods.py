@@ -31,8 +31,11 @@ from planner.solvers.entanglement_scheduling.model.scarce_pools import ScarcePoo
 from planner.solvers.entanglement_scheduling.search.exact import windows
 from planner.solvers.entanglement_scheduling.search.insertion import (
     PartialSchedule,
+    best_schedule,
     by_density,
     by_period,
+    greedy_schedule,
+    warm_start,
 )
 from planner.solvers.entanglement_scheduling.sizes import (
     INITIAL_NEIGHBOURHOOD,
@@ -106,29 +109,16 @@ class NeighbourhoodSearch:
         return abs(value - self.proof.bound) <= self.run.budget.gap * abs(self.proof.bound)
 
     def construct(self) -> None:
-        """Start from the best of three greedy schedules and the previous plan."""
+        """Start from the best of three greedy schedules, the warm start and the previous plan."""
         orders = [
             self._by_lp_value(by_period(self.jobs.jobs)),
             by_density(self.jobs.jobs),
             self._by_lp_value(by_density(self.jobs.jobs)),
         ]
-        previous = starts_of(self.view, self.run.previous)
-        schedules = [] if previous is None else [PartialSchedule(self.view, previous)]
-        for order in orders:
-            schedule = PartialSchedule(self.view)
-            for job in order:
-                if self.run.stopping() is not None:
-                    break
-                schedule.insert(job)
-            schedules.append(schedule)
-        sign = -1 if self.jobs.minimises else 1
-        self.schedule = max(
-            schedules,
-            key=lambda schedule: (
-                admits_mandatory(self.view, schedule.starts),
-                sign * schedule_value(self.view, schedule.starts),
-            ),
-        )
+        known = starts_of(self.view, self.run.previous), warm_start(self.view)
+        greedy = (greedy_schedule(self.view, order, self.run.stopping) for order in orders)
+        best = best_schedule(self.view, *filter(None, known), *greedy)
+        self.schedule = PartialSchedule(self.view, best)
         self._report("insertion")
 
     def destroy_and_repair(self) -> bool:

@@ -1,0 +1,103 @@
+"""Choice of slot and periods: admission searches on several menus, simple protocols first."""
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from planner.models.base.errors import StoppedError
+from planner.models.entanglement_scheduling.fitting.admission import AdmissionSearch, WarmStart
+from planner.models.entanglement_scheduling.fitting.periods import BASES, Menus
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.protocols.routes import search_order
+from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
+
+FIRST_BATCH, BATCH_GROWTH = 4, 4
+"""Demands of the first timetable, which no deadline interrupts, and the growth of later ones."""
+ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 300
+"""Rounds of the admission search on each menu."""
+FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 25, 2_000
+"""Further rounds on the best menu."""
+MAX_FITTED = 400
+"""Demands times menus of a stage; the first menu is always tried."""
+
+
+class Timing(NamedTuple):
+    """An instance with its slot and periods, and the timetable for which they were chosen."""
+
+    instance: Fields
+    warm_start: WarmStart
+    is_complete: bool
+
+
+class _Trials:
+    """The best timetable of the menus tried so far."""
+
+    def __init__(self, menus: Menus) -> None:
+        self.best = AdmissionSearch(menus.view, {})
+
+    def run(self, menus: Menus, base: int, rounds: int = 0) -> AdmissionSearch:
+        """Search one menu. At a deadline, the demands that have their options still count."""
+        options, search = {}, None
+        try:
+            for demand in menus.ranges:
+                options[demand] = menus.options(demand, base)
+            search = AdmissionSearch(menus.view, options)
+            search.improve(rounds)
+        finally:
+            search = search or AdmissionSearch(menus.view, options)
+            # In a tie, the exact search should have candidates for as many demands as possible.
+            self.best = max(self.best, search, key=lambda own: (own.score, len(own.options)))
+        return search
+
+    def run_menus(self, menus: Menus) -> None:
+        """Search the common menus, and those of demands that have no option in some of them."""
+        count, bases = len(menus.ranges), list(BASES)
+        searches: list[AdmissionSearch] = []
+        for base in bases:
+            if menus.ranges.keys() <= self.best.placed.keys():
+                return
+            searches.append(self.run(menus, base, min(ROUNDS_PER_DEMAND * count, MAX_ROUNDS)))
+            if (len(searches) + 1) * count > MAX_FITTED:
+                break
+            lacking = (j for j in menus.ranges if j not in searches[-1].options)
+            bases += [
+                own for own in dict.fromkeys(map(menus.own_base, lacking)) if own not in bases
+            ]
+        leader = max(searches, key=lambda own: own.score)
+        leader.improve(min(FINAL_ROUNDS_PER_DEMAND * count, MAX_FINAL_ROUNDS))
+        self.best = max(self.best, leader, key=lambda own: own.score)
+
+
+def fitted_timing(instance: Fields) -> Timing:
+    """Return the best timing that is found before `protocols.time_limit` ends the search."""
+    is_wide, is_complete = instance.protocols.widened, False
+    narrow, wide = (instance._with_chosen("protocols", widened=each) for each in (False, True))
+    trials = _Trials(Menus(narrow, ()))
+    view = trials.best.view
+    ends = [demand.ends_and_fidelity[:2] for demand in view.demands]
+    order = search_order(view.network, ends, [demand.mandatory for demand in view.demands])
+    with stop_when(bool):
+        trials.run(Menus(narrow, order[:FIRST_BATCH]), BASES[0])
+    with suppress(StoppedError):
+        batch = FIRST_BATCH
+        while 2 * (batch := batch * BATCH_GROWTH) < len(order):
+            trials.run(Menus(narrow, order[:batch]), BASES[0])
+        trials.run_menus(simple := Menus(narrow, order))
+        if len(trials.best.placed) < len(order):
+            widened = Menus(wide, order)
+            if widened.samples > simple.samples:
+                trials.run_menus(widened)
+            is_wide = True  # The exact search may gain from candidates that this one did not use.
+        is_complete = True
+    best = trials.best
+    chosen = best.view.instance._with_periods(best.periods())
+    chosen = chosen._with_chosen("protocols", widened=is_wide or chosen.protocols.widened)
+    return Timing(chosen, best.warm_start(), is_complete)
+
+
+def serves_alone(instance: Fields) -> bool:
+    """Return whether `fitted_timing` admits the only demand of an instance."""
+    for is_wide in (False, True):
+        menus = Menus(instance._with_chosen("protocols", widened=is_wide), [0])
+        if menus.ranges and any(menus.options(0, base) for base in (*BASES, menus.own_base(0))):
+            return True
+    return False

@@ -1,0 +1,161 @@
+"""What a demand can get without competitors: bisection on instances that have only this demand."""
+
+import bisect
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, NamedTuple
+
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.entanglement_scheduling.demands import DemandSpec
+from planner.models.entanglement_scheduling.fitting.search import serves_alone
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.hardware import Protocols
+from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD, Demand, Demands
+from planner.models.entanglement_scheduling.rates.period_search import reference_for
+from planner.models.entanglement_scheduling.reasons.relaxations import (
+    SEPARABLE_FIDELITY,
+    highest_rate,
+)
+from planner.models.entanglement_scheduling.reservations.candidates import candidates_of
+from planner.models.entanglement_scheduling.timing import (
+    FINE_RESOLUTION,
+    derived_slot,
+    has_free_slot,
+)
+from planner.models.entanglement_scheduling.view import View, compile_view
+
+RATE_MARGIN = 1.01
+"""A stated target must also hold at this multiple of its rate, as other demands change the slot."""
+FIDELITIES = [thousandths / 1000 for thousandths in range(1000, 500, -1)]
+SLOW_SHARE = 0.25
+"""Share of the highest rate at which a fidelity is stated if both targets must fall."""
+
+
+class Attainable(NamedTuple):
+    """A rate and a fidelity that a demand gets alone, and the override that this needs, if any."""
+
+    rate: float
+    fidelity: float
+    override: str
+
+
+def _is_served(
+    view: View, demand: DemandSpec, instance: Fields, rate: float, fidelity: float
+) -> bool:
+    """Return whether a variant of the view's instance serves a demand with other targets."""
+    source, target = (view.network.names[node] for node in demand.ends_and_fidelity[:2])
+    guarantee: dict[str, Any] = {
+        "window": demand.request.window,
+        "confidence": demand.request.confidence,
+    }
+    entry = Demand.model_construct(
+        source=source, target=target, rate=rate, min_fidelity=fidelity, **guarantee
+    )
+    alone = instance._with_fields(
+        workload=Demands.model_construct(kind="demands", demands=(entry,))
+    )
+    if instance.mode != "reservations" and alone._is_fitted and not alone.limits.periods:
+        fine_slot = instance.hardware.fine_slot
+        fine_slot = derived_slot(alone, FINE_RESOLUTION) if has_free_slot(instance) else fine_slot
+        return serves_alone(
+            alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot)
+        )
+    if rate * alone.hardware.slot * MAX_PERIOD < 1:  # The loader would refuse this rate.
+        return False
+    view = compile_view(alone)
+    if instance.mode == "reservations":
+        return bool(candidates_of(view, 0))
+    if view.counts_pairs and not alone.limits.periods:
+        return reference_for(view, view.demands[0], alone.protocols) is not None
+    return bool(view.candidates_of(0))
+
+
+def _unprepared(view: View, demand: DemandSpec) -> Fields:
+    """Return the instance with the demand's period only if the user has given it."""
+    is_given = view.instance.limits.periods and view.instance._is_written("limits.periods")
+    return view.instance._with_chosen("limits", periods=(demand.period,) if is_given else None)
+
+
+def is_served_under(view: View, demand: DemandSpec, rules: Protocols) -> bool:
+    """Return whether a demand is served alone under other rules for its protocols."""
+    instance = _unprepared(view, demand)._with_fields(protocols=rules)
+    return _is_served(view, demand, instance, demand.requested_rate, demand.ends_and_fidelity[2])
+
+
+def _other_settings(instance: Fields) -> Iterator[tuple[str, Fields]]:
+    """Yield overrides of what restricts a timetable, each with the changed instance."""
+    if instance.mode == "reservations" or not instance._allows_fitting:
+        return
+    if instance.limits.periods:
+        yield "limits.periods=null", instance._with_chosen("limits", periods=None)
+        return
+    if not instance._is_fitted:
+        yield (
+            "hardware.link_success=fitted",
+            instance._with_chosen("hardware", link_success="fitted"),
+        )
+    slot = derived_slot(instance, FINE_RESOLUTION)
+    if slot < instance.hardware.slot and not instance.hardware.fine_slot:
+        yield (
+            f"hardware.slot={readable(slot, DURATION)}",
+            instance._with_chosen("hardware", slot=slot),
+        )
+
+
+def _lower_targets(
+    demand: DemandSpec, is_served: Callable[[float, float], bool]
+) -> list[tuple[float, float]]:
+    """Return the highest rate at its fidelity and the reverse, or else a lower pair of both."""
+
+    def holds(rate: float, fidelity: float) -> bool:
+        return is_served(rate * RATE_MARGIN, fidelity) and is_served(rate, fidelity)
+
+    def rate_at(fidelity: float) -> float | None:
+        return highest_rate(demand, lambda slower: holds(slower.requested_rate, fidelity))
+
+    def fidelity_at(rate: float) -> float | None:
+        lower = [each for each in FIDELITIES if each < wanted]
+        if not lower or not holds(rate, lower[-1]):
+            return None
+        return lower[bisect.bisect_left(lower, True, key=partial(holds, rate))]
+
+    rate, wanted = demand.requested_rate, demand.ends_and_fidelity[2]
+    pairs = [(rate_at(wanted), wanted), (rate, fidelity_at(rate))]
+    if not any(map(all, pairs)) and (fastest := rate_at(SEPARABLE_FIDELITY)):
+        fidelity = fidelity_at(SLOW_SHARE * fastest)
+        pairs = [(fidelity and rate_at(fidelity), fidelity)]
+    return [(rate, fidelity) for rate, fidelity in pairs if rate and fidelity]
+
+
+def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
+    """Return a demand's own targets if some setting serves it alone, or else the nearest ones."""
+    instance, targets = (
+        _unprepared(view, demand),
+        (demand.requested_rate, demand.ends_and_fidelity[2]),
+    )
+    modes = {"": instance}
+    if not instance._against_reservations():
+        other = "timetable" if instance.mode == "reservations" else "reservations"
+        modes[f"mode={other}"] = instance._with_fields(mode=other)
+    for override, changed in (*modes.items(), *_other_settings(instance)):
+        if _is_served(view, demand, changed, *targets):
+            return [Attainable(*targets, override)]
+    found: list[Attainable] = []
+    for override, changed in modes.items():
+        for rate, lower in _lower_targets(demand, partial(_is_served, view, demand, changed)):
+            if not any(each.rate >= rate and each.fidelity >= lower for each in found):
+                found.append(Attainable(rate, lower, override))
+    return found
+
+
+def in_words(found: list[Attainable]) -> str:
+    """Return `alone, it can get 19.3 Hz at fidelity 0.85`, without a full stop."""
+    if not found:
+        return "even alone, it gets no entangled pairs at a useful rate"
+    offers = (
+        f"{each.rate:g} Hz at fidelity {each.fidelity:g}"
+        + (each.override and f" with `--set '{each.override}'`")
+        for each in found
+    )
+    return f"alone, it can get {', or '.join(offers)}"
