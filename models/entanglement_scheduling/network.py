@@ -2,7 +2,8 @@
 
 import heapq
 import math
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -11,10 +12,14 @@ from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.input.topology import Graph
 from planner.models.entanglement_scheduling.link_settings import (
+    FIBRE_SPEED,
     LinkSettings,
     settings_of,
     whole_slots,
 )
+
+SWAP_MESSAGES = 3
+"""A repeater asks both ends, has their replies, and sends them the outcome."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +68,21 @@ class Network:
     """Qubits of the budget beyond the minimums; `communication` counts them at every node."""
     even: "Network | None" = None
     """The network with the spare qubits allocated evenly, if there are any."""
+    delays: Mapping[int, float] = field(default_factory=dict)
+    """Seconds of a message, for the links that state them."""
+
+    def delay(self, link: int) -> float:
+        """Return the seconds of a message over a link: as stated, or else those of its fibre."""
+        return self.delays.get(link, float(self.length[link]) / FIBRE_SPEED)
+
+    def physics_on(self, links: Iterable[int]) -> Physics:
+        """Return the physics of a protocol, whose gates wait for the stated delays of its links."""
+        physics = self.physics
+        if not (delay := max((self.delays.get(link, 0) for link in links), default=0)):
+            return physics
+        slots = math.ceil(round(SWAP_MESSAGES * delay / physics.slot, 9))
+        swap, distil = max(physics.swap_slots, slots), max(physics.distil_slots, slots)
+        return replace(physics, swap_slots=swap, distil_slots=distil)
 
     @property
     def minimum(self) -> IntArray:
@@ -98,6 +118,7 @@ def compile_network(instance: Fields) -> Network:
         length=np.array(_lengths(graph), dtype=np.float64),
         settings=all_settings(instance),
         physics=_physics(hardware),
+        delays={k: link.delay for k, link in enumerate(graph.links) if link.delay is not None},
     )
     minimum = network.communication
     if graph.qubit_budget is None or not (spare := graph.qubit_budget - int(minimum.sum())):

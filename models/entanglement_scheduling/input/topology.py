@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from planner.models.base.numbers import SHARE, WHOLE
-from planner.models.base.quantities import Frequency, Length
+from planner.models.base.quantities import Duration, Frequency, Length
 from planner.models.base.record import NodeName, Record
 
 FibreLength = Annotated[Length, Field(le=1e8)]
@@ -48,6 +48,10 @@ class QuantumLink(Record):
     """The other one."""
     length: FibreLength | None = None
     """`topology.length` if not given."""
+    delay: Annotated[Duration, Field(le=1e3)] | None = None
+    """One-way delay of classical messages. On a route with this link, swaps and distillations take
+    at least three of them. By default reservations assume the fibre's delay, and a timetable
+    assumes that `hardware.swap` includes the messages."""
     capabilities: Annotated[tuple[Capability, ...], Field(min_length=1)] | None = None
     """Operating points of this link; defaults to `hardware.capabilities`, else the link model."""
 

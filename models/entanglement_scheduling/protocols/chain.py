@@ -66,7 +66,7 @@ def chain_of(network: Network, path: list[int], source: int) -> Chain:
         tuple(network.settings[link] for link in path),
         tuple(int(network.communication[node]) for node in nodes),
         tuple(int(network.storage[node]) for node in nodes),
-        network.physics,
+        network.physics_on(path),
     )
 
 

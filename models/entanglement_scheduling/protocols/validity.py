@@ -127,7 +127,7 @@ def trace_protocol(
 
     The protocol is untrusted: only the types of its fields are assumed to be valid.
     """
-    tracer = _Tracer(network)
+    tracer = _Tracer(network, protocol)
     for index, operation in enumerate(protocol.operations):
         tracer.apply(index, operation)
     tracer.finish(source, target)
@@ -144,8 +144,9 @@ def trace_protocol(
 class _Tracer:
     """Executes operations symbolically, recording their outputs, consumed pairs and defects."""
 
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: Network, protocol: Protocol) -> None:
         self.network = network
+        self.gates = network.physics_on(op.link for op in protocol.operations if op.kind == "link")
         self.steps: list[Step | None] = []
         self.halves: list[Half] = []
         self.used: set[int] = set()
@@ -230,7 +231,7 @@ class _Tracer:
 
     def swap(self, index: int, operation: Swap) -> Step | None:
         steps = self.inputs(index, operation)
-        self.check_duration(index, operation, self.network.physics.swap_slots)
+        self.check_duration(index, operation, self.gates.swap_slots)
         if steps is None:
             return None
         (left, right), (near, far) = steps[0].pair, steps[1].pair
@@ -253,7 +254,7 @@ class _Tracer:
 
     def distil(self, index: int, operation: Distil) -> Step | None:
         steps = self.inputs(index, operation)
-        self.check_duration(index, operation, self.network.physics.distil_slots)
+        self.check_duration(index, operation, self.gates.distil_slots)
         if steps is None:
             return None
         kept, spent = steps[0].pair, steps[1].pair

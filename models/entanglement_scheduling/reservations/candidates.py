@@ -56,7 +56,7 @@ def predicted(view: View, reservation: Reservation, memories: int | None = None)
     network, hops = view.network, []
     for link, index in zip(reservation.links, reservation.settings, strict=True):
         setting = network.settings[link][index]
-        hops.append(Hop(setting.rate, setting.fidelity, float(network.length[link])))
+        hops.append(Hop(setting.rate, setting.fidelity, network.delay(link)))
     return predict(hops, memories or reservation.memories, view.instance.hardware)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from planner.models.entanglement_scheduling.input.hardware import Hardware
-from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
+from planner.models.entanglement_scheduling.network import SWAP_MESSAGES
 from planner.models.entanglement_scheduling.protocols import physics
 
 RATE_SHARE, FIDELITY_MARGIN = 0.95, 0.005
@@ -16,11 +16,12 @@ _TINY = 1e-6
 
 
 class Hop(NamedTuple):
-    """A link in one setting: pairs per second and memory, fidelity of a fresh pair, and metres."""
+    """A link in one setting: pairs per second and memory, fidelity of a fresh pair, and delay."""
 
     rate: float
     fidelity: float
-    length: float
+    delay: float
+    """Seconds that a message takes."""
 
 
 class Delivery(NamedTuple):
@@ -63,10 +64,9 @@ def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
 def _span(hops: Sequence[Hop], memories: int, hardware: Hardware) -> _Span:
     if len(hops) == 1:
         (hop,) = hops
-        delay = hop.length / FIBRE_SPEED
         # Both halves wait while the photons fly to the midpoint and the herald returns.
-        decay = math.exp(-2 * delay / hardware.communication_time)
-        return _Span(1 / hop.rate, 1, physics.parameter(hop.fidelity) * decay, delay)
+        decay = math.exp(-2 * hop.delay / hardware.communication_time)
+        return _Span(1 / hop.rate, 1, physics.parameter(hop.fidelity) * decay, hop.delay)
     split = 2 ** ((len(hops) - 1).bit_length() - 1)  # The largest power of two below the count.
     left, right = (_span(side, memories, hardware) for side in (hops[:split], hops[split:]))
     return _swap(left, right, memories, hardware)
@@ -93,9 +93,8 @@ def _maximum(
 
 def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span:
     """Join two spans, in rounds of a wait for both and a swap."""
-    # The router asks both ends, has their replies, and sends them the outcome.
     delay = max(left.delay, right.delay)
-    duration = max(hardware.swap, 3 * delay)
+    duration = max(hardware.swap, SWAP_MESSAGES * delay)
     # A pair is matched with that of any memory which is not in a swap, and this evens out waits.
     slower = max(left.mean, right.mean)
     other_memories = (memories - 1) * slower / (slower + duration)

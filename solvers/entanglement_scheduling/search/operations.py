@@ -117,7 +117,7 @@ class OperationModel:
     def _require_success(self, route: RouteVariables) -> None:
         """Require the success probability at which one lane delivers the demand's rate."""
         network, demand = self.view.network, self.view.demands[route.demand]
-        least = demand.request.least_success(demand.period)
+        least = float(demand.request.least_success(demand.period))
         swapping = network.physics.swap_success ** len(route.swap)
         if least > swapping:
             self.model.add(route.used == 0)
@@ -146,7 +146,7 @@ class OperationModel:
     def _add_precedences(self, route: RouteVariables) -> Iterator[Any]:
         """Add a route's precedences and reservations, and yield the terms of -ln w."""
         model, network = self.model, self.view.network
-        slots = network.physics.swap_slots
+        slots = network.physics_on(route.links).swap_slots
         last = len(route.links) - 1
         for swap in route.swap:
             model.add(swap + slots <= route.end).only_enforce_if(route.used)
@@ -260,7 +260,7 @@ def protocol_of(view: View, route: RouteVariables, values: FloatArray) -> tuple[
                 stored=(stored[ends[0]], stored[ends[1]]),
             )
         )
-    slots, pair = view.network.physics.swap_slots, 0
+    slots, pair = view.network.physics_on(route.links).swap_slots, 0
     for index, variable in enumerate(route.swap):
         start = value(variable) - first
         operations.append(Swap(start=start, duration=slots, inputs=(pair, index + 1)))

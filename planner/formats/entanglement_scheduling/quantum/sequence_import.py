@@ -36,7 +36,6 @@ ROUTERS = ("QuantumRouter", "DQCNode")
 NO_DECOHERENCE = 1e9
 """Seconds that stand for SeQUeNCe's unlimited coherence time."""
 LINK_SUCCESS = 0.99
-SWAP_MESSAGES = 3
 LONGEST_GENERATION = 0.05
 """Share of the coherence time; a pair decoheres until its generation ends."""
 SLOWEST_LINK = 1e-4
@@ -50,7 +49,7 @@ DEFAULT_FIDELITY = 0.6
 _COMMENTS = {
     "mode": "`auto` takes the better of a timetable and reservations, which often serve more.",
     "topology": "Memories are communication qubits. Link rates are estimates for one memory pair.",
-    "hardware": "The slot suits the links. `swap` and `swap_error` reproduce SeQUeNCe's swaps.",
+    "hardware": "As in SeQUeNCe, a swap takes only its messages: see the `delay` of each link.",
     "workload": "The file has no demands: replace these random ones with your own.",
 }
 
@@ -82,7 +81,6 @@ def read(source: Path, options: Options) -> InstanceData:
     coherence = min(NO_DECOHERENCE, *lifetimes)
     wait = median_low(1 / link.rate for link in links)
     slot, link_success = _timing(links, wait, coherence)
-    operation = max(SHORTEST_SLOT, SWAP_MESSAGES * max(each.delay for each in links))
     load = f"{DEFAULT_LOAD / max(wait, slot):.2g} Hz"
     # A link that is slower than the longest period would make the whole instance invalid.
     links = [each for each in links if -math.expm1(-each.rate * slot * MAX_PERIOD) > LINK_SUCCESS]
@@ -100,7 +98,7 @@ def read(source: Path, options: Options) -> InstanceData:
         },
         "hardware": {
             "slot": f"{slot * 1e3:g} ms",
-            **dict.fromkeys(("swap", "distillation"), f"{operation * 1e3:g} ms"),
+            **dict.fromkeys(("swap", "distillation"), f"{SHORTEST_SLOT * 1e3:g} ms"),
             **_swaps(topology, routers, links),
             "communication_time": f"{coherence:.12g} s",
             "link_success": link_success,
@@ -144,16 +142,20 @@ def _overridden(link: RouterLink, options: Options) -> RouterLink:
 
 def _figures(link: RouterLink) -> dict[str, Any]:
     capability = {"fidelity": link.fidelity, "rate": f"{link.rate:g} Hz"}
-    return {"length": f"{link.length / 1e3:.12g} km", "capabilities": [capability]}
+    return {
+        "length": f"{link.length / 1e3:.12g} km",
+        "delay": f"{link.delay * 1e3:.9g} ms",
+        "capabilities": [capability],
+    }
 
 
 def _timing(links: list[RouterLink], wait: float, coherence: float) -> tuple[float, float | str]:
     """Return a round slot and `link_success` for a typical `wait` for a pair, in seconds.
 
-    A signal crosses any link within one slot.
+    A signal crosses a typical link within one slot.
     """
     longest = LONGEST_GENERATION * coherence
-    signal = max(link.length for link in links) / FIBRE_SPEED
+    signal = median_low(link.length for link in links) / FIBRE_SPEED
     # Round slots are about a factor of two apart.
     shortest = max(min(wait, 2 * longest) / (2 * RESOLUTION), signal, SHORTEST_SLOT)
     slot = next((each for each in ROUND_SLOTS if each >= shortest), shortest)

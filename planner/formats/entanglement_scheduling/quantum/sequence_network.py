@@ -35,7 +35,11 @@ class SimulatedNetwork:
             setting = network.settings[link][place]
             # SeQUeNCe rounds each arm to metres, and its routes can loop over zero lengths.
             length = 2 * max(round(network.length[link] / 2), 1)
-            delay = max(length / FIBRE_SPEED, DELAY_SHARE * min(1 / setting.rate, self.coherence))
+            delay = max(
+                length / FIBRE_SPEED,
+                network.delays.get(link, 0),
+                DELAY_SHARE * min(1 / setting.rate, self.coherence),
+            )
             self.graph.add_edge(a, b, setting=setting, weight=length, delay=delay)
         self.delays = dict(nx.all_pairs_dijkstra_path_length(self.graph, weight="delay"))
         for a, b, edge in self.graph.edges(data=True):

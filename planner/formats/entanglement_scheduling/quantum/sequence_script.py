@@ -10,7 +10,6 @@ from planner.formats.entanglement_scheduling.quantum.planned import Planned, pla
 from planner.formats.entanglement_scheduling.quantum.sequence_network import check_stations
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.plan import PreemptedPlan, ReservationPlan
 from planner.models.entanglement_scheduling.reservations.candidates import memories_held, nodes_of
 from planner.models.entanglement_scheduling.view import View
@@ -91,7 +90,7 @@ def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
         for (a, b), link, index in zip(pairwise(route), each.links, each.settings, strict=True):
             setting, ends = network.settings[link][index], frozenset((a, b))
             hops.append({"rate": setting.rate, "fidelity": setting.fidelity})
-            delay = min(float(network.length[link]) / FIBRE_SPEED, MAX_DELAY_SHARE / setting.rate)
+            delay = min(network.delay(link), MAX_DELAY_SHARE / setting.rate)
             delays[ends] = min(delay, delays.get(ends, delay))
         name = view.demands[each.demand].name
         listed.append({"demand": name, "route": route, "memories": each.memories, "hops": hops})
