@@ -26,7 +26,11 @@ from planner.models.entanglement_scheduling.reservations.evaluate import value_o
 from planner.models.entanglement_scheduling.reservations.physics import RATE_SHARE
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.entanglement_scheduling.answers import admits_mandatory
-from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan, tuned_edf_plan
+from planner.solvers.entanglement_scheduling.baselines.schedulers import (
+    edf_plan,
+    tuned_edf_plan,
+    uniform_edf_value,
+)
 from planner.solvers.entanglement_scheduling.reservations.greedy import (
     EMPTY,
     best_answer,
@@ -175,7 +179,15 @@ def _with_details(
             rows.append((label, f"{view.described(j)}: {cause_of(view, use, j)}"))
         if others := rejected[EXPLAINED:]:
             rows.append(("", f"`planner explain` has {len(others):,} more"))
-        return replace(_compared(view, parts, outcome, other_mode), details=rows)
+        compared = _compared(view, parts, outcome, other_mode)
+        baselines = list(compared.baselines)
+        has_edf = any(each.plan for each in baselines) and outcome.objective != "latency"
+        may_retime = has_edf and view.is_fitted and not view.instance._is_written("limits.periods")
+        if may_retime and (value := uniform_edf_value(view)):
+            baselines.append(
+                Baseline(name="earliest deadline first in its own periods", value=value)
+            )
+        return replace(compared, baselines=baselines, details=rows)
 
     return replace(parts, details=[*parts.details, *(pointer if rejected else ())], refined=refined)
 
@@ -194,6 +206,8 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
         name = "plain reservations" + (" on an even allocation" if view.network.even else "")
         usual = Baseline(name=name, method="plain_reservations", value=value_of(view, plain))
         parts = replace(parts, baselines=[usual, *schedulers])
+    elif outcome.value:
+        remarks.append("Plain reservations serve none.")
     other = outcome.baselines.get(other_mode)
     if other is None and other_mode == "reservations":
         for demand in demands:

@@ -47,6 +47,8 @@ class AdmissionSearch:
         self.size = np.maximum((view.network.even or view.network).capacity, 1)
         self.used = np.zeros(len(self.size))
         """(pools,): mean number of busy qubits."""
+        self.use_of = np.zeros((len(view.demands), len(self.size)))
+        """The same for each demand, when it was last placed."""
         self.rng, self.holds = random.Random(0), dict[tuple[int, int], list[Hold]]()
         # For each demand: the pools that it may use, and its mean qubits (options, these pools).
         self.pools, self.use, self.menu_index = {}, {}, {}
@@ -88,10 +90,8 @@ class AdmissionSearch:
         wanted = np.zeros(len(self.size))
         wanted[self.pools[first]] = self.use[first][rng.randrange(len(self.use[first]))]
         contention = wanted * (self.used / self.size) ** 2 / self.size
-        rivalry = {
-            j: (self.use[j][own.option] @ contention[self.pools[j]] + 1e-9) * rng.random() ** 3
-            for j, own in self.placed.items()
-        }
+        share = self.use_of @ contention + 1e-9
+        rivalry = {j: share[j] * rng.random() ** 3 for j in self.placed}
         removed = sorted(rivalry, key=rivalry.__getitem__)[-rng.randint(1, MAX_REMOVED) :]
         costs = self._costs(removed + added, self.used + wanted, noise=rng.random() ** 2)
         for j in removed:
@@ -143,6 +143,7 @@ class AdmissionSearch:
                     table.reserve(holds, starts)
                     self.placed[j] = Placement(index, starts)
                     self.used[pools] += self.use[j][index]
+                    self.use_of[j, pools] = self.use[j][index]
                     return
 
     def periods(self) -> list[int]:

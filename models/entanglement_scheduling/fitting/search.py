@@ -1,5 +1,6 @@
 """Choice of slot and periods: admission searches on several menus, simple protocols first."""
 
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -10,11 +11,11 @@ from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 
-FIRST_BATCH, BATCH_GROWTH = 4, 4
+FIRST_BATCH, BATCH_GROWTH = 4, 2
 """Demands of the first timetable, which no deadline interrupts, and the growth of later ones."""
-ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 300
+ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 """Rounds of the admission search on each menu."""
-FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 25, 2_000
+FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 25, 800
 """Further rounds on the best menu."""
 MAX_FITTED = 400
 """Demands times menus of a stage; the first menu is always tried."""
@@ -67,6 +68,13 @@ class _Trials:
         self.best = max(self.best, leader, key=lambda own: own.score)
 
 
+def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
+    """Yield ever more of the demands, so that a deadline in their survey leaves a timetable."""
+    while 2 * size <= len(demands):
+        yield demands[:size]
+        size *= BATCH_GROWTH
+
+
 def fitted_timing(instance: Fields) -> Timing:
     """Return the best timing that is found before `protocols.time_limit` ends the search."""
     is_wide, is_complete = instance.protocols.widened, False
@@ -78,11 +86,13 @@ def fitted_timing(instance: Fields) -> Timing:
     with stop_when(bool):
         trials.run(Menus(narrow, order[:FIRST_BATCH]), BASES[0])
     with suppress(StoppedError):
-        batch = FIRST_BATCH
-        while 2 * (batch := batch * BATCH_GROWTH) < len(order):
-            trials.run(Menus(narrow, order[:batch]), BASES[0])
+        for batch in _batches(order, BATCH_GROWTH * FIRST_BATCH):
+            trials.run(Menus(narrow, batch), BASES[0])
         trials.run_menus(simple := Menus(narrow, order))
         if len(trials.best.placed) < len(order):
+            for batch in _batches([j for j in order if j not in simple.ranges], 1):
+                if Menus(wide, batch).ranges:
+                    trials.run(Menus(wide, [*simple.ranges, *batch]), BASES[0])
             widened = Menus(wide, order)
             if widened.samples > simple.samples:
                 trials.run_menus(widened)

@@ -110,8 +110,8 @@ def layouts(chain: Chain, target: Target) -> Layouts:
     link = np.arange(chain.hops)[:, None]
     node = link + np.array([0, 1])
     is_repeater = (node > 0) & (node < chain.hops)
-    can_store_all = storage[node] > is_repeater
     rate = np.array([max(each.rate for each in own) for own in chain.settings])
+    is_slower = np.stack([rate < np.roll(rate, 1), rate <= np.roll(rate, -1)], axis=1)
     # A repeater with storage may generate its links in turn, and must if it has only one qubit.
     orders = [
         (link % 2 == parity) & is_repeater & ((storage > 0) & is_sequential)[node]
@@ -120,12 +120,15 @@ def layouts(chain: Chain, target: Target) -> Layouts:
     rows = {}
     for precedes in {order.tobytes(): order for order in orders}.values():
         is_early = precedes.any(axis=1)
+        # A repeater's only storage qubit goes to the earlier link, or else to the slower one.
+        unclaimed = (storage - _at_nodes(precedes))[node]
+        can_store = (storage[node] > is_repeater) | ((unclaimed > 0) & is_slower)
         # Equal weights minimise the qubit time; favouring slow links shortens the protocol.
         for late, power in itertools.product(LATE_WEIGHTS if is_early.any() else (1.0,), (0, 2)):
             weight = np.where(is_early, 1, late) * (rate / rate.min()) ** power
             settings = _settings(chain, weight, target)
             for prefers_storage in (False, is_early[:, None], True):
-                stored = precedes | (can_store_all & prefers_storage)
+                stored = precedes | (can_store & prefers_storage)
                 held = _at_nodes(np.array([~precedes, stored]))
                 lanes = (pools[held > 0] // held[held > 0]).min()
                 key = weight.tobytes(), precedes.tobytes(), stored.tobytes()

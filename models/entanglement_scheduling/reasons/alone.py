@@ -1,7 +1,6 @@
 """What a demand can get without competitors: bisection on instances that have only this demand."""
 
-import bisect
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -15,6 +14,7 @@ from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD, De
 from planner.models.entanglement_scheduling.rates.period_search import reference_for
 from planner.models.entanglement_scheduling.reasons.relaxations import (
     SEPARABLE_FIDELITY,
+    highest_fidelity,
     highest_rate,
 )
 from planner.models.entanglement_scheduling.reservations.candidates import candidates_of
@@ -27,7 +27,6 @@ from planner.models.entanglement_scheduling.view import View, compile_view
 
 RATE_MARGIN = 1.01
 """A stated target must also hold at this multiple of its rate, as other demands change the slot."""
-FIDELITIES = [thousandths / 1000 for thousandths in range(1000, 500, -1)]
 SLOW_SHARE = 0.25
 """Share of the highest rate at which a fidelity is stated if both targets must fall."""
 
@@ -103,29 +102,28 @@ def _other_settings(instance: Fields) -> Iterator[tuple[str, Fields]]:
         )
 
 
-def _lower_targets(
-    demand: DemandSpec, is_served: Callable[[float, float], bool]
-) -> list[tuple[float, float]]:
+def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[tuple[float, float]]:
     """Return the highest rate at its fidelity and the reverse, or else a lower pair of both."""
-
-    def holds(rate: float, fidelity: float) -> bool:
-        return is_served(rate * RATE_MARGIN, fidelity) and is_served(rate, fidelity)
-
-    def rate_at(fidelity: float) -> float | None:
-        return highest_rate(demand, lambda slower: holds(slower.requested_rate, fidelity))
-
-    def fidelity_at(rate: float) -> float | None:
-        lower = [each for each in FIDELITIES if each < wanted]
-        if not lower or not holds(rate, lower[-1]):
-            return None
-        return lower[bisect.bisect_left(lower, True, key=partial(holds, rate))]
-
     rate, wanted = demand.requested_rate, demand.ends_and_fidelity[2]
-    pairs = [(rate_at(wanted), wanted), (rate, fidelity_at(rate))]
-    if not any(map(all, pairs)) and (fastest := rate_at(SEPARABLE_FIDELITY)):
-        fidelity = fidelity_at(SLOW_SHARE * fastest)
-        pairs = [(fidelity and rate_at(fidelity), fidelity)]
-    return [(rate, fidelity) for rate, fidelity in pairs if rate and fidelity]
+    swaps = instance._with_chosen("protocols", distillation=()) if instance._is_fitted else instance
+
+    def holds(own: Fields, rate: float, fidelity: float) -> bool:
+        return all(_is_served(view, demand, own, rate * by, fidelity) for by in (RATE_MARGIN, 1))
+
+    def rate_at(own: Fields, fidelity: float) -> float | None:
+        return highest_rate(demand, lambda slower: holds(own, slower.requested_rate, fidelity))
+
+    pairs = [(slower, wanted)] if (slower := rate_at(instance, wanted)) else []
+    if fidelity := highest_fidelity(partial(holds, swaps, rate), wanted):
+        # Each step with distillation is a search of its own, so there are fewer.
+        distilled = highest_fidelity(
+            partial(holds, instance, rate), wanted, above=fidelity, digits=2
+        )
+        pairs.append((rate, distilled or fidelity))
+    if not pairs and (fastest := rate_at(swaps, SEPARABLE_FIDELITY)):
+        fidelity = highest_fidelity(partial(holds, swaps, SLOW_SHARE * fastest), wanted)
+        pairs = [(slower, fidelity)] if fidelity and (slower := rate_at(swaps, fidelity)) else []
+    return pairs
 
 
 def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
@@ -143,7 +141,7 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
             return [Attainable(*targets, override)]
     found: list[Attainable] = []
     for override, changed in modes.items():
-        for rate, lower in _lower_targets(demand, partial(_is_served, view, demand, changed)):
+        for rate, lower in _lower_targets(view, demand, changed):
             if not any(each.rate >= rate and each.fidelity >= lower for each in found):
                 found.append(Attainable(rate, lower, override))
     return found

@@ -1,5 +1,6 @@
 """Relaxations for what-if analyses: lower rates, lower fidelities and wider protocol searches."""
 
+import bisect
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -70,6 +71,19 @@ def highest_rate(demand: DemandSpec, is_served: Callable[[DemandSpec], bool]) ->
         else:
             unserved = middle
     return served or None
+
+
+def highest_fidelity(
+    is_served: Callable[[float], object],
+    below: float,
+    above: float = SEPARABLE_FIDELITY,
+    digits: int = 3,
+) -> float | None:
+    """Return the highest target between two limits that is served, by bisection."""
+    targets = [each for step in range(10**digits) if above < (each := step / 10**digits) < below]
+    if not targets or not is_served(targets[0]):
+        return None
+    return targets[bisect.bisect_left(targets, True, lo=1, key=lambda own: not is_served(own)) - 1]
 
 
 def more_protocols(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:

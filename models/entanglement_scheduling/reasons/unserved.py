@@ -15,8 +15,7 @@ from planner.models.entanglement_scheduling.reasons.alone import (
     is_served_under,
 )
 from planner.models.entanglement_scheduling.reasons.relaxations import (
-    SEPARABLE_FIDELITY,
-    lower_fidelities,
+    highest_fidelity,
     more_distillation,
     more_protocols,
 )
@@ -29,10 +28,6 @@ _HINT = (
 
 HOPELESS_SHARE = 0.01
 """Share of a requested rate below which a link alone is named as the cause."""
-BISECTION_STEPS = 5
-"""Steps of the bisection for the highest attainable fidelity."""
-FIDELITY_DIGITS = 4
-"""Decimals of the fidelities that are tried."""
 
 
 def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
@@ -99,7 +94,7 @@ def why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str
             f"Ask for at most {_highest_rate(view, shortest, round_down):.6g} pairs per second"
         )
     else:
-        best = best_fidelity(view, demand)
+        best = highest_fidelity(lambda own: _candidates(view, demand, own), demand.min_fidelity)
         reached = (
             "" if best is None else f"; with no limit on duration, a protocol reaches {best:g}"
         )
@@ -131,8 +126,9 @@ def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
     fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more}"
     if demand.request.confidence is not None:
         fix += ", or lower `confidence` or lengthen `window`"
+    fix += _settings_hint(view, demand)
     nearest = in_words(attainable(view, demand))
-    return f"No candidate protocol {between} meets its targets; {nearest}. {fix}{_settings_hint(view, demand)}"
+    return f"No candidate protocol {between} meets its targets; {nearest}. {fix}"
 
 
 def _candidates(view: View, demand: DemandSpec, fidelity: float) -> list[CandidateProtocol]:
@@ -145,30 +141,6 @@ def _settings_hint(view: View, demand: DemandSpec) -> str:
     """Return the end of a list of fixes: the settings under which a demand would be served."""
     helping = helpful_rules(view, demand)
     return f", or write {' or '.join(helping)}." if helping else "."
-
-
-def best_fidelity(view: View, demand: DemandSpec) -> float | None:
-    """Return the highest fidelity target that a protocol of any length is found to reach.
-
-    A scan in steps of 0.05 is refined by bisection. `None` if no entangled pair can be delivered.
-    """
-    assert demand.min_fidelity is not None
-    above = demand.min_fidelity
-    for best in [*lower_fidelities(demand), SEPARABLE_FIDELITY]:
-        if _candidates(view, demand, best):
-            break
-        above = best
-    else:
-        return None
-    for _ in range(BISECTION_STEPS):
-        middle = round((best + above) / 2, FIDELITY_DIGITS)
-        if not best < middle < above:
-            break
-        if _candidates(view, demand, middle):
-            best = middle
-        else:
-            above = middle
-    return best
 
 
 def helpful_rules(view: View, demand: DemandSpec) -> list[str]:

@@ -6,13 +6,19 @@ uses the protocols of the published search.
 """
 
 import itertools
+import math
 from collections.abc import Callable
+from typing import cast
 
 from planner.models.base.errors import refuse
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import SchedulePlan
+from planner.models.entanglement_scheduling.proofs.node_use import demand_values
+from planner.models.entanglement_scheduling.timing import derived_slot, has_free_slot
+from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
+from planner.solvers.entanglement_scheduling.answers import admits_mandatory
 from planner.solvers.entanglement_scheduling.baselines import (
     pts,
     pts_pb,
@@ -71,7 +77,7 @@ def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
     return schedule_of(instance.view, admit(tasks, rcpsp.np_edf, Run(), together=False))
 
 
-def tuned_edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
+def tuned_edf_plan(instance: EntanglementScheduling, *choices: ProtocolChoice) -> SchedulePlan:
     """Return the best plan of that scheduler over protocol choices and greedy admission orders."""
     view, plans = instance.view, []
     value = [row.max(initial=0.0) for row in alternative_values(view)]
@@ -79,11 +85,24 @@ def tuned_edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
         lambda task: -value[task.index],
         lambda task: -value[task.index] * task.period / task.length,
     )
-    for choose, order in itertools.product((choose_shortest, choose_least_load), orders):
+    for choose, order in itertools.product((choose_shortest, choose_least_load, *choices), orders):
         tasks = sorted(periodic_tasks(instance, choose), key=order)
         tasks.sort(key=lambda task: not view.demands[task.index].mandatory)
         plans.append(schedule_of(view, admit(tasks, rcpsp.np_edf, Run(), together=False)))
     return max(plans, key=lambda plan: sum(value[demand] for demand in plan.demand))
+
+
+def uniform_edf_value(view: View) -> float | None:
+    """Return the value of `tuned_edf_plan` in the uniform timing, if that plan is feasible.
+
+    Fitted periods suit the planner's own timetable, so the baseline also gets periods of its own.
+    """
+    fitted = cast("EntanglementScheduling", view.instance)
+    slot = derived_slot(fitted) if has_free_slot(fitted) else view.slot
+    uniform = fitted._with_chosen("protocols", distillation=())
+    uniform = uniform._with_chosen("hardware", link_success="uniform", slot=slot)
+    admitted = tuned_edf_plan(uniform._with_chosen("limits", periods=None), choose_published).demand
+    return math.fsum(demand_values(view)[admitted]) if admits_mandatory(view, admitted) else None
 
 
 def rcpsp_cedf(instance: EntanglementScheduling, run: Run) -> Answer:

@@ -6,6 +6,7 @@ The most promising labels of the full chain are then scheduled. The fastest swap
 added, or, if swaps alone miss the fidelity, the tree of the published search.
 """
 
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 
@@ -72,6 +73,16 @@ def pareto_protocols(
         protocol = None if tree is None else _schedule_tree(chain, tree)
         protocols += [] if protocol is None else [protocol]
     return list(dict.fromkeys(protocols))
+
+
+def cheapest_protocols(
+    chain: Chain, min_fidelity: float, distillation: tuple[Scheme, ...]
+) -> Iterator[Protocol]:
+    """Yield the promising protocols by total generation time; each is scheduled only on demand."""
+    labels = chain_labels(chain, distillation)
+    indices = {i for margin in FIDELITY_MARGINS for i in _promising(labels, min_fidelity + margin)}
+    order = sorted(indices, key=lambda index: (labels.total[index], index))
+    return filter(None, (_schedule_tree(chain, labels.tree[index]) for index in order))
 
 
 @lru_cache(maxsize=4096)
