@@ -40,6 +40,8 @@ class EntanglementScheduling(Fields):
     _has_partial_periods: bool = PrivateAttr(default=False)
     # The timetable for which the periods were chosen.
     _warm_start: WarmStart = PrivateAttr(default_factory=dict)
+    # Whether the periods are for a method that plans only strictly periodic starts.
+    _is_for_strict: bool = PrivateAttr(default=False)
 
     @functools.cached_property
     def view(self) -> View:
@@ -119,8 +121,11 @@ class EntanglementScheduling(Fields):
         fitted = self._with_chosen("hardware", link_success="fitted")
         if self.limits.periods is not None:
             return fitted._with_chosen("protocols", widened=True) if self._has_open_timing else self
-        timing = fitted_timing(fitted)
-        prepared = cast("Self", timing.instance)
+        jitter = self.limits.jitter
+        timing = fitted_timing(
+            fitted._with_chosen("limits", jitter="zero") if self._is_for_strict else fitted
+        )
+        prepared = cast("Self", timing.instance._with_chosen("limits", jitter=jitter))
         prepared._warm_start = timing.warm_start
         prepared._has_partial_periods = not timing.is_complete
         return prepared

@@ -98,7 +98,7 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
         return
     if all(link.capabilities or hardware.capabilities for link in graph.links):
         paths = ["hardware.links", "hardware.single_click"]
-        if not instance._allows_reservations:  # Their messages take time.
+        if not (instance._allows_reservations or instance._is_fitted):  # Their signals take time.
             paths.insert(0, "topology.length")
             # Where links form a cycle, their own lengths still select the routes.
             paths += ["topology.links[*].length"] if len(graph.links) < len(graph.nodes) else []

@@ -119,6 +119,7 @@ def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
     is_scoped = certificate is not None and scope_of_bound(view, certificate) is not None
     if (
         not (refuses_some and is_scoped)
+        or view.is_fitted
         or refusing_budget(refuses_operations)(instance) is not None
     ):
         return answer

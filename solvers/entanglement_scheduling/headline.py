@@ -24,7 +24,7 @@ from planner.models.entanglement_scheduling.reasons.causes import cause_of, mean
 from planner.models.entanglement_scheduling.reservations.candidates import candidates_of
 from planner.models.entanglement_scheduling.reservations.evaluate import value_of
 from planner.models.entanglement_scheduling.reservations.physics import RATE_SHARE
-from planner.models.entanglement_scheduling.view import View
+from planner.models.entanglement_scheduling.view import View, compile_view
 from planner.solvers.entanglement_scheduling.answers import admits_mandatory
 from planner.solvers.entanglement_scheduling.baselines.schedulers import (
     edf_plan,
@@ -78,8 +78,6 @@ def _reservations(
         overview=list(_overview(view, plan, outcome)),
         exports=("sequence",) if admitted else (),
     )
-    if instance.mode != "reservations":  # A given plan leaves `auto` as it is.
-        view = replace(view, instance=instance._with_fields(mode="reservations"))
     return _with_details(view, plan, parts, outcome, other_mode="timetable")
 
 
@@ -174,9 +172,12 @@ def _with_details(
 
     def refined() -> Headline:
         use, rows = mean_use(view, plan), list(parts.details)
+        # `--method formulation` and given plans leave `mode: auto` as it is.
+        is_open = isinstance(plan, ReservationPlan) and view.instance.mode != "reservations"
+        own = compile_view(view.instance._with_fields(mode="reservations")) if is_open else view
         for j in rejected[:EXPLAINED]:
             label = "why not" if j == rejected[0] else ""
-            rows.append((label, f"{view.described(j)}: {cause_of(view, use, j)}"))
+            rows.append((label, f"{view.described(j)}: {cause_of(own, use, j)}"))
         if others := rejected[EXPLAINED:]:
             rows.append(("", f"`planner explain` has {len(others):,} more"))
         compared = _compared(view, parts, outcome, other_mode)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from functools import partial
+from itertools import groupby
 from typing import Any, NamedTuple
 
 from planner.models.base.quantities import DURATION
@@ -127,7 +128,7 @@ def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[tup
 
 
 def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
-    """Return a demand's own targets if some setting serves it alone, or else the nearest ones."""
+    """Return a demand's own targets if it is served alone, or else the nearest changes."""
     instance, targets = (
         _unprepared(view, demand),
         (demand.requested_rate, demand.ends_and_fidelity[2]),
@@ -136,24 +137,27 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
     if not instance._against_reservations():
         other = "timetable" if instance.mode == "reservations" else "reservations"
         modes[f"mode={other}"] = instance._with_fields(mode=other)
-    for override, changed in (*modes.items(), *_other_settings(instance)):
-        if _is_served(view, demand, changed, *targets):
-            return [Attainable(*targets, override)]
+    if _is_served(view, demand, instance, *targets):
+        return [Attainable(*targets, "")]
     found: list[Attainable] = []
     for override, changed in modes.items():
-        for rate, lower in _lower_targets(view, demand, changed):
+        is_enough = override and _is_served(view, demand, changed, *targets)
+        for rate, lower in [targets] if is_enough else _lower_targets(view, demand, changed):
             if not any(each.rate >= rate and each.fidelity >= lower for each in found):
                 found.append(Attainable(rate, lower, override))
+    for override, changed in _other_settings(instance):
+        if _is_served(view, demand, changed, *targets):
+            return [*found, Attainable(*targets, override)]
     return found
 
 
-def in_words(found: list[Attainable]) -> str:
-    """Return `alone, it can get 19.3 Hz at fidelity 0.85`, without a full stop."""
+def in_words(view: View, found: list[Attainable]) -> str:
+    """Return `alone, it can get 19.3 Hz at fidelity 0.85 in a timetable`, without a full stop."""
     if not found:
         return "even alone, it gets no entangled pairs at a useful rate"
-    offers = (
-        f"{each.rate:g} Hz at fidelity {each.fidelity:g}"
-        + (each.override and f" with `--set '{each.override}'`")
-        for each in found
-    )
+    mode = "by reservations" if view.instance.mode == "reservations" else "in a timetable"
+    offers = []
+    for override, group in groupby(found, key=lambda each: each.override):
+        targets = " or ".join(f"{each.rate:g} Hz at fidelity {each.fidelity:g}" for each in group)
+        offers.append(f"{targets} with `--set '{override}'`" if override else f"{targets} {mode}")
     return f"alone, it can get {', or '.join(offers)}"

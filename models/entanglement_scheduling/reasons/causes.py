@@ -71,7 +71,7 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         if stuck and not found:
             return f"a swap needs two qubits, and {network.names[stuck[0]]} has one"
         if found != [Attainable(spec.requested_rate, fidelity, "")]:
-            return in_words(found)
+            return in_words(view, found)
         # It needs a period that does not suit the other demands.
         needs = [1e-9 * np.bincount(2 * nodes, minlength=len(view.pools))]
     pool, utilisation, rivals = _contention(view, use, needs)

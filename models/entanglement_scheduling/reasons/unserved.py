@@ -127,7 +127,7 @@ def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
     if demand.request.confidence is not None:
         fix += ", or lower `confidence` or lengthen `window`"
     fix += _settings_hint(view, demand)
-    nearest = in_words(attainable(view, demand))
+    nearest = in_words(view, attainable(view, demand))
     return f"No candidate protocol {between} meets its targets; {nearest}. {fix}"
 
 

@@ -84,7 +84,8 @@ def _timetable_hint(view: View, demand: int) -> str:
     """Return what either mode gives a demand that reservations do not serve even alone."""
     if len(view.demands) > MAX_DEMANDS or candidates_of(view, demand):
         return ""
-    return f" No reservation meets its targets; {in_words(attainable(view, view.demands[demand]))}."
+    nearest = in_words(view, attainable(view, view.demands[demand]))
+    return f" {nearest[0].upper()}{nearest[1:]}."
 
 
 def mandatory_reasons(view: View) -> tuple[Reason, ...]:

@@ -21,7 +21,7 @@ from planner.models.entanglement_scheduling.proofs.check import check_certificat
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.models.entanglement_scheduling.protocols.candidates import published_length
 from planner.models.entanglement_scheduling.reasons.rejected import rejections
-from planner.models.entanglement_scheduling.reasons.unserved import best_fidelity, why_unserved
+from planner.models.entanglement_scheduling.reasons.unserved import why_unserved
 from planner.models.entanglement_scheduling.report import quality_table, report
 from planner.models.entanglement_scheduling.samples import draw
 
