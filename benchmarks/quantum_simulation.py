@@ -1,13 +1,21 @@
 """Quantum plans and plain reservations, both carried out by SeQUeNCe 1.3.1.
 
-Each seed draws a meshed network of 5 to 8 routers with 6 demands, gate noise and failing swaps,
-and 2 to 10 memories per router. Plans use the defaults, with `objective: demands`. Seeds 1000 to
-1019 were not used in development; `FIRST_SEED` selects others.
+**Unchanged simulator.** Twelve topology files of seven routers are imported and planned as
+reservations, as is a campus with one far site. Every attempt is simulated, and memories expire.
+Plain reservations take SeQUeNCe's routes in the file's order, each with the fewest memories that
+deliver its rate in a pilot run. Both sides then run with another seed, for about 100 pairs per
+demand, so a rate is known to about 10 %.
 
-Plain reservations take the shortest routes in the file's order on evenly allocated memories, each
-with the fewest memories that our model predicts to be enough, without its 5 % margin. A demand is
-served if its rate is at most three standard errors below the request, and its mean fidelity at
-most 0.01 below the minimum. Deviations are delivered less predicted values.
+**Adapted simulator**, as in the export `sequence`. Each seed draws a meshed network of 5 to 8
+routers with 6 demands, gate noise and failing swaps, and 2 to 10 memories per router. Plans use the
+defaults, with `objective: demands`. No constant was fitted to seeds 1000 to 1019; `FIRST_SEED`
+selects others.
+
+There, plain reservations take the shortest routes in the file's order on even memories, each
+with the fewest memories that our model predicts to be enough, without its 5 % margin.
+
+A demand is served if its rate is at most three standard errors below the request, and its mean
+fidelity at most 0.01 below the minimum. Deviations are delivered less predicted values.
 """
 
 import math
@@ -22,6 +30,7 @@ from statistics import fmean
 from typing import Any, NamedTuple
 
 import planner as pl
+from benchmarks import _stock_sequence as stock
 from benchmarks.driver import table
 from planner.models.entanglement_scheduling.reservations.physics import RATE_SHARE
 from planner.solvers.entanglement_scheduling.reservations.greedy import plain_plan
@@ -123,11 +132,53 @@ def draw(seed: int) -> dict[str, Any]:
     }
 
 
+def in_stock(
+    topology: stock.Json, demands: list[stock.Json], requests: list[stock.Request]
+) -> list[Outcome]:
+    """Return what the demands with reservations receive in the unchanged simulator."""
+    seconds = stock.PAIRS / fmean(demand["rate"] for demand in demands)
+    pairs = stock.run(topology, requests, seconds)
+    return [
+        Outcome(demands[j] | {"requested_rate": demands[j]["rate"]}, seconds, pairs[j])
+        for j in sorted({each.demand for each in requests})
+    ]
+
+
 def report(*, quick: bool, repeats: int) -> str:
-    """Return a row per network and a summary; `repeats` is ignored."""
+    """Return a table and a summary for each simulator; `repeats` is ignored."""
     first = int(os.environ.get("FIRST_SEED", 1000))
+    # The exported scripts change SeQUeNCe's protocols, so they run last.
+    unchanged = _unchanged(range(first, first + (3 if quick else 12)))
+    adapted = _adapted(range(first, first + (5 if quick else 20)))
+    return f"### Unchanged simulator\n\n{unchanged}\n\n### Adapted simulator\n\n{adapted}"
+
+
+def _unchanged(seeds: range) -> str:
+    rows, outcomes, signs = [], [], Counter[int]()
+    networks = {str(seed): stock.draw(seed) for seed in seeds} | {"campus": stock.campus()}
+    for name, network in networks.items():
+        ours, theirs = (in_stock(*network, side(*network)) for side in (stock.planned, stock.plain))
+        served, baseline = (sum(each.is_served for each in side) for side in (ours, theirs))
+        rows.append([name, *map(str, (len(ours), served, len(theirs), baseline))])
+        if name != "campus":
+            signs[(served > baseline) - (served < baseline)] += 1
+            outcomes += ours
+    columns = "seed", "admitted", "served", "admitted by plain", "served by plain"
+    return f"{table(columns, rows)}\n\nWithout the campus, {_summary(outcomes, signs)}"
+
+
+def _summary(outcomes: list[Outcome], signs: Counter[int]) -> str:
+    lowest = min(each.standard_errors("requested_rate") for each in outcomes)
+    return (
+        f"{sum(each.is_served for each in outcomes)} of {len(outcomes)} admitted demands were "
+        f"served; the lowest rate is {lowest:+.1f} standard errors from its request. Wins, ties "
+        f"and losses against plain reservations: {signs[1]}, {signs[0]} and {signs[-1]}."
+    )
+
+
+def _adapted(seeds: range) -> str:
     rows, outcomes, totals, signs = [], [], [], Counter[int]()
-    for seed in range(first, first + (5 if quick else 20)):
+    for seed in seeds:
         result = pl.solve(draw(seed))
         ours, theirs = (simulate(each, TIME_SHARE, seed) for each in (result, plain(draw(seed))))
         served, baseline = (sum(each.is_served for each in side) for side in (ours, theirs))
@@ -142,14 +193,10 @@ def report(*, quick: bool, repeats: int) -> str:
         *("seed", "memories per router", "mode", "admitted", "served", "served by plain"),
         *("pairs", "deviation of total rate", "lowest deviation of fidelity"),
     )
-    lowest = min(each.standard_errors("requested_rate") for each in outcomes)
     return (
-        f"{table(columns, rows)}\n\n"
-        f"{sum(each.is_served for each in outcomes)} of {len(outcomes)} admitted demands were "
-        f"served; the lowest rate is {lowest:+.1f} standard errors from its request. Total rates "
-        f"deviate by {min(totals):+.1%} to {max(totals):+.1%}, and the lowest deviation of a mean "
-        f"fidelity is {_lowest_deviation(outcomes):+.3f}. Wins, ties and losses against plain "
-        f"reservations: {signs[1]}, {signs[0]} and {signs[-1]}."
+        f"{table(columns, rows)}\n\n{_summary(outcomes, signs)} Total rates deviate by "
+        f"{min(totals):+.1%} to {max(totals):+.1%}, and the lowest deviation of a mean fidelity "
+        f"is {_lowest_deviation(outcomes):+.3f}."
     )
 
 

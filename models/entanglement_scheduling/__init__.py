@@ -11,7 +11,7 @@ Read in this order:
    `defaults` and `timing` complete it, and `question` restates it.
 2. `network`, `demands`, `shape` and `view`: the instance compiled to arrays.
 3. `protocols/`: the noise model, and the search for each demand's candidate protocols.
-4. `rates/`: from requested rates to periods and lanes.
+4. `rates/`: from requested rates to periods and lanes; `fitting/`: both steps together.
 5. `evaluate` and `evaluation/`: metrics and violations of one plan; `array_form`: of many.
 6. `proofs/`: bounds, and the verification of certificates.
 7. `explain`, `reasons/`, `report`, `table` and `timeline`: output.

@@ -43,8 +43,9 @@ def question(view: View) -> Iterator[tuple[str, str]]:
     generation = "generations fitted to periods" if view.is_fitted else generation
     generation = marked(generation, "hardware.link_success")
     most = instance.protocols.routes
-    if instance.mode == "reservations":
+    if instance.mode == "reservations" or view.is_fitted:
         most = instance.protocols.reservation_routes or most
+    if instance.mode == "reservations":
         yield "fidelity", "a mean; give SeQUeNCe's RequestApp a low target, or it can stall"
         yield "timing", f"standing reservations on communication qubits, swap {duration('swap')}"
     else:

@@ -12,6 +12,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
 from planner.models.entanglement_scheduling import timing
+from planner.models.entanglement_scheduling.fitting import search
 from planner.models.entanglement_scheduling.reasons.unserved import why_unserved
 from planner.pictures.entanglement_scheduling import pictures
 from planner.results.headline import headline_parts
@@ -37,7 +38,7 @@ def test_the_slot_follows_links_and_swaps():
     instance = pl.load(chain())
     assert instance.hardware.slot == 20e-6  # (200 us + 100 us) / 10, rounded down.
     assert instance.limits.rates == "delivered"
-    assert "slot 20 us (default), swap 100 us," in dict(instance._question())["timing"]
+    assert "slot 5 us (default), swap 100 us," in dict(instance._question())["timing"]
     assert pl.solve(instance).value == 500
 
 
@@ -56,19 +57,21 @@ def test_a_slot_that_rejects_is_named_with_a_working_fix(mandatory):
     old = pl.load(old, overrides={"workload.demands[0].mandatory": mandatory})
     result = pl.solve(old)
     assert [warning.field for warning in result.warnings] == ["hardware.slot"]
-    text = reasons_of(result)[0].message if mandatory else result.headline
-    assert pl.solve(pl.load(old, overrides=re.findall("--set '(.*?)'", text))).value == 500
+    text = (
+        reasons_of(result)[0].message if mandatory else dict(answer_of(result).metrics)["why not"]
+    )
+    assert pl.solve(old, overrides=re.findall("--set '(hardware.slot.*?)'", text)).value == 500
 
 
 @pytest.mark.exhaustive
 def test_the_slot_is_not_blamed_for_slow_links():
-    assert "slot" not in pl.solve(chain(rate="6 kHz")).headline
+    assert "slot" not in dict(answer_of(pl.solve(chain(rate="6 kHz"))).metrics)["why not"]
 
 
 @pytest.mark.exhaustive
 def test_generations_suit_the_route_and_the_memories():
     # Four links and a swap of 1 ms: 0.85^4 / 1.4 ms = 373 Hz, and 0.95^4 / 1.6 ms = 509 Hz.
-    long_route = pl.load(chain(FAST | {"swap": "1 ms"}, "450 Hz", 4))
+    long_route = pl.load(chain(FAST | {"swap": "1 ms", "link_success": "uniform"}, "450 Hz", 4))
     assert long_route._prepared().hardware.link_success == 0.95
     fragile = chain(FAST | {"communication_time": "4 ms"})
     assert pl.solve(fragile).value == 500
@@ -79,7 +82,7 @@ def test_generations_suit_the_route_and_the_memories():
 def test_only_a_solve_runs_trial_schedules(monkeypatch, limits):
     data = chain(FAST | {"communication_time": "4 ms"}, limits=limits)
     result = pl.solve(data)
-    monkeypatch.delattr(timing, "_trial")
+    monkeypatch.delattr(search, "_Trials")
     instance = pl.load(data)
     assert instance.hardware.link_success == "auto"
     assert pl.load(instance.data()) == instance
@@ -92,14 +95,14 @@ def test_repeated_evaluations_share_their_trials(monkeypatch):
     instance = pl.load(chain())
     plan = {"kind": "schedule", "demand": [], "start": [], "protocol": []}
     first = pl.evaluate(instance, plan)
-    monkeypatch.delattr(timing, "_trial")
+    monkeypatch.delattr(search, "_Trials")
     assert pl.evaluate(instance, plan).instance == first.instance
 
 
 def test_interrupted_trials_keep_the_best_finished_one(monkeypatch):
     begun, trial = [], timing._trial
     monkeypatch.setattr(timing, "_trial", lambda *a, **k: begun.append(k) or trial(*a, **k))
-    data = chain(FAST | {"swap": "1 ms"}, "450 Hz", 4)
+    data = chain(FAST | {"swap": "1 ms", "link_success": "uniform"}, "450 Hz", 4)
     data["workload"]["demands"] *= 2
     prepared = pl.load(data)._prepared(lambda: len(begun) > 2)
     assert (len(begun), prepared.hardware.link_success) == (3, 0.95)
@@ -122,7 +125,7 @@ def test_values_of_version_1_survive_a_round_trip():
 
 
 def test_a_link_of_1000_km_loses_100_db_and_is_named():
-    far = pl.load(chain({}, "1 Hz"), overrides={"topology.length": "1000 km"})
+    far = pl.load(chain({"link_success": 0.85}, "1 Hz"), overrides={"topology.length": "1000 km"})
     [setting] = far.view.network.settings[0]
     assert math.isclose(setting.rate, 0.00206e-10 / 4.84e-3, rel_tol=0.01)
     assert setting.success < 1e-4
@@ -152,6 +155,7 @@ def test_fidelity_and_rate_of_a_link_are_one_capability():
 )
 def test_lengths_without_effect_are_named(hardware, pairs, unused):
     topology = {"length": "9 km", "links": [[a, b, {"length": "1 km"}] for a, b in pairs]}
+    hardware = hardware | {"link_success": 0.85}
     [warning] = input_warnings(pl.load(chain(hardware, topology=topology)))
     assert re.findall("`(topology.*?)`", warning.message) == unused
 

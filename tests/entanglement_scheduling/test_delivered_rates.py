@@ -59,7 +59,8 @@ def test_long_generations_cost_fidelity_and_explain_names_shorter_ones():
     result = pl.solve(repeater(0.999))
     assert result.metrics["demands"] == ["demand1"]
     assert result.metrics["fidelity_decohered"] == pytest.approx([0.824], abs=5e-4)
-    assert "`hardware.link_success` 0.98" in reasons(result)
+    assert "`--set 'hardware.link_success=fitted'`" in reasons(result)
+    assert pl.solve(repeater("fitted")).value == 15
     shorter = pl.solve(repeater(0.98))
     assert shorter.metrics["fidelity_decohered"] == pytest.approx([0.859] * 2, abs=5e-4)
     assert shorter.value == shorter.metrics["throughput"] == 15
@@ -72,8 +73,8 @@ def test_failing_swaps_make_a_mandatory_rate_infeasible():
     assert (result.status, bool(pl.verify(result))) == ("infeasible", True)
     # Five slots of generation and one of swapping.
     assert math.floor(100 * 0.5 * (1 - math.exp(-99.2542 * 0.05)) ** 2 / 0.06) == 821
-    assert "at most 8.21 pairs per second" in result.why[0].message
-    assert "hold for `hardware.link_success` 0.99" in result.why[0].message
+    assert "can get 8.13 Hz" in result.why[0].message  # With a margin of 1 %.
+    assert "hardware.link_success=fitted" in result.why[0].message
     shorter = pl.solve(routers(hardware={"swap_success": 0.5, "link_success": 0.85}, **demand))
     expected = 0.5 * (1 - math.exp(-99.2542 * 0.02)) ** 2 / 0.03
     assert shorter.metrics["delivered_rate"] == pytest.approx([expected])
@@ -217,7 +218,7 @@ def test_the_rate_suggested_under_a_budget_is_the_highest_admitted():
     """Twelve qubits hold three lanes, although each node alone could hold at least five."""
     budget = {"topology.qubit_budget": 12}
     message = reasons(pl.solve(routers(rate="500 Hz"), overrides=budget))
-    rate = float(message.partition("delivers at most ")[2].split()[0])
+    rate = float(message.partition("it can get ")[2].split()[0])
     for factor, admitted in ((1.0, 1), (1.05, 0)):
         result = pl.solve(routers(rate=f"{factor * rate} Hz"), overrides=budget)
         assert result.metrics["admitted"] == admitted
@@ -233,7 +234,8 @@ def test_given_periods_are_used():
     result = pl.solve(routers(20) | {"limits": {"periods": [16]}})
     assert result.metrics["lanes"] == [8]
     short = pl.solve(routers(20) | {"limits": {"periods": [5]}})
-    assert "in a period of 5 slots, but one does in 8" in reasons(short)
+    assert "`--set 'limits.periods=null'`" in reasons(short)
+    assert pl.solve(short, overrides=["limits.periods=null"]).metrics["admitted"] == 1
 
 
 def test_periods_that_a_time_limit_cut_short_never_give_an_optimum():

@@ -46,13 +46,17 @@ def test_a_given_slot_is_kept():
     assert (result.value, slot_of(result)) == (0, 2e-3)
 
 
+def test_a_given_fine_slot_is_the_shortest_that_is_taken():
+    assert slot_of(pl.solve(chain(9, slot="2 ms", fine_slot="1 ms"))) == 1e-3
+
+
 def test_given_periods_keep_the_slot_in_which_they_count():
     result = pl.solve(chain(9.9) | {"limits": {"periods": [27]}})
     assert slot_of(result) == 2e-3
 
 
 def test_the_longer_slot_wins_a_tie():
-    data = chain(6)
+    data = chain(6, link_success="uniform")
     data["workload"]["demands"] *= 2
     result = pl.solve(data)
     assert (result.value, slot_of(result)) == (6, 2e-3)

@@ -53,5 +53,6 @@ def test_a_period_is_not_lengthened_for_nothing(demands):
 
 def test_a_setting_that_needs_no_stretch_is_preferred():
     # With a `link_success` of 0.85, all demands of the template fit only into 1,800 slots.
-    prepared = pl.load(get("entanglement_scheduling").template())._prepared()
+    uniform = {"hardware.link_success": "uniform"}
+    prepared = pl.load(get("entanglement_scheduling").template(), overrides=uniform)._prepared()
     assert prepared.view.hyperperiod < 200

@@ -63,7 +63,7 @@ def test_both_modes_explain_a_demand_that_neither_serves():
     data = network("ab bc", 4, ("ac", 100, 0.88), communication_time="100 ms")
     result = pl.solve(data)
     timed, reserved = messages(result)
-    assert "`hardware.link_success` 0.85" in timed
+    assert re.search("in a timetable, or 100 Hz at .* with `--set 'mode=reservations'`", timed)
     assert "in a timetable" in result.summary
     fidelity = re.search(r"fits with `min_fidelity` (0\.\d+)", reserved)[1]
     assert pl.solve(data, overrides=[f"workload.demands[0].min_fidelity={fidelity}"]).value == 100
@@ -76,15 +76,14 @@ def test_infeasibility_leads_with_the_mode_that_serves_each_demand_alone():
     assert "2 at h" in result.headline
     assert "It fits" not in result.why[0].message  # The other demand holds all of h.
     assert [each.where for each in result.why] == ["c-d (50 Hz)", "a-b (100 Hz)"]
-    assert "Ask for no more, or add qubits" in result.why[1].message
+    assert "Ask for less, improve the links, or add qubits" in result.why[1].message
     assert pl.verify(result)
 
 
 def test_short_generations_are_suggested_for_short_coherence():
     data = network("ab", 4, ("ab", 20, 0.88), communication_time="30 ms") | {"mode": "timetable"}
-    success = re.search(r"write `hardware.link_success` (0\.\d+)", messages(pl.solve(data))[0])[1]
-    assert float(success) < 0.63
-    assert pl.solve(data, overrides=[f"hardware.link_success={success}"]).value == 20
+    (override,) = re.findall("--set '(hardware.*?)'", messages(pl.solve(data))[0])
+    assert pl.solve(data, overrides=[override]).value == 20
 
 
 def test_no_gain_is_claimed_that_rests_on_the_margin():
@@ -101,8 +100,10 @@ def test_only_a_reachable_fidelity_gets_the_command_for_a_timetable():
     demands = ("ab", 2, 0.91), ("ab", 1, 0.9999), ("ab", 150, 0.8)
     data = network("ab", 2, *demands, fidelity=0.9, communication_time="10 s")
     reachable, beyond = messages(pl.solve(data, "reservations"))
-    assert "No timetable" in beyond
+    assert "fidelity 0.9999" not in beyond
     overrides = shlex.split(re.search(r"`(--set .*)`", reachable)[1])[1::2]
+    assert "2 Hz at fidelity 0.91 with" in reachable
+    overrides.append("workload.demands[0].mandatory=true")
     assert 0 in pl.solve(data, overrides=overrides).plan.demand
 
 

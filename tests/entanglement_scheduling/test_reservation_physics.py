@@ -11,14 +11,13 @@ import pytest
 from repeats import ALL, repeated
 
 from planner.models.entanglement_scheduling.input.hardware import Hardware
-from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.reservations.physics import Delivery, Hop, predict
 
 
 def test_one_hop():
     """Each half waits 1 ms for its herald."""
     hardware = Hardware.model_construct(communication_time=0.1)
-    delivery = predict([Hop(50, 0.85, FIBRE_SPEED / 1000)], 3, hardware)
+    delivery = predict([Hop(50, 0.85, 0.001)], 3, hardware)
     assert delivery == pytest.approx((150, 0.25 + 0.6 * math.exp(-0.02)))
     assert Delivery(100, 0.9).promised() == pytest.approx((95, 0.895))
 
@@ -29,7 +28,7 @@ def test_a_swap_takes_its_time_or_three_messages(swap, duration):
     hardware = Hardware.model_construct(
         swap=swap, swap_success=0.5, swap_error=0.1, communication_time=1
     )
-    delivery = predict([Hop(1e12, 1, FIBRE_SPEED / 1000)] * 2, 4, hardware)
+    delivery = predict([Hop(1e12, 1, 0.001)] * 2, 4, hardware)
     werner = 0.9 * math.exp(-0.008 - 2 * duration)
     assert delivery == pytest.approx((2 / duration, 0.25 + 0.75 * werner))
 

@@ -9,6 +9,7 @@ from repeats import ALL, all_but, repeated
 
 import planner as pl
 from planner.models.entanglement_scheduling import check_certificate, evaluate
+from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
 from planner.models.entanglement_scheduling.reservations.candidates import SCOPE
 from planner.models.entanglement_scheduling.reservations.physics import Hop, predict
@@ -68,7 +69,10 @@ def brute_force(instance):
         for m in itertools.takewhile(lambda m: fits(m * held), itertools.count(1)):
             rates = [0]
             for settings in itertools.product(*(graph.edges[edge]["own"] for edge in edges)):
-                hops = [Hop(each.rate, each.fidelity, topology.length) for each in settings]
+                hops = [
+                    Hop(each.rate, each.fidelity, topology.length / FIBRE_SPEED)
+                    for each in settings
+                ]
                 both = (predict(each, m, instance.hardware) for each in (hops, hops[::-1]))
                 rates += [0.95 * each.rate for each in both if each.fidelity - 0.005 >= fidelity]
             yield max(rates), m * held
@@ -138,7 +142,10 @@ def test_more_qubits_do_not_lose_a_demand_whose_fidelity_falls_with_its_memories
         "hardware": {"communication_time": "0.2 s"},
         "workload": {"demands": [{"from": "a", "to": "c", "rate": "5 Hz", "min_fidelity": 0.75}]},
     }
-    instance, hops = pl.load(HEAD | fields), [Hop(x, 0.97, 1e4) for x in rates.values()]
+    instance, hops = (
+        pl.load(HEAD | fields),
+        [Hop(x, 0.97, 1e4 / FIBRE_SPEED) for x in rates.values()],
+    )
     promised = [predict(hops, m, instance.hardware).promised().fidelity for m in (1, 2, 100)]
     assert [each >= 0.75 for each in promised] == [False, True, False]
     assert [each.memories for each in pl.solve(instance).plan.reservations] == [2]

@@ -90,11 +90,10 @@ class Option(NamedTuple):
 def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[Route]:
     source, sink, fidelity = demand.ends_and_fidelity
     target = Target(fidelity, rules.fidelity == "decohered")
-    for rank, path in enumerate(
-        routes_of(network, source, sink, rules.routes if rules.widened else 1)
-    ):
+    most = (rules.reservation_routes or rules.routes) if rules.widened else 1
+    for rank, path in enumerate(routes_of(network, source, sink, most)):
         links = list(path)
-        is_long_detour = rules.routes == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
+        is_long_detour = most == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
         schemes = rules.distillation if rules.widened and not is_long_detour else ()
         # Under a budget, nodes with few qubits need protocols of their own.
         for own in filter(None, (network, network.even)):

@@ -147,8 +147,8 @@ class Protocols(Record):
     """Shortest paths to consider per demand. `auto` takes up to five routes: the best by length,
     noise, generation time and hops, then detours around these."""
     reservation_routes: Literal["auto"] | None = None
-    """Replaces `routes` for standing reservations. Version 2 sets it if `routes` is not given, and
-    a meshed network is too large for the alternative routes of a timetable."""
+    """Replaces `routes` for standing reservations and fitted timetables. Version 2 sets it if
+    `routes` is not given, and a meshed network is too large for the detours of other timetables."""
     widened: bool = False
     """Under `link_success: fitted`, whether candidates may take further routes and distil. A solve
     turns it on if swaps on the shortest routes reject a demand, and stores it in the result."""

@@ -142,7 +142,7 @@ def test_round_trips_slow_links_and_swaps(imported, key):
     data = imported(**chain(2), **{key: table})
     ((setting,),) = pl.load(data).view.network.settings
     assert setting.rate == pytest.approx(0.405 / 0.229575, rel=1e-5)
-    assert data["hardware"]["swap"] == "120 ms"
+    assert data["topology"]["links"][0]["delay"] == "40 ms"
 
 
 @pytest.mark.parametrize(
