@@ -166,9 +166,9 @@ class Instance(Record):
         """Return the instance with those fields as in a result's data, on which its plan rests."""
         return self
 
-    def _other_preparation(self, plan: Plan) -> Self | None:
-        """Return the instance with other such fields, if a plan on its own may rest on them."""
-        return None
+    def _other_preparations(self, plan: Plan) -> Iterator[Self]:
+        """Yield the instance with other such fields on which a plan without a result may rest."""
+        yield from ()
 
     def __eq__(self, other: object) -> bool:
         """Return whether two instances say the same, whatever has been computed from them."""

@@ -130,11 +130,18 @@ class EntanglementScheduling(Fields):
         prepared._has_partial_periods = not timing.is_complete
         return prepared
 
-    def _other_preparation(self, plan: Plan) -> Self | None:
-        """Return the uniform timing of `published`, `operations` and the plans of 0.2.0."""
+    def _with_uniform_timing(self) -> Self:
+        return self._with_chosen("hardware", link_success="uniform")
+
+    def _for_strict_starts(self) -> Self:
+        copy = self._with_fields(mode=self.mode)  # It has no cached view.
+        copy._is_for_strict = True
+        return copy
+
+    def _other_preparations(self, plan: Plan) -> Iterator[Self]:
+        """Yield the timings of named methods; the uniform one is also that of release 0.2.0."""
         if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
-            return self._with_chosen("hardware", link_success="uniform")
-        return None
+            yield from (self._with_uniform_timing(), self._for_strict_starts())
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Reuse the choices of a stored result if they suit this instance, or make new ones."""

@@ -123,16 +123,14 @@ def prepared_with_plan(source: PlanSource, instance: Instance) -> tuple[Instance
     if isinstance(source, Result) and source.problem == instance.problem:
         instance = instance._prepared_as(source.instance.data)
     plan = plan_of(source, instance)
-    if (other := instance._other_preparation(plan)) is None:
-        return instance, plan
-    evaluate = problem_of(instance).model_package().evaluate
-    if not (usual := evaluate(instance, plan)).violations:
-        return instance, plan
-    # A malformed plan has no metrics, and only some of its violations.
-    own, others = (
-        (not each.metrics, len(each.violations)) for each in (usual, evaluate(other, plan))
-    )
-    return other if others < own else instance, plan
+    others, defects = list(instance._other_preparations(plan)), []
+    for each in [instance, *others] if others else ():
+        evaluation = problem_of(instance).model_package().evaluate(each, plan)
+        if not evaluation.violations:
+            return each, plan
+        # A malformed plan has no metrics, and only some of its violations.
+        defects.append((not evaluation.metrics, len(evaluation.violations)))
+    return [instance, *others][defects.index(min(defects))] if others else instance, plan
 
 
 def plan_of(source: PlanSource, instance: Instance) -> Plan:

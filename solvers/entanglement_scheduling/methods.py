@@ -207,11 +207,9 @@ def variants(instance: EntanglementScheduling, method: str) -> dict[str, Entangl
     """Return the modes that a method plans, each with the timing that the method needs."""
     if method in ("published", "operations") and instance._is_fitted:
         # They build their own protocols, from generations of one length per link setting.
-        return {"timetable": instance._with_chosen("hardware", link_success="uniform")}
+        return {"timetable": instance._with_uniform_timing()}
     if method == "strict" and instance._is_fitted:
-        periodic = instance._with_fields(mode=instance.mode)  # A copy without the cached view.
-        periodic._is_for_strict = True
-        return {"timetable": periodic}
+        return {"timetable": instance._for_strict_starts()}
     if instance.mode != "auto" or not instance._allows_reservations:
         return {}
     reserved = {"reservations": instance._with_fields(mode="reservations")}

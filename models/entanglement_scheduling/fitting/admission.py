@@ -16,9 +16,11 @@ from planner.models.entanglement_scheduling.view import View
 
 MAX_REMOVED, MAX_ADDED = 8, 3
 """Most admitted demands that a round takes out, and most rejected ones that it tries."""
+MINOR_SHARE = 0.2
+"""Share of the added demand's value below which a removed one is put back last."""
 MAX_TRIED = 40
 """Options that an insertion tries."""
-MAX_ALTERNATING = 64
+MAX_ALTERNATING = 256
 """Repetitions up to which starts may alternate between the ends of their periods."""
 ALTERNATING_SHARE = 0.7
 """Share of the rounds in which they do."""
@@ -105,6 +107,7 @@ class AdmissionSearch:
             for j, own in costs.items()
         }
         last = {*added[1:], *rng.sample(removed, min(len(removed), rng.choice((0, 0, 1, 2))))}
+        last |= {j for j in removed if self.value[j] < MINOR_SHARE * self.value[first]}
         alternates = rng.random() < ALTERNATING_SHARE
         for j in sorted(costs, key=lambda j: (self._is_optional(j), j in last, urgency[j])):
             self._insert(j, costs[j], alternates=alternates)
@@ -128,10 +131,12 @@ class AdmissionSearch:
         """Place a demand with its cheapest option that fits, if possible without further qubits."""
         table, pools, jitter = self.occupancy, self.pools[j], self.view.demands[j].jitter
         free = self.view.capacity[pools] - self.used[pools] + 1e-9
-        order = np.argsort(cost, kind="stable")
-        order = order[(self.use[j] <= free).all(axis=1)[order]][:MAX_TRIED]
+        by_cost = np.argsort(cost, kind="stable")
+        order = by_cost[(self.use[j] <= free).all(axis=1)[by_cost]][:MAX_TRIED].tolist()
         for may_spend in (False, True) if table.spare else (False,):
-            for index in order.tolist():
+            if may_spend:
+                order.sort(key=lambda index: self.options[j][index].lanes)
+            for index in order:
                 option = self.options[j][index]
                 holds = self.holds[j, index] = self.holds.get((j, index)) or holds_of(option)
                 is_strict = jitter is not None and jitter < option.period - option.shape.length

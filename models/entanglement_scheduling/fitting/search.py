@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from heapq import nlargest
 from typing import NamedTuple
 
 from planner.models.base.errors import StoppedError
@@ -15,8 +16,8 @@ FIRST_BATCH, BATCH_GROWTH = 4, 2
 """Demands of the first timetable, which no deadline interrupts, and the growth of later ones."""
 ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 """Rounds of the admission search on each menu."""
-FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 25, 800
-"""Further rounds on the best menu."""
+FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400
+"""Further rounds on each of the two best menus."""
 MAX_FITTED = 400
 """Demands times menus of a stage; the first menu is always tried."""
 
@@ -63,9 +64,9 @@ class _Trials:
             bases += [
                 own for own in dict.fromkeys(map(menus.own_base, lacking)) if own not in bases
             ]
-        leader = max(searches, key=lambda own: own.score)
-        leader.improve(min(FINAL_ROUNDS_PER_DEMAND * count, MAX_FINAL_ROUNDS))
-        self.best = max(self.best, leader, key=lambda own: own.score)
+        for leader in nlargest(2, searches, key=lambda own: own.score):
+            leader.improve(min(FINAL_ROUNDS_PER_DEMAND * count, MAX_FINAL_ROUNDS))
+            self.best = max(self.best, leader, key=lambda own: own.score)
 
 
 def _batches(demands: list[int], size: int) -> Iterator[list[int]]:

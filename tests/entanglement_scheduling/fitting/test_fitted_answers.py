@@ -82,7 +82,7 @@ def test_a_plan_of_0_2_0_evaluates_without_its_result():
     assert (result.value, result.violations) == (33, ())
     table = pl.evaluate(instance, result.to_frame(), around=plan)
     assert (table.value, table.violations) == (33, ())
-    plan["start"][1] = plan["start"][0]
+    plan["start"][0] += 125
     assert "window-missed" in {each.code for each in pl.evaluate(instance, plan).violations}
 
 
