@@ -161,8 +161,11 @@ def planned(topology: Json, demands: list[Json]) -> list[Request]:
     ]
 
 
-def plain(topology: Json, demands: list[Json]) -> list[Request]:
-    """Return SeQUeNCe's routes in the file's order, with the memories that pilot runs call for."""
+def plain(topology: Json, demands: list[Json], known: list[Request]) -> list[Request]:
+    """Return SeQUeNCe's routes in the file's order, with the memories that pilot runs call for.
+
+    Reservations that are `known` to serve their demand need no pilot run.
+    """
     (_, routers), requests = _build(topology, 0), []
     free = Counter({node["name"]: node["memo_size"] for node in topology["nodes"]})
     for index, demand in enumerate(demands):
@@ -172,11 +175,18 @@ def plain(topology: Json, demands: list[Json]) -> list[Request]:
         ends, memories = [node for hop in pairwise(route) for node in hop], 1
         while (held := Counter(ends * memories)) <= free:
             request = Request(index, route, memories)
-            pairs = run(topology, [request], PAIRS / demand["rate"], seed=1)[index]
-            if len(pairs) >= PAIRS:
-                if fmean(pairs) >= demand["min_fidelity"]:
-                    requests.append(request)
-                    free -= held
-                break
-            memories += 1
+            if request not in known:
+                seconds = PAIRS / demand["rate"]
+                # A quarter of the run is enough to rule out a size that is far too small.
+                pairs = run(topology, [request], seconds / 4, seed=1)[index]
+                if len(pairs) >= 0.65 * PAIRS / 4:
+                    pairs += run(topology, [request], 3 * seconds / 4, seed=2)[index]
+                if len(pairs) < PAIRS:
+                    memories += 1
+                    continue
+                if fmean(pairs) < demand["min_fidelity"]:
+                    break
+            requests.append(request)
+            free -= held
+            break
     return requests

@@ -132,7 +132,7 @@ class AdmissionSearch:
         table, pools, jitter = self.occupancy, self.pools[j], self.view.demands[j].jitter
         free = self.view.capacity[pools] - self.used[pools] + 1e-9
         by_cost = np.argsort(cost, kind="stable")
-        order = by_cost[(self.use[j] <= free).all(axis=1)[by_cost]][:MAX_TRIED].tolist()
+        order = by_cost[(self.use[j][by_cost] <= free).all(axis=1)][:MAX_TRIED].tolist()
         for may_spend in (False, True) if table.spare else (False,):
             if may_spend:
                 order.sort(key=lambda index: self.options[j][index].lanes)

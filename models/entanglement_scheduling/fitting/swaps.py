@@ -117,7 +117,7 @@ def layouts(chain: Chain, target: Target) -> Layouts:
         (link % 2 == parity) & is_repeater & ((storage > 0) & is_sequential)[node]
         for parity, is_sequential in itertools.product((1, 0), (qubits == 1, True))
     ]
-    rows = {}
+    rows: dict[object, tuple[object, ...]] = {}
     for precedes in {order.tobytes(): order for order in orders}.values():
         is_early = precedes.any(axis=1)
         # A repeater's only storage qubit goes to the earlier link, or else to the slower one.
@@ -159,7 +159,7 @@ def _durations(
         enough = np.ceil(loss_of(loss[..., link] + spare) / rate[:, link])
         slots[..., link] = np.maximum(np.minimum(slots[..., link], enough), least[:, link])
         loss[..., link] = loss_of(rate[:, link] * slots[..., link])
-    return np.minimum(slots, 2**53).astype(np.int64)
+    return np.asarray(np.minimum(slots, 2**53), dtype=np.int64)
 
 
 def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
@@ -202,8 +202,8 @@ def survey_swaps(chain: Chain, target: Target) -> Survey:
     grid = fit(chain, target, 1 / (1 + np.exp(-LOG_ODDS[:, None])))
     limit = np.array([[np.interp(-target.werner, -own, LOG_ODDS) for own in grid.werner.T]])
     edge = fit(chain, target, 1 / (1 + np.exp(-limit)))
-    found = Fit(*map(np.concatenate, zip(grid, edge, strict=True)))
+    found = Fit._make(map(np.concatenate, zip(grid, edge, strict=True)))
     lanes = np.broadcast_to(layouts(chain, target).lanes, found.length.shape)
     works, slot = (found.werner >= target.werner) & (lanes * found.success > 0), chain.physics.slot
     length, load = found.length[works] * slot, found.load[works].max(axis=1) * slot
-    return Survey(found.success[works], length, load, lanes[works].astype(np.float64))
+    return Survey(*np.array([found.success[works], length, load, lanes[works]]))

@@ -43,7 +43,7 @@ def mean_use(view: View, plan: EntanglementPlan | ReservationPlan) -> FloatArray
 def _needs(view: View, demand: int) -> list[FloatArray]:
     """Return the mean qubits (pools,) of each candidate of a demand."""
     if view.instance.mode == "reservations":
-        return [np.outer(each.held, [1.0, 0.0]).ravel() for each in candidates_of(view, demand)]
+        return [np.kron(each.held, [1, 0]).astype(float) for each in candidates_of(view, demand)]
     period = view.demands[demand].period
     return [each.shape.busy(len(view.pools)) / period for each in view.candidates_of(demand)]
 
@@ -73,7 +73,7 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         if found != [Attainable(spec.requested_rate, fidelity, "")]:
             return in_words(view, found)
         # It needs a period that does not suit the other demands.
-        needs = [1e-9 * np.bincount(2 * nodes, minlength=len(view.pools))]
+        needs = [np.where(np.isin(range(len(view.pools)), 2 * nodes), 1e-9, 0)]
     pool, utilisation, rivals = _contention(view, use, needs)
     if network.spare and use.any() and not pool % 2:
         return "competes with all admitted demands for `topology.qubit_budget`"

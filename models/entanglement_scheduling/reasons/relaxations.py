@@ -80,7 +80,8 @@ def highest_fidelity(
     digits: int = 3,
 ) -> float | None:
     """Return the highest target between two limits that is served, by bisection."""
-    targets = [each for step in range(10**digits) if above < (each := step / 10**digits) < below]
+    scale: int = 10**digits
+    targets = [step / scale for step in range(scale) if above < step / scale < below]
     if not targets or not is_served(targets[0]):
         return None
     return targets[bisect.bisect_left(targets, True, lo=1, key=lambda own: not is_served(own)) - 1]
