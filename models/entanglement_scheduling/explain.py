@@ -16,6 +16,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     NodeUseCertificate,
     UtilisationCertificate,
 )
+from planner.models.entanglement_scheduling.reasons.alone import is_thorough
 from planner.models.entanglement_scheduling.reasons.rejected import rejection_reasons
 from planner.models.entanglement_scheduling.requests.evaluate import explain_allocation
 from planner.models.entanglement_scheduling.reservations.output import (
@@ -51,7 +52,8 @@ def explain(
     """Return the binding constraints of the bound, and the reason for each rejection."""
     view = instance.view
     rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
-    unserved = (j for j in rejected if instance._allows_reservations and not view.candidates_of(j))
+    has_both = instance._allows_reservations and is_thorough(view)
+    unserved = (j for j in rejected if has_both and not view.candidates_of(j))
     return _outdated_reasons(view, plan) or [
         *_binding_constraints(view, certificate),
         *rejection_reasons(view, plan),
@@ -76,7 +78,7 @@ def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
 def _binding_constraints(view: View, certificate: EntanglementCertificate | None) -> list[Reason]:
     """Return the pools or nodes with the largest dual variables in a certificate."""
     if isinstance(certificate, KnapsackCertificate) and certificate.pool < len(view.pools):
-        message = "No set of demands that fits in these qubits' slots has a higher value."
+        message = "With these periods and protocols, no better set of demands fits these qubits."
         return [Reason(code="pools-bind", constraint=pool_field(view, certificate.pool),
                        where=view.pools[certificate.pool], message=message)]  # fmt: skip
     if isinstance(certificate, BranchingCertificate):

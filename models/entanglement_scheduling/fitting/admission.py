@@ -24,6 +24,8 @@ MAX_ALTERNATING = 256
 """Repetitions up to which starts may alternate between the ends of their periods."""
 ALTERNATING_SHARE = 0.7
 """Share of the rounds in which they do."""
+HARMONIC_SHARE = 0.3
+"""Share of the rounds that favour one period and its double, which leave the fewest gaps."""
 LONG_PERIOD_BIAS = 0.03
 """Exponent by which costs fall with the period, since few repetitions are easier to run."""
 WarmStart = dict[int, tuple[Protocol, tuple[int, ...]]]
@@ -75,6 +77,13 @@ class AdmissionSearch:
         mandatory = sum(self.view.demands[j].mandatory for j in self.placed)
         return mandatory, math.fsum(self.value[j] for j in self.placed)
 
+    @property
+    def rank(self) -> tuple[tuple[int, float], int, int]:
+        """The score; in a tie, the exact search prefers more candidates and fewer repetitions."""
+        periods = self.periods()
+        cycle = math.lcm(*periods)
+        return self.score, len(self.options), -sum(cycle // period for period in periods)
+
     def improve(self, rounds: int) -> None:
         """Replan the neighbourhood of a rejected demand in each round, and undo any loss."""
         for _ in range(rounds):
@@ -123,6 +132,9 @@ class AdmissionSearch:
         factor = np.array(
             [(1 + noise * self.rng.random()) / period**LONG_PERIOD_BIAS for period in self.menu]
         )
+        if noise and self.rng.random() < HARMONIC_SHARE:
+            common = self.rng.choice(self.menu)
+            factor *= [1 if period in (common, 2 * common) else 2 for period in self.menu]
         return {
             j: self.use[j] @ weight[self.pools[j]] * factor[self.menu_index[j]] for j in demands
         }

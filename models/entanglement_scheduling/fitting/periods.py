@@ -67,7 +67,7 @@ def _range_of(view: View, index: int) -> PeriodRange | None:
     )
 
 
-def _slot_for(instance: Fields, ranges: list[PeriodRange]) -> float:
+def _slot_for(instance: Fields, ranges: list[PeriodRange], refinement: int) -> float:
     """Return the longest round slot that resolves the demands, within the limits on slots."""
     hardware = instance.hardware
     wanted = min(
@@ -80,20 +80,20 @@ def _slot_for(instance: Fields, ranges: list[PeriodRange]) -> float:
         max(hardware.swap, hardware.distillation) / MAX_PERIOD,
         min(1e-6, hardware.fine_slot or 0),  # SeQUeNCe runs no slot below a microsecond.
     )
-    return round_slot(wanted, least)
+    return round_slot(wanted / refinement, least)
 
 
 class Menus:
     """The periods to try for some demands of an instance, and the view in their slot."""
 
-    def __init__(self, instance: Fields, demands: Iterable[int]) -> None:
+    def __init__(self, instance: Fields, demands: Iterable[int], refinement: int = 1) -> None:
         hardware, is_free = instance.hardware, has_free_slot(instance)
         slot = min(hardware.slot, hardware.fine_slot or hardware.slot)
         fine = _view_at(instance, ROUND_SLOTS[0] if is_free else slot)
         self.ranges = {j: own for j in demands if (own := _range_of(fine, j))}
         self.samples = sum(own.samples for own in self.ranges.values())
         if is_free and self.ranges:
-            slot = _slot_for(instance, list(self.ranges.values()))
+            slot = _slot_for(instance, list(self.ranges.values()), refinement)
         self.view = _view_at(instance, slot)
         # The lower quartile by value, so that one minor demand cannot shorten all periods.
         order = sorted(self.ranges, key=lambda j: self.ranges[j].longest)

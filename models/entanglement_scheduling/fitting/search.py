@@ -20,6 +20,8 @@ FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400
 """Further rounds on each of the two best menus."""
 MAX_FITTED = 400
 """Demands times menus of a stage; the first menu is always tried."""
+REFINEMENT, MAX_REFINED = 10, 12
+"""Factor by which a last stage shortens the slot, and the demands up to which it runs."""
 
 
 class Timing(NamedTuple):
@@ -46,8 +48,7 @@ class _Trials:
             search.improve(rounds)
         finally:
             search = search or AdmissionSearch(menus.view, options)
-            # In a tie, the exact search should have candidates for as many demands as possible.
-            self.best = max(self.best, search, key=lambda own: (own.score, len(own.options)))
+            self.best = max(self.best, search, key=lambda own: own.rank)
         return search
 
     def run_menus(self, menus: Menus) -> None:
@@ -66,7 +67,7 @@ class _Trials:
             ]
         for leader in nlargest(2, searches, key=lambda own: own.score):
             leader.improve(min(FINAL_ROUNDS_PER_DEMAND * count, MAX_FINAL_ROUNDS))
-            self.best = max(self.best, leader, key=lambda own: own.score)
+            self.best = max(self.best, *searches, key=lambda own: own.rank)
 
 
 def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
@@ -98,6 +99,13 @@ def fitted_timing(instance: Fields) -> Timing:
             if widened.samples > simple.samples:
                 trials.run_menus(widened)
             is_wide = True  # The exact search may gain from candidates that this one did not use.
+            if len(trials.best.placed) < len(widened.ranges) <= MAX_REFINED:
+                # Where a node is nearly full, rounding to slots can cost a demand.
+                fine = Menus(wide, widened.ranges, REFINEMENT)
+                coarse = trials.best
+                if fine.view.slot < widened.view.slot:
+                    trials.run_menus(fine)
+                trials.best = max(coarse, trials.best, key=lambda own: own.score)
         is_complete = True
     best = trials.best
     chosen = best.view.instance._with_periods(best.periods())

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Any, NamedTuple
 
 from planner.models.base.quantities import DURATION
@@ -30,6 +30,9 @@ RATE_MARGIN = 1.01
 """A stated target must also hold at this multiple of its rate, as other demands change the slot."""
 SLOW_SHARE = 0.25
 """Share of the highest rate at which a fidelity is stated if both targets must fall."""
+WITH_DEJMPS = "protocols.distillation=[bbpssw, dejmps]"
+MAX_THOROUGH = 500
+"""Demands times links up to which what-if analyses search for detours and distillation."""
 
 
 class Attainable(NamedTuple):
@@ -38,6 +41,11 @@ class Attainable(NamedTuple):
     rate: float
     fidelity: float
     override: str
+
+
+def is_thorough(view: View) -> bool:
+    """Return whether each rejection can be analysed in full; on a backbone that takes minutes."""
+    return not view.is_fitted or len(view.demands) * len(view.network.ends) <= MAX_THOROUGH
 
 
 def _is_served(
@@ -133,31 +141,40 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
         _unprepared(view, demand),
         (demand.requested_rate, demand.ends_and_fidelity[2]),
     )
+    if not is_thorough(view):
+        simple = {"routes": 1, "reservation_routes": None, "distillation": ()}
+        instance = instance._with_chosen("protocols", **simple)
     modes = {"": instance}
     if not instance._against_reservations():
         other = "timetable" if instance.mode == "reservations" else "reservations"
         modes[f"mode={other}"] = instance._with_fields(mode=other)
+    if view.is_fitted and instance.protocols.distillation == ("bbpssw",):
+        both = instance._with_chosen("protocols", distillation=("bbpssw", "dejmps"))
+        modes[WITH_DEJMPS] = both
     if _is_served(view, demand, instance, *targets):
         return [Attainable(*targets, "")]
     found: list[Attainable] = []
     for override, changed in modes.items():
+        if override == WITH_DEJMPS and any(each.fidelity == targets[1] for each in found):
+            continue  # The fidelity is not the obstacle.
         is_enough = override and _is_served(view, demand, changed, *targets)
         for rate, lower in [targets] if is_enough else _lower_targets(view, demand, changed):
             if not any(each.rate >= rate and each.fidelity >= lower for each in found):
                 found.append(Attainable(rate, lower, override))
-    for override, changed in _other_settings(instance):
-        if _is_served(view, demand, changed, *targets):
-            return [*found, Attainable(*targets, override)]
-    return found
+    fixes = (
+        text for text, own in _other_settings(instance) if _is_served(view, demand, own, *targets)
+    )
+    return found + [Attainable(*targets, override) for override in islice(fixes, 1)]
 
 
 def in_words(view: View, found: list[Attainable]) -> str:
     """Return `alone, it can get 19.3 Hz at fidelity 0.85 in a timetable`, without a full stop."""
+    alone = "alone" if is_thorough(view) else "alone and by swaps on its shortest route"
     if not found:
-        return "even alone, it gets no entangled pairs at a useful rate"
+        return f"{alone}, it gets no entangled pairs at a useful rate"
     mode = "by reservations" if view.instance.mode == "reservations" else "in a timetable"
     offers = []
     for override, group in groupby(found, key=lambda each: each.override):
         targets = " or ".join(f"{each.rate:g} Hz at fidelity {each.fidelity:g}" for each in group)
         offers.append(f"{targets} with `--set '{override}'`" if override else f"{targets} {mode}")
-    return f"alone, it can get {', or '.join(offers)}"
+    return f"{alone}, it can get {', or '.join(offers)}"

@@ -7,6 +7,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
+from planner.models.entanglement_scheduling.evaluation.shortfalls import link_name
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
 from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
@@ -18,6 +19,7 @@ from planner.models.entanglement_scheduling.reservations.candidates import (
 from planner.models.entanglement_scheduling.view import View
 
 NAMED_RIVALS = 3
+CUT_SHORT = "the search ended before it tried detours and distillation; allow it more time"
 
 
 class Contention(NamedTuple):
@@ -26,6 +28,8 @@ class Contention(NamedTuple):
     pool: int
     utilisation: float
     rivals: list[int]
+    has_capacity: bool
+    """Whether the rejected demand would fit on average."""
 
 
 def mean_use(view: View, plan: EntanglementPlan | ReservationPlan) -> FloatArray:
@@ -55,7 +59,19 @@ def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Content
     load = min(loads, key=np.max)
     pool = int(load.argmax())
     rivals = [j for j in np.argsort(-use[:, pool], kind="stable").tolist() if use[j, pool]]
-    return Contention(pool, used[pool] / size[pool], rivals if load[pool] else [])
+    return Contention(pool, used[pool] / size[pool], rivals if load[pool] else [], load[pool] <= 1)
+
+
+def _limit(view: View, path: tuple[int, ...], found: list[Attainable], demand: int) -> str:
+    """Return a clause on an unfinished search, or on the slowest link if the rate is the limit."""
+    instance = view.instance
+    is_final = instance.protocols.widened or instance._is_written("limits.periods")
+    if view.is_fitted and instance.limits.periods and not is_final:
+        return f"; {CUT_SHORT}"
+    if any(each.rate == view.demands[demand].requested_rate for each in found):
+        return ""
+    rate, link = min((max(each.rate for each in view.network.settings[k]), k) for k in path)
+    return f"; the link {link_name(view, link)} generates {float(f'{rate:.3g}'):g} Hz per qubit"
 
 
 def cause_of(view: View, use: FloatArray, demand: int) -> str:
@@ -71,10 +87,10 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         if stuck and not found:
             return f"a swap needs two qubits, and {network.names[stuck[0]]} has one"
         if found != [Attainable(spec.requested_rate, fidelity, "")]:
-            return in_words(view, found)
+            return in_words(view, found) + _limit(view, paths[0], found, demand)
         # It needs a period that does not suit the other demands.
         needs = [np.where(np.isin(range(len(view.pools)), 2 * nodes), 1e-9, 0)]
-    pool, utilisation, rivals = _contention(view, use, needs)
+    pool, utilisation, rivals, has_capacity = _contention(view, use, needs)
     if network.spare and use.any() and not pool % 2:
         return "competes with all admitted demands for `topology.qubit_budget`"
     if not rivals:
@@ -85,4 +101,7 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         int(view.capacity[pool]), "storage qubit" if pool % 2 else "communication qubit"
     )
     node = network.names[pool // 2]
-    return f"competes with {names}{more} for the {qubits} of {node}, {100 * utilisation:.0f} % busy"
+    busy = f"{100 * utilisation:.0f} % busy"
+    if has_capacity and view.instance.mode != "reservations":
+        busy += "; no gaps were found that are long enough along its whole route"
+    return f"competes with {names}{more} for the {qubits} of {node}, {busy}"

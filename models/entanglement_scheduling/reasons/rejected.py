@@ -7,6 +7,7 @@ are each tested by first-fit insertion into the free slots.
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 
@@ -32,6 +33,8 @@ from planner.models.entanglement_scheduling.rates.lane_periods import (
 )
 from planner.models.entanglement_scheduling.rates.period_search import reference_for
 from planner.models.entanglement_scheduling.rates.periods import divisors_of, rate_to_request
+from planner.models.entanglement_scheduling.reasons.alone import is_thorough
+from planner.models.entanglement_scheduling.reasons.causes import cause_of, mean_use
 from planner.models.entanglement_scheduling.reasons.relaxations import (
     highest_rate,
     longer_periods,
@@ -176,13 +179,13 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     rows = parse_plan(view, plan).rows
     if rows is None or len(view.capacity) * view.hyperperiod > MAX_TABLE_CELLS:
         return []
+    rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
     held, fixed = occupation(view, rows), view
     if budget := view.instance.topology.qubit_budget:
         # As if the allocation were given, with the unused qubits shared out in proportion.
         used = with_allocation(view, rows).network.communication
         fixed = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
     free, oracle = fixed.capacity[:, None] - held, ConflictOracle(fixed)
-    rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
     analysed = [_analyse_rejection(fixed, oracle, free, demand) for demand in rejected]
     return [_with_budget(view, held, rejection) for rejection in analysed] if budget else analysed
 
@@ -201,6 +204,17 @@ def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
 
 def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
     """Return why each demand was not admitted, in words."""
+    if not is_thorough(view):
+        use, rejected = mean_use(view, plan), np.setdiff1d(range(len(view.demands)), plan.demand)
+        reason = partial(Reason, code="demand-rejected")
+        return [
+            reason(
+                constraint=view.demands[j].field,
+                where=view.described(j),
+                message=f"{cause_of(view, use, j)}.",
+            )
+            for j in rejected.tolist()
+        ]
     return [
         Reason(
             code="demand-rejected",

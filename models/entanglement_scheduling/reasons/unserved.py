@@ -122,6 +122,11 @@ def _slow_link(view: View, demand: DemandSpec) -> str:
 
 def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
     """Return what a demand for delivered pairs can get instead, and what else to change."""
+    if is_served_under(view, demand, view.instance.protocols):
+        return (
+            "It can be served alone, but the search found no period for it beside the others. "
+            "If a time limit ended the search, raise that."
+        )
     more = "raise `topology.qubit_budget`" if view.network.spare else "add qubits"
     fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more}"
     if demand.request.confidence is not None:
@@ -148,5 +153,4 @@ def helpful_rules(view: View, demand: DemandSpec) -> list[str]:
     rules = view.instance.protocols
     serve = is_served_under if view.counts_pairs else View.candidates_for
     more = (*more_protocols(rules), *more_distillation(rules))
-    helpful = [text for text, other in more if serve(view, demand, other)]
-    return [] if helpful and serve(view, demand, rules) else helpful
+    return [text for text, other in more if serve(view, demand, other)]

@@ -16,6 +16,8 @@
 - {set: {hardware.swap_success: 0.5}, objective: falls, slow: true}
 - {set: {hardware.swap: 100 ms}, objective: falls, slow: true}
 - {set: {hardware.slot: 50 ms}, objective: falls}
+- {set: {hardware.link_success: uniform}, objective: same, limited_by: {topology.length: 14 km}, slow: true}
+- {set: {hardware.link_success: fitted}, objective: same, limited_by: {topology.length: 14 km, hardware.link_success: 0.85}, slow: true}
 - {set: {hardware.link_success: 0.1}, objective: falls, slow: true}
 - {set: {'workload.demands[6].rate': 2 Hz}, objective: falls, slow: true}
 - {set: {'workload.demands[0].min_fidelity': 0.99}, objective: falls, slow: true}

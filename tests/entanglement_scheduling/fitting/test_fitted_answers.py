@@ -135,6 +135,29 @@ def test_the_first_timetable_keeps_every_limit(overrides):
     assert not result.violations
 
 
+@pytest.mark.exhaustive
+def test_a_finer_slot_fills_a_hub_to_the_last_per_cent():
+    data = star(("ab", 17, 0.85), ("cd", 11, 0.85), ("ac", 7, 0.88), ("bd", 23, 0.8))
+    link = {"fidelity": 0.96, "rate": "300 Hz"}
+    data["hardware"] = {"capabilities": [link], "storage_time": "200 ms"}
+    assert pl.solve(data).value == 58
+
+
+@pytest.mark.exhaustive
+def test_a_search_that_ended_early_is_not_blamed_on_the_hardware():
+    """Only distillation reaches this fidelity."""
+    prepared = pl.load(star((("a", "hub"), 1, 0.955)), overrides=["hardware.storage_time=100 s"])
+    result = first_timetable(prepared._prepared(lambda: True))
+    assert "can be served alone" in row(result, "why not")
+    assert "time limit" in pl.explain(result).reasons[0].message
+
+
+@pytest.mark.exhaustive
+def test_explain_gives_one_cause_for_each_rejection_on_a_backbone():
+    result = first_timetable(pl.load(BACKBONE)._prepared(lambda: True))
+    assert len(pl.explain(result).reasons) == 20 - result.value
+
+
 def test_fitting_is_refused_where_rates_count_attempts():
     with pytest.raises(pl.InputError, match="fitting-unsupported"):
         pl.load(TEMPLATE, overrides=["hardware.link_success=fitted", "protocols.fidelity=ideal"])

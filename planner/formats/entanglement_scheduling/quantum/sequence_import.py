@@ -115,7 +115,10 @@ def read(source: Path, options: Options) -> InstanceData:
     if unusable := sorted(f"{each.a}-{each.b}" for each in set(listed) - set(links)):
         notes.append(f"Links that generate (almost) no pairs are left out: {', '.join(unusable)}.")
     if "mode" not in options:
-        log.warning("This file plans a timetable. `--option mode=auto` also tries reservations.")
+        log.warning(
+            "This file plans a timetable. To try reservations too, import with "
+            "`--option mode=auto`, or run `planner solve FILE --set mode=auto`."
+        )
     return InstanceData(values, header=notes, comments=_COMMENTS)
 
 
