@@ -10,8 +10,9 @@ from statistics import fmean
 import pytest
 
 import planner as pl
+from benchmarks import _stock_sequence as stock
 from benchmarks.driver import ROOT
-from benchmarks.quantum_simulation import plain, simulate
+from benchmarks.quantum_simulation import draw, in_stock, plain, simulate
 
 with warnings.catch_warnings(action="ignore"):  # Its docstrings have invalid escapes.
     pytest.importorskip("sequence.entanglement_management.swapping.swapping_bds")
@@ -84,6 +85,22 @@ def test_plans_are_carried_out(case, path, record_figures):
         planned_fidelity=fmean(result.metrics["fidelity_decohered"]),
         measured_fidelity=fmean(each.fidelity for each in ours),
     )
+
+
+@pytest.mark.parametrize("seed", range(2000, 2020, 2))
+def test_fitted_timetables(seed):
+    """Half of the networks have one communication qubit, so that pairs wait in storage."""
+    single = ["topology.communication_qubits=1", "topology.storage_qubits=2"] if seed % 4 else []
+    outcomes = simulate(pl.solve(draw(seed), overrides=["mode=timetable", *single]), 0.3, seed)
+    errors = [each.standard_errors("planned_rate") for each in outcomes]
+    deviation = min(each.fidelity - each.demand["planned_fidelity"] for each in outcomes)
+    assert max(map(abs, errors)) < 3
+    assert deviation > -0.01
+
+
+def test_the_unchanged_simulator_serves_an_imported_campus():
+    outcomes = in_stock(*stock.campus(), stock.planned(*stock.campus()))
+    assert [each.is_served for each in outcomes] == [True] * 3
 
 
 @pytest.mark.parametrize("scheme", ["bbpssw", "dejmps"])

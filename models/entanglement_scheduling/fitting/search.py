@@ -69,6 +69,16 @@ class _Trials:
             leader.improve(min(FINAL_ROUNDS_PER_DEMAND * count, MAX_FINAL_ROUNDS))
             self.best = max(self.best, *searches, key=lambda own: own.rank)
 
+    def refine(self, menus: Menus) -> None:
+        """Win back what rounding costs on full nodes: in a shorter slot, or else by more rounds."""
+        before = self.best
+        if menus.view.slot < before.view.slot:
+            self.run_menus(menus)
+        else:
+            for base in BASES:
+                self.run(menus, base, 2 * MAX_FINAL_ROUNDS)
+        self.best = max(before, self.best, key=lambda own: own.score)
+
 
 def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
     """Yield ever more of the demands, so that a deadline in their survey leaves a timetable."""
@@ -100,12 +110,7 @@ def fitted_timing(instance: Fields) -> Timing:
                 trials.run_menus(widened)
             is_wide = True  # The exact search may gain from candidates that this one did not use.
             if len(trials.best.placed) < len(widened.ranges) <= MAX_REFINED:
-                # Where a node is nearly full, rounding to slots can cost a demand.
-                fine = Menus(wide, widened.ranges, REFINEMENT)
-                coarse = trials.best
-                if fine.view.slot < widened.view.slot:
-                    trials.run_menus(fine)
-                trials.best = max(coarse, trials.best, key=lambda own: own.score)
+                trials.refine(Menus(wide, widened.ranges, REFINEMENT))
         is_complete = True
     best = trials.best
     chosen = best.view.instance._with_periods(best.periods())
