@@ -42,8 +42,8 @@ from planner.results.instance import instance_of
 from planner.results.result import Result
 
 MOST_LANES = 24
-WINDOW = 200
-"""Slots of a chart."""
+WINDOW, WINDOW_PROTOCOLS = 200, 12
+"""Slots of a chart; in the short slots of a fitted timetable, at least this many protocols."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
@@ -86,7 +86,8 @@ def _map(view: View, plan: Plan) -> Picture:
 def _schedule(instance: EntanglementScheduling, plan: EntanglementPlan, rows: Timetable) -> Picture:
     view = with_allocation(instance.view, rows)
     held, slots = occupation(view, rows), view.hyperperiod
-    total, width = held.sum(axis=0), min(WINDOW, slots)
+    typical = int(np.median(rows.length)) if view.is_fitted else 0
+    total, width = held.sum(axis=0), min(max(WINDOW, WINDOW_PROTOCOLS * typical), slots)
     begin = int(np.convolve(total, np.ones(width), "valid").argmax())
     share = held / np.maximum(view.capacity, 1)[:, None]
     mean, bars = share.mean(axis=1), None
