@@ -72,11 +72,10 @@ class _Trials:
     def refine(self, menus: Menus) -> None:
         """Win back what rounding costs on full nodes: in a shorter slot, or else by more rounds."""
         before = self.best
-        if menus.view.slot < before.view.slot:
-            self.run_menus(menus)
-        else:
-            for base in BASES:
-                self.run(menus, base, 2 * MAX_FINAL_ROUNDS)
+        is_finer = menus.view.slot < before.view.slot
+        rounds = ROUNDS_PER_DEMAND * len(menus.ranges) if is_finer else 2 * MAX_FINAL_ROUNDS
+        for base in BASES:
+            self.run(menus, base, rounds)
         self.best = max(before, self.best, key=lambda own: own.score)
 
 
