@@ -40,10 +40,12 @@ def question(view: View) -> Iterator[tuple[str, str]]:
     error = marked(f"{hardware.swap_error:g}", "hardware.swap_error")
     yield "noise", f"coherence time {coherence}; swap success {success}, error {error}"
     generation = f"link success {hardware.link_success or 'after the mean wait'}"
+    generation = "generations fitted to periods" if view.is_fitted else generation
     generation = marked(generation, "hardware.link_success")
     most = instance.protocols.routes
-    if instance.mode == "reservations":
+    if instance.mode == "reservations" or view.is_fitted:
         most = instance.protocols.reservation_routes or most
+    if instance.mode == "reservations":
         yield "fidelity", "a mean; give SeQUeNCe's RequestApp a low target, or it can stall"
         yield "timing", f"standing reservations on communication qubits, swap {duration('swap')}"
     else:
@@ -97,7 +99,7 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
         return
     if all(link.capabilities or hardware.capabilities for link in graph.links):
         paths = ["hardware.links", "hardware.single_click"]
-        if not instance._allows_reservations:  # Their messages take time.
+        if not (instance._allows_reservations or instance._is_fitted):  # Their signals take time.
             paths.insert(0, "topology.length")
             # Where links form a cycle, their own lengths still select the routes.
             paths += ["topology.links[*].length"] if len(graph.links) < len(graph.nodes) else []

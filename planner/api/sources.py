@@ -122,7 +122,15 @@ def prepared_with_plan(source: PlanSource, instance: Instance) -> tuple[Instance
         source = stored.parse(Result)
     if isinstance(source, Result) and source.problem == instance.problem:
         instance = instance._prepared_as(source.instance.data)
-    return instance, plan_of(source, instance)
+    plan = plan_of(source, instance)
+    others, defects = list(instance._other_preparations(plan)), []
+    for each in [instance, *others] if others else ():
+        evaluation = problem_of(instance).model_package().evaluate(each, plan)
+        if not evaluation.violations:
+            return each, plan
+        # A malformed plan has no metrics, and only some of its violations.
+        defects.append((not evaluation.metrics, len(evaluation.violations)))
+    return [instance, *others][defects.index(min(defects))] if others else instance, plan
 
 
 def plan_of(source: PlanSource, instance: Instance) -> Plan:

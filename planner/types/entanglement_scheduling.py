@@ -120,6 +120,7 @@ else:
             a: str | int,
             b: str | int,
             length: _input.Quantity | None = ...,
+            delay: _input.Quantity | None = ...,
             capabilities: _abc.Sequence[_Capability | _input.Fields] | _input.Array | None = ...,
         ) -> None: ...
 
@@ -172,7 +173,7 @@ else:
             links: _typing.Literal["nv", "single_click"] = ...,
             nv_profile: _LinkProfile | _input.Fields | None = ...,
             single_click: _SingleClick | _input.Fields = ...,
-            link_success: float | str | _typing.Literal["auto"] | None = ...,
+            link_success: float | str | _typing.Literal["auto", "fitted", "uniform"] | None = ...,
         ) -> None: ...
 
     class LinkProfile(_LinkProfile):
@@ -212,6 +213,7 @@ else:
             distillation: _abc.Sequence[_typing.Literal["bbpssw", "dejmps", "epl"]] | _input.Array = ...,
             routes: int | _typing.Literal["auto"] = ...,
             reservation_routes: _typing.Literal["auto"] | None = ...,
+            widened: bool = ...,
             most: int = ...,
             fidelity: _typing.Literal["ideal", "decohered"] = ...,
         ) -> None: ...

@@ -204,7 +204,12 @@ METHODS = (
 
 
 def variants(instance: EntanglementScheduling, method: str) -> dict[str, EntanglementScheduling]:
-    """Return the modes that a method plans under `mode: auto`; none if that is a timetable."""
+    """Return the modes that a method plans, each with the timing that the method needs."""
+    if method in ("published", "operations") and instance._is_fitted:
+        # They build their own protocols, from generations of one length per link setting.
+        return {"timetable": instance._with_uniform_timing()}
+    if method == "strict" and instance._is_fitted:
+        return {"timetable": instance._for_strict_starts()}
     if instance.mode != "auto" or not instance._allows_reservations:
         return {}
     reserved = {"reservations": instance._with_fields(mode="reservations")}

@@ -7,6 +7,7 @@ are each tested by first-fit insertion into the free slots.
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 
@@ -21,6 +22,7 @@ from planner.models.entanglement_scheduling.evaluation.free_slots import find_st
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.timetable import occupation
+from planner.models.entanglement_scheduling.fitting.options import options_of
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.network import apportion
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
@@ -30,10 +32,10 @@ from planner.models.entanglement_scheduling.rates.lane_periods import (
     choose_periods,
 )
 from planner.models.entanglement_scheduling.rates.period_search import reference_for
-from planner.models.entanglement_scheduling.rates.periods import rate_to_request
+from planner.models.entanglement_scheduling.rates.periods import divisors_of, rate_to_request
+from planner.models.entanglement_scheduling.reasons.alone import is_thorough
+from planner.models.entanglement_scheduling.reasons.causes import cause_of, mean_use
 from planner.models.entanglement_scheduling.reasons.relaxations import (
-    divisors_of,
-    helpful_link_success,
     highest_rate,
     longer_periods,
     lower_fidelities,
@@ -72,14 +74,15 @@ class InsertionProbe:
         )
         return any(starts is not None for starts in attempts)
 
-    def admits(
-        self, demand: DemandSpec, rules: Protocols | None = None, view: View | None = None
-    ) -> bool:
-        """Return whether the demand would fit if it, the rules or the links were changed."""
-        view = view or self.view
+    def admits(self, demand: DemandSpec, rules: Protocols | None = None) -> bool:
+        """Return whether the demand would fit if it or the rules were changed."""
+        view = self.view
         rules = rules or view.instance.protocols
         if view.is_rigid:
             return self.fits(view.shapes[view.demands.index(self.spec)], demand.period)
+        if view.is_fitted:
+            options = options_of(view.network, demand, rules, divisors_of(view.hyperperiod))
+            return any(self.fits([own.shape.with_lanes(own.lanes)], own.period) for own in options)
         if view.counts_pairs:
             # As in a new solve, the period follows from the demand.
             if (reference := reference_for(view, demand, rules)) is None:
@@ -123,15 +126,12 @@ class InsertionProbe:
         return None
 
     def helpful_settings(self) -> tuple[str, ...]:
-        """Return, as text, settings of `protocols` and `hardware` that each admit the demand."""
+        """Return, as text, settings of `protocols` that each admit the demand."""
         view, demand = self.view, self.spec
         if view.is_rigid:
             return ()
         more = more_protocols(view.instance.protocols)
-        return (
-            *(text for text, rules in more if self.admits(demand, rules)),
-            *helpful_link_success(view, lambda other: self.admits(demand, view=other)),
-        )
+        return tuple(text for text, rules in more if self.admits(demand, rules))
 
 
 REASONS = {
@@ -167,7 +167,7 @@ class Rejection:
     qubit: int | None = None
     """A pool in which one more qubit would admit it."""
     rules: tuple[str, ...] = ()
-    """Settings of `protocols` and `hardware` that would each admit it."""
+    """Settings of `protocols` and `topology` that would each admit it."""
     message: str = ""
 
 
@@ -179,13 +179,13 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     rows = parse_plan(view, plan).rows
     if rows is None or len(view.capacity) * view.hyperperiod > MAX_TABLE_CELLS:
         return []
+    rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
     held, fixed = occupation(view, rows), view
     if budget := view.instance.topology.qubit_budget:
         # As if the allocation were given, with the unused qubits shared out in proportion.
         used = with_allocation(view, rows).network.communication
         fixed = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
     free, oracle = fixed.capacity[:, None] - held, ConflictOracle(fixed)
-    rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
     analysed = [_analyse_rejection(fixed, oracle, free, demand) for demand in rejected]
     return [_with_budget(view, held, rejection) for rejection in analysed] if budget else analysed
 
@@ -204,6 +204,17 @@ def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
 
 def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
     """Return why each demand was not admitted, in words."""
+    if not is_thorough(view):
+        use, rejected = mean_use(view, plan), np.setdiff1d(range(len(view.demands)), plan.demand)
+        reason = partial(Reason, code="demand-rejected")
+        return [
+            reason(
+                constraint=view.demands[j].field,
+                where=view.described(j),
+                message=f"{cause_of(view, use, j)}.",
+            )
+            for j in rejected.tolist()
+        ]
     return [
         Reason(
             code="demand-rejected",
