@@ -3,12 +3,7 @@
 from planner.models.base.defaults import Default
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.link_settings import TELECOM_LOSS
-from planner.models.entanglement_scheduling.timing import (
-    FINE_RESOLUTION,
-    MAX_DEMANDS,
-    derived_slot,
-    is_tunable,
-)
+from planner.models.entanglement_scheduling.timing import FINE_RESOLUTION, MAX_DEMANDS, derived_slot
 
 SWAP_TIME = 1e-3
 """Seconds for gates, readout and signalling in a metropolitan network."""
@@ -44,7 +39,7 @@ def _reservation_routes(instance: Fields) -> str | None:
 
 
 def _fine_slot(instance: Fields) -> float | None:
-    is_free = "slot" not in instance.hardware.model_fields_set and is_tunable(instance.corrected())
+    is_free = "slot" not in instance.hardware.model_fields_set and instance.corrected()._is_tunable
     return derived_slot(instance, FINE_RESOLUTION) if is_free else None
 
 
@@ -113,7 +108,7 @@ DEFAULTS = (
     ),
     Default(
         path="hardware.link_success",
-        value=lambda instance: "auto" if is_tunable(instance.corrected()) else None,
+        value=lambda instance: "auto" if instance.corrected()._is_tunable else None,
         meaning="generations that suit the routes and memories",
         matters=_never,
     ),

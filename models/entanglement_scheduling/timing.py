@@ -58,11 +58,6 @@ def has_free_slot(instance: Fields) -> bool:
     return is_default and instance.objective != "latency"
 
 
-def is_tunable(instance: Fields) -> bool:
-    """Return whether the demands are independent of the timing, so that trials are comparable."""
-    return isinstance(instance.workload, Demands) and instance.limits.rates == "delivered"
-
-
 def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
     """Return the hardware fields and periods with which first fit admits most without distillation.
 
@@ -76,7 +71,7 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
         trials += [{"link_success": success, "slot": fine} for success in FINE_SUCCESSES]
     ranks, periods, swap_only = {}, {}, _without_distillation(instance)
     with suppress(StoppedError):
-        for number, settings in enumerate(trials if is_tunable(instance) else ()):
+        for number, settings in enumerate(trials if instance._is_tunable else ()):
             score, periods[number] = _trial(swap_only, **settings)
             # More slots make the search slower, so the fine slot loses a tie in value.
             ranks[number] = (score.mandatory, score.value, "slot" not in settings, score)

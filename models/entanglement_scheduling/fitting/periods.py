@@ -99,10 +99,8 @@ class Menus:
         order = sorted(self.ranges, key=lambda j: self.ranges[j].longest)
         value = demand_values(self.view)[order].cumsum()
         periods = [self.ranges[j].longest for j in order] or [slot]
-        self.fastest, self.fast = (
-            periods[0],
-            periods[np.searchsorted(value, value.max(initial=0) / 4)],
-        )
+        self.fastest = periods[0]
+        self.fast = periods[np.searchsorted(value, value.max(initial=0) / 4)]
 
     def own_base(self, demand: int) -> int:
         """Return a base whose menu comes within 1 % of a demand's safest period."""

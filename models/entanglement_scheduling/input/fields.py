@@ -109,9 +109,13 @@ class Fields(Instance):
         return self.mode in ("auto", "reservations") and not self._against_reservations()
 
     @property
+    def _is_tunable(self) -> bool:
+        """Whether timings can be compared by trials; random demands depend on the generations."""
+        return self.workload.kind == "demands" and self.limits.rates == "delivered"
+
+    @property
     def _allows_fitting(self) -> bool:
-        is_listed = self.workload.kind == "demands"  # Random demands depend on the generations.
-        return is_listed and self.limits.rates == "delivered" and "pareto" in self.protocols.schemes
+        return self._is_tunable and "pareto" in self.protocols.schemes
 
     @property
     def _is_fitted(self) -> bool:

@@ -99,16 +99,12 @@ def _other_settings(instance: Fields) -> Iterator[tuple[str, Fields]]:
         yield "limits.periods=null", instance._with_chosen("limits", periods=None)
         return
     if not instance._is_fitted:
-        yield (
-            "hardware.link_success=fitted",
-            instance._with_chosen("hardware", link_success="fitted"),
-        )
+        fitted = instance._with_chosen("hardware", link_success="fitted")
+        yield "hardware.link_success=fitted", fitted
     slot = derived_slot(instance, FINE_RESOLUTION)
     if slot < instance.hardware.slot and not instance.hardware.fine_slot:
-        yield (
-            f"hardware.slot={readable(slot, DURATION)}",
-            instance._with_chosen("hardware", slot=slot),
-        )
+        finer = instance._with_chosen("hardware", slot=slot)
+        yield f"hardware.slot={readable(slot, DURATION)}", finer
 
 
 def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[tuple[float, float]]:
@@ -137,10 +133,8 @@ def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[tup
 
 def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
     """Return a demand's own targets if it is served alone, or else the nearest changes."""
-    instance, targets = (
-        _unprepared(view, demand),
-        (demand.requested_rate, demand.ends_and_fidelity[2]),
-    )
+    instance = _unprepared(view, demand)
+    targets = demand.requested_rate, demand.ends_and_fidelity[2]
     if not is_thorough(view):
         simple = {"routes": 1, "reservation_routes": None, "distillation": ()}
         instance = instance._with_chosen("protocols", **simple)

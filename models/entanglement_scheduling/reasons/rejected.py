@@ -7,7 +7,6 @@ are each tested by first-fit insertion into the free slots.
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 
 import numpy as np
 
@@ -156,8 +155,8 @@ class Rejection:
     """Share of that pool's qubit-slots that the schedule holds."""
     with_demand: float | None = None
     """The same with the demand, by the protocol that needs least of the pool."""
-    fits: bool
-    """Whether it fits into the free slots as it is."""
+    fits: bool = False
+    """Whether it was found to fit into the free slots as it is."""
     period: int | None = None
     """Shortest of the longer periods tried at which it would fit, in slots."""
     rate: float | None = None
@@ -204,17 +203,12 @@ def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
 
 def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
     """Return why each demand was not admitted, in words."""
-    if not is_thorough(view):
-        use, rejected = mean_use(view, plan), np.setdiff1d(range(len(view.demands)), plan.demand)
-        reason = partial(Reason, code="demand-rejected")
-        return [
-            reason(
-                constraint=view.demands[j].field,
-                where=view.described(j),
-                message=f"{cause_of(view, use, j)}.",
-            )
-            for j in rejected.tolist()
-        ]
+    if is_thorough(view):
+        found = rejections(view, plan)
+    else:
+        use = mean_use(view, plan)
+        rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
+        found = [Rejection(demand=j, message=f"{cause_of(view, use, j)}.") for j in rejected]
     return [
         Reason(
             code="demand-rejected",
@@ -224,7 +218,7 @@ def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
             where=view.described(rejection.demand),
             message=rejection.message,
         )
-        for rejection in rejections(view, plan)
+        for rejection in found
     ]
 
 

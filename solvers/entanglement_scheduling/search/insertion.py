@@ -118,9 +118,8 @@ def greedy_schedule(view: View, jobs: Iterable[Job], should_stop: Callable[[], o
 def warm_start(view: View, *, strict: bool = False) -> Starts:
     """Return the timetable for which the periods were chosen, as far as it is valid in a view."""
     starts: Starts = {}
-    for demand, (protocol, times) in cast(
-        "EntanglementScheduling", view.instance
-    )._warm_start.items():
+    instance = cast("EntanglementScheduling", view.instance)
+    for demand, (protocol, times) in instance._warm_start.items():
         protocols = [candidate.protocol for candidate in view.candidates_of(demand)]
         if protocol in protocols and not (strict and (np.diff(times) != view.period[demand]).any()):
             starts[demand] = protocols.index(protocol), times
