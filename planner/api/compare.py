@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from pydantic import Field
 
 from planner.api.request import AUTO, Request, check_backend, choose_method, find_method, request
-from planner.api.schemes import contender_of, with_scheme
+from planner.api.schemes import contender_of, scheme_of, with_scheme
 from planner.api.solve import solve_loaded
 from planner.api.sources import InstanceSource, instance_of, problem_of
 from planner.catalog import Problem
@@ -270,11 +270,7 @@ def _lineup(problem: Problem, instance: Instance, methods: Sequence[str] | None)
         methods = _able(problem, instance)
         if hook := getattr(problem.solver_package(), "compared", None):
             methods = list(hook(instance, methods))
-    schemes = problem.schemes()
-    return [
-        schemes.get(name) or Contender(name=name, method=name, meaning="")
-        for name in dict.fromkeys(methods)
-    ]
+    return [scheme_of(problem, name) for name in dict.fromkeys(methods)]
 
 
 def _run(contender: Contender, instance: Instance, asked: Request) -> Result:

@@ -11,19 +11,18 @@ from planner.models.base.instance import Instance
 from planner.solvers.contract import Contender
 
 
-def method_of(problem: Problem, name: str) -> str:
-    """Return the method behind a scheme; any other name stands for itself."""
-    scheme = problem.schemes().get(name)
-    return name if scheme is None else scheme.method
+def scheme_of(problem: Problem, name: str) -> Contender:
+    """Return the scheme of a name; any other name stands for the method itself."""
+    return problem.schemes().get(name) or Contender(name=name, method=name, meaning="")
 
 
 def contender_of(instance: Instance, name: str, options: Mapping[str, Any]) -> Contender:
     """Return what a scheme or method stands for on an instance; raises `CapabilityError`."""
     problem = problem_of(instance)
-    if (scheme := problem.schemes().get(name)) is None:
-        return Contender(name=name, method=name, meaning="")
-    contender: Contender = problem.solver_package().contender(instance, scheme, options)
-    return contender
+    scheme = scheme_of(problem, name)
+    if name in problem.schemes():
+        scheme = problem.solver_package().contender(instance, scheme, options)
+    return scheme
 
 
 def with_scheme(instance: Instance, name: str, asked: Request) -> tuple[Instance, str, Request]:

@@ -109,10 +109,8 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     step, busiest = heaviest_step(instance, cast("FlowPlan", result.plan))
     if busiest.all_loads is None:
         return ()
-    links, graph = (
-        _Links(instance, step, busiest.all_loads, is_mean=uses_ecmp(result.plan)),
-        instance.view.network,
-    )
+    links = _Links(instance, step, busiest.all_loads, is_mean=uses_ecmp(result.plan))
+    graph = instance.view.network
     # A plan that breaks limits may have left out flows that no path can carry.
     loads = _loads(links, None if result.method == "ecmp" or result.violations else _hashed(links))
     if graph is not None:

@@ -12,7 +12,7 @@ from typing import Any
 from pydantic_core import PydanticCustomError
 
 from planner.api.request import AUTO, choose_method, find_method
-from planner.api.schemes import contender_of, method_of
+from planner.api.schemes import contender_of, scheme_of
 from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.load import build_instance
@@ -237,7 +237,7 @@ class Study:
         name = case.method
         if name not in self.problem.schemes():
             return None
-        if name != method_of(self.problem, name) or len(self.fields.methods) == 1:
+        if name != scheme_of(self.problem, name).method or len(self.fields.methods) == 1:
             return name
         instance = self._instance_of(case.variant)
         return name if instance is None or contender_of(instance, name, {}).changes else None
@@ -308,7 +308,7 @@ class Study:
         seeds: dict[str, Sequence[int | None]] = {}
         known: set[str] = set()
         for at, name in enumerate(fields.methods):
-            behind = method_of(self.problem, name)
+            behind = scheme_of(self.problem, name).method
             try:
                 named = [] if behind == AUTO else [find_method(self.problem, behind)]
             except InputError as error:

@@ -20,11 +20,7 @@ from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import (
-    MAX_QUEUE_PAIRS,
-    ExplicitPathsPlan,
-    ExplicitPlan,
-)
+from planner.models.flow_splitting.plan import MAX_QUEUE_PAIRS, ExplicitPathsPlan, ExplicitPlan
 from planner.models.flow_splitting.plans.graph_plans import join_steps
 from planner.models.flow_splitting.plans.hashing import all_hashed, link_times, sample_count
 from planner.models.flow_splitting.routes import Routed, Routes
