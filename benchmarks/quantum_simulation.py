@@ -5,7 +5,8 @@ reservations, as is a campus with one far site. Every attempt is simulated, and 
 Plain reservations take SeQUeNCe's routes in the file's order, each with the fewest memories that
 deliver its rate in a pilot run; all of these count as served. A run has about 100 pairs per demand,
 so a rate is known to about 10 %. Our reservations are sized with more caution: the importer takes
-each link's slower direction, and a plan promises 95 % of its prediction.
+each link's slower direction, a plan promises 95 % of its predicted rate, and the predicted fidelity
+can be 0.03 too low.
 
 **Adapted simulator**, as in the export `sequence`. Each seed draws a meshed network of 5 to 8
 routers with 6 demands, gate noise and failing swaps, and 2 to 10 memories per router. Plans use the

@@ -129,7 +129,9 @@ def distilling_protocols(
     chain: Chain, target: Target, schemes: tuple[Scheme, ...]
 ) -> tuple[ChainCandidate, ...]:
     """Return the best protocols that distil, in all lengths at which they reach a target."""
-    trees = _best_trees(_resampled(chain, SCREENING_SLOTS), target, schemes)
+    # Each scheme is also screened alone, so that the trees of another cannot crowd out its own.
+    coarse, choices = _resampled(chain, SCREENING_SLOTS), [schemes, *((own,) for own in schemes)]
+    trees = dict.fromkeys(tree for own in choices for tree in _best_trees(coarse, target, own))
     return tuple(own for tree in trees for own in _reaching(chain, tree, MEAN_WAITS, target))
 
 

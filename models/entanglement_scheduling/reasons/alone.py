@@ -149,9 +149,10 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
         return [Attainable(*targets, "")]
     found: list[Attainable] = []
     for override, changed in modes.items():
-        if override == WITH_DEJMPS and any(each.fidelity == targets[1] for each in found):
-            continue  # The fidelity is not the obstacle.
         is_enough = override and _is_served(view, demand, changed, *targets)
+        has_fidelity = any(each.fidelity == targets[1] for each in found)
+        if override == WITH_DEJMPS and has_fidelity and not is_enough:
+            continue  # A further bisection would take long, and only raise the stated rate.
         for rate, lower in [targets] if is_enough else _lower_targets(view, demand, changed):
             if not any(each.rate >= rate and each.fidelity >= lower for each in found):
                 found.append(Attainable(rate, lower, override))

@@ -247,3 +247,13 @@ def test_an_imported_campus_is_not_slowed_by_its_far_site():
     data = imported(*campus())
     overrides = re.findall(r"`--set (\S+)` does better", pl.solve(data).headline)
     assert pl.solve(data, overrides=overrides).value == 3
+
+
+@pytest.mark.exhaustive
+def test_a_second_distillation_scheme_does_not_displace_the_one_that_serves():
+    data = star((("hub", "a"), 25, 0.95), storage_qubits=4)
+    link = {"fidelity": 0.88, "rate": "1000 Hz"}
+    data["hardware"] = {"capabilities": [link], "storage_time": "3 s"}
+    assert "25 Hz at fidelity 0.95 with `--set 'protocols.dist" in row(pl.solve(data), "why not")
+    for schemes in (["dejmps"], ["bbpssw", "dejmps"]):
+        assert pl.solve(data | {"protocols": {"distillation": schemes}}).value == 25
