@@ -50,6 +50,6 @@ def write_arrays(instance: Instance | None, folder: Path) -> list[Path]:
 
 
 def _npy_bytes(array: np.ndarray) -> bytes:
-    stream = io.BytesIO()
-    np.save(stream, np.ascontiguousarray(array))
-    return stream.getvalue()
+    content = io.BytesIO()
+    np.save(content, np.ascontiguousarray(array))
+    return content.getvalue()
