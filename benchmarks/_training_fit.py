@@ -17,7 +17,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.shipped import family_of
 from planner.models.descriptions.tables import forget_tables
-from planner.models.heterogeneous_training.accuracy import KINDS, features_of, sizes_of
+from planner.models.heterogeneous_training.accuracy import KINDS
 from planner.solvers.heterogeneous_training.calibration import (
     Factor,
     Measurement,
@@ -268,14 +268,10 @@ def refit_pre_training() -> None:
         common[field] = round(unseen[[run.kind == kind for run in runs]].mean(), 3)
     sections: dict[str, dict[str, Any]] = {"common": common}
     for family, (generation, *gpus) in FAMILIES.items():
-        own = [run for run in runs if run.family == family]
-        fused = {x.framework for x in own if x.measurement.instance.view.training.flash_attention}
-        entry = {"gpus": gpus, "measured": _features(own), "frameworks": sorted(fused)}
-        sections[f"gpus.{family}"] = entry
+        sections[f"gpus.{family}"] = {"gpus": gpus}
         sections[f"gpus.{family}.factors"] = product(generation, family)
     for framework in FRAMEWORKS:
         own = [run for run in runs if run.framework == framework]
-        sections[f"frameworks.{framework}"] = {"measured": _features(own)}
         factors = product(framework)
         # Without reserved figures, a framework takes the share of Megatron's logs. The common
         # one would call twelve of Composer's runs too large.
@@ -285,8 +281,6 @@ def refit_pre_training() -> None:
         if sum(run.kind == "fsdp" for run in own) < FEWEST_FSDP_RUNS:
             factors["fsdp_error"] = max(common["dense_error"] / common["fsdp_error"], 1.0)
         sections[f"frameworks.{framework}.factors"] = factors
-    sizes = [sizes_of(run.measurement.simulate(regression.samples[0].start)) for run in runs]
-    sections["largest"] = {name: max(each[name] for each in sizes) for name in sizes[0]}
     top = {"references": REFERENCES, "unmeasured_error": round(unseen_gpu[is_current].mean(), 3)}
     lines = [_HEADER, *assignments(top)]
     for name, values in sections.items():
@@ -301,7 +295,7 @@ def refit_pre_training() -> None:
 def mi250_entry() -> str:
     """Return the table's entry for the MI250, which is fitted on top of the other constants."""
     fit = _mi250.fit()
-    entry = {"gpus": _mi250.GPUS, "measured": [], "frameworks": ["megatron"]}
+    entry = {"gpus": _mi250.GPUS}
     lines = ["", "[gpus.MI250]", *assignments(entry), f'validation = "{fit.validation}"']
     return "\n".join([*lines, "", "[gpus.MI250.factors]", *assignments(fit.factors)]) + "\n"
 
@@ -309,14 +303,8 @@ def mi250_entry() -> str:
 _HEADER = """\
 # Written by `python -m benchmarks training_accuracy --refit`.
 # A constant of `Calibration`, in seconds and bytes, is its common value times the factors of the
-# GPU and of the framework. `measured` lists what their runs had, and `frameworks` those that ran
-# on a GPU with FlashAttention. A GPU with few runs has a `validation`, which results repeat.
+# GPU and of the framework. A GPU with few runs has a `validation`, which results repeat.
 """
-
-
-def _features(runs: list[Run]) -> list[str]:
-    views = ((run.measurement.instance.view, run.measurement.plan) for run in runs)
-    return sorted({feature for view, plan in views for feature in features_of(view, plan)})
 
 
 def assignments(values: dict[str, Any]) -> list[str]:

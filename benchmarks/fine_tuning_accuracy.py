@@ -181,7 +181,7 @@ def refit() -> None:
     factors["moe_error"] = constants["unmeasured_error"] / common["moe_error"]
     families = {family_of(run.instance.clusters[0].gpu, constants) for run, _ in runs}
     heading = f"\n[frameworks.{FRAMEWORK}]"
-    lines = [heading, *assignments({"measured": [], "gpus": sorted(families)})]
+    lines = [heading, *assignments({"gpus": sorted(families)})]
     lines += ["", f"[frameworks.{FRAMEWORK}.factors]", *assignments(factors), ""]
     TABLE.write_text(TABLE.read_text("utf-8").partition(heading)[0] + "\n".join(lines), "utf-8")
     forget_tables()

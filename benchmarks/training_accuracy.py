@@ -22,8 +22,8 @@ from benchmarks._training_fit import (
     summary,
     thinned,
 )
-from benchmarks._training_ranges import MIXED_RUNS, range_table
-from benchmarks.driver import table
+from benchmarks._training_ranges import MIXED_RUNS, USER_RUNS, range_table
+from benchmarks.driver import DATA, table
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.pricing import reserved_bytes
 from planner.models.descriptions.shipped import shipped_table
@@ -49,7 +49,8 @@ def refit() -> None:
 def report(*, quick: bool, repeats: int) -> str:
     """Return the tables; with `quick` only what needs no fit."""
     del repeats  # Nothing is timed.
-    if missing := [path.name for path in (*FILES.values(), MIXED_RUNS) if not path.is_file()]:
+    files = *FILES.values(), MIXED_RUNS, USER_RUNS
+    if missing := [str(path.relative_to(DATA)) for path in files if not path.is_file()]:
         return f"Not run: `PLANNER_DATA` lacks {', '.join(missing)}."
     runs = public_runs()
     played = [run.measurement.simulate() for run in runs]

@@ -1,6 +1,6 @@
-"""Prediction intervals for step times: the narrowest that hold 80 % of the published runs.
+"""Prediction intervals for step times, which should hold 80 % of comparable runs.
 
-`benchmarks/_training_ranges.py` derives the constants. Stored results depend on them.
+`benchmarks/_training_ranges.py` derives the constants and measures their coverage.
 """
 
 import math
@@ -8,17 +8,25 @@ from typing import NamedTuple
 
 from planner.models.base.measures import Measure
 
+COVERAGE = 0.8
 ERRORS_BELOW, ERRORS_ABOVE = 1.40, 1.48
 """The ends of log(measured / predicted), in expected errors, for runs held out of the fit."""
-FASTEST_UNVALIDATED, SLOWEST_UNVALIDATED = 0.98, 1.77
-"""The ends of measured / predicted for runs on mixed clusters, older GPUs and TCP."""
+SLOWEST_UNTUNED = 1.45
+"""The slow end of measured / predicted before a trial. The constants are fitted to tuned
+benchmarks, which most jobs of users do not reach."""
+SLOWEST_ON_SLOW_HARDWARE = 1.77
+"""The same for older GPUs and slow links."""
 MEASURED_ERROR, SCALED_ERROR = 0.015, 0.075
 """The expected errors of a plan that has run, and of one scaled by trials of its model on its
 network; see `benchmarks/training_trials.py`."""
 
+RANGE_ENDS = ("time_ratio_low", "time_ratio_high")
+RANGE_COVERAGE = "time_range_coverage"
+"""Results up to 0.2.0 lack this metric; their ranges described only tuned benchmarks."""
 RANGE_METRICS = {
-    "time_ratio_low": Measure(meaning="Lower end of the 80 % range of measured / predicted time."),
-    "time_ratio_high": Measure(meaning="Upper end of that range; also for durations and costs."),
+    RANGE_ENDS[0]: Measure(meaning="Lower end of the likely range of measured / predicted time."),
+    RANGE_ENDS[1]: Measure(meaning="Upper end of that range; also for durations and costs."),
+    RANGE_COVERAGE: Measure(meaning="Share of comparable runs that this range should hold."),
 }
 
 
@@ -29,13 +37,20 @@ class TimeRange(NamedTuple):
     high: float
 
     @classmethod
-    def of(cls, error: float, *, is_validated: bool = True) -> "TimeRange":
-        """Return the range of a prediction with this expected error."""
-        low, high = math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error)
-        if not is_validated:
-            low, high = FASTEST_UNVALIDATED, max(high, SLOWEST_UNVALIDATED)
-        return cls(low, high)
+    def of(cls, error: float) -> "TimeRange":
+        """Return the range of a prediction that rests on the user's own runs."""
+        return cls(math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error))
+
+    @classmethod
+    def untried(cls, error: float, *, on_slow_hardware: bool = False) -> "TimeRange":
+        """Return the range of a prediction from the shipped constants."""
+        slowest = SLOWEST_ON_SLOW_HARDWARE if on_slow_hardware else SLOWEST_UNTUNED
+        return cls.of(error).including(slowest)
+
+    def including(self, *ratios: float) -> "TimeRange":
+        """Return the range, widened to hold these ratios."""
+        return TimeRange(min([self.low, *ratios]), max([self.high, *ratios]))
 
     def metrics(self) -> dict[str, float]:
         """Return the `RANGE_METRICS`."""
-        return dict(zip(RANGE_METRICS, self, strict=True))
+        return dict(zip(RANGE_METRICS, (*self, COVERAGE), strict=True))

@@ -1,8 +1,7 @@
 """Expected error and likely range of a predicted iteration time.
 
 The constants of cost model 2 are fitted to measured runs. A plan gets the held-out error of its
-kind of run (dense, FSDP or MoE), and a wider range if its GPU, framework, features or sizes lie
-outside those runs.
+kind of run (dense, FSDP or MoE). Its range has a slow end for untuned jobs until a trial has run.
 """
 
 import math
@@ -17,21 +16,23 @@ from planner.models.costs.layout import FSDP
 from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeRange
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
-from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
+from planner.models.descriptions.shipped import SHIPPED, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.imbalance import imbalance_words
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
 from planner.models.heterogeneous_training.machines import Cluster
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.transports import SOCKET
 from planner.models.heterogeneous_training.view import View
 
 WARNINGS = {
     "outside-validated-range": (
-        "The plan differs from all calibration runs, so its likely range is wider.",
-        "a GPU without published runs, Mamba-2 layers, or several kinds of GPU",
-        "Measure a few runs, and fit them with `planner import training-runs`.",
+        "The time of such plans has a larger error, so its likely range is wider.",
+        "TCP between nodes, several PCIe cards, a GPU without bf16, or an offloaded optimizer",
+        "Measure the plan with `planner trials`.",
     ),
     "gpu-partly-validated": (
         "The constants of a GPU rest on a few published runs.",
@@ -68,19 +69,8 @@ HOST_ERROR = 0.6
 """Expected error of the part of a step that waits for PCIe or the host's CPUs."""
 ROUTING_SLOWDOWN = 1.25
 """Time with real over time with balanced routing, where that costs 20 % of the throughput."""
-FEWEST_TOKENS = 1024
-"""Tokens of a tensor group in the smallest measured micro-batch."""
-FEWEST_CONTEXT_TOKENS = 4096
-"""Tokens of a sample on a context rank in the measured run with the fewest."""
 
 _WITHOUT_BF16 = re.compile(r"(nvidia)?(tesla)?(v100|t4)")
-_NEVER_MEASURED = (
-    "sparse_attention",
-    "linear_attention",
-    "mamba",
-    "latent_experts",
-    "full_attention_heads",
-)
 
 
 def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
@@ -106,33 +96,8 @@ def kind_of(model: Transformer, plan: PipelinePlan) -> str:
     return "fsdp" if plan.effective_sharding in FSDP else "dense"
 
 
-def features_of(view: View, plan: PipelinePlan) -> list[str]:
-    """Return the mechanisms of a plan whose speed depends on the GPU and on the framework."""
-    precision = view.training.precision
-    present = {
-        precision: precision != "bf16",
-        "experts": bool(view.transformer.moe_layers),
-        "context parallelism": plan.context > 1,
-    }
-    return [name for name, is_present in present.items() if is_present]
-
-
-def sizes_of(iteration: Iteration) -> dict[str, int]:
-    """Return the degrees and sizes of a plan that are compared with the largest measured ones."""
-    plan = iteration.plan
-    layout = iteration.layouts[0]
-    return {
-        "gpus": sum(layout.stage_gpus for layout in iteration.layouts),
-        "sequence": iteration.view.prices.sequence,
-        "tensor": max(layout.tensor for layout in iteration.layouts),
-        "pipeline": len(plan.stages),
-        "interleave": plan.interleave,
-        "context": plan.context,
-        "expert": plan.expert,
-        "expert_tensor": plan.expert_tensor,
-        "experts_per_gpu": (iteration.view.transformer.experts or 0) // plan.expert,
-        "shard_group": layout.shards if layout.zero_stage >= 2 else 1,
-    }
+def _gpus(iteration: Iteration) -> int:
+    return sum(layout.stage_gpus for layout in iteration.layouts)
 
 
 def _used_clusters(iteration: Iteration) -> list[int]:
@@ -170,7 +135,7 @@ def conditions_of(iteration: Iteration) -> str:
     view, used = iteration.view, _used_clusters(iteration)
     parts = {system_of(view, index) for index in used}
     for index in used:
-        if len(used) > 1 or sizes_of(iteration)["gpus"] > view.network.width[index]:
+        if len(used) > 1 or _gpus(iteration) > view.network.width[index]:
             parts |= {
                 f"{x.protocol} {x.count * x.bandwidth:.3g}" for x in view.clusters[index].nics
             }
@@ -213,25 +178,50 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     """Return the likely range of the real time; `None` if the expected error is unknown."""
     if (error := expected_error(iteration)) is None:
         return None
-    if iteration.is_measured or not unvalidated(iteration):
-        ends = list(TimeRange.of(error))
-        if iteration.is_measured:
-            ends += (run.ratio / iteration.ratio for run in iteration.evidence)
-        if iteration.view.transformer.moe_layers:
-            ends += (ROUTING_SLOWDOWN for run in iteration.evidence if not run.real_routing)
-        return TimeRange(min(ends), max(ends))
-    is_one_cluster = len(_used_clusters(iteration)) == 1
-    if iteration.view.training.uses_trainer and is_one_cluster and not _uses_tcp(iteration):
-        # Unlike in pre-training, many such runs were faster than predicted.
-        return TimeRange.of(max(error, UNFITTED_ERROR))
-    return TimeRange.of(error, is_validated=False)
+    if _has_similar_trial(iteration) or not _with_shipped_constants(iteration):
+        likely = TimeRange.of(error)
+    else:
+        likely = TimeRange.untried(error, on_slow_hardware=any(_slow_hardware(iteration)))
+    if iteration.is_measured:
+        likely = likely.including(*(run.ratio / iteration.ratio for run in iteration.evidence))
+    elif _rests_on_an_outlier(iteration):
+        likely = likely.including(1 / iteration.ratio)
+    if iteration.view.transformer.moe_layers and any(
+        not run.real_routing for run in iteration.evidence
+    ):
+        likely = likely.including(ROUTING_SLOWDOWN)
+    return likely
 
 
-def unvalidated(iteration: Iteration) -> list[str]:
-    """Return what sets a plan apart from all runs behind its constants."""
-    if _has_similar_trial(iteration):
-        return list(_poor_fit(iteration))
-    return list(dict.fromkeys([*_unmeasured_constants(iteration), *_unmeasured_layout(iteration)]))
+def _rests_on_an_outlier(iteration: Iteration) -> bool:
+    """Return whether a time is scaled by one other kind of layout, which ran outside its range.
+
+    The cause, such as a slow link under tensor parallelism, may not affect this plan at all.
+    """
+    view = iteration.view
+    kinds = {Kind.of(view, Degrees.of(run.plan)) for run in iteration.evidence}
+    if len(kinds) != 1 or Kind.of(view, Degrees.of(iteration.plan)) in kinds:
+        return False
+    usual = TimeRange.untried(_error_of_constants(iteration) or 0.0)
+    return not usual.low <= iteration.ratio <= usual.high
+
+
+def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
+    """Yield the conditions of a plan under which predictions miss by more than usual."""
+    yield from _poor_fit(iteration)
+    if _with_shipped_constants(iteration) and not _has_similar_trial(iteration):
+        yield from _unfitted_options(iteration.view)
+        yield from _slow_hardware(iteration)
+
+
+def _slow_hardware(iteration: Iteration) -> Iterator[str]:
+    """Yield the links and GPUs of a plan with which published runs were slowest."""
+    if _uses_tcp(iteration):
+        yield "TCP between nodes"
+    gpus = [iteration.view.clusters[index].gpu for index in _used_clusters(iteration)]
+    if _gpus(iteration) > 1 and any(gpu.link == "pcie" for gpu in gpus):
+        yield "PCIe between GPUs"
+    yield from dict.fromkeys(f"the GPU `{gpu.name}`" for gpu in gpus if lacks_bf16(gpu.name))
 
 
 def _poor_fit(iteration: Iteration) -> Iterator[str]:
@@ -247,25 +237,27 @@ def _with_shipped_constants(iteration: Iteration) -> list[int]:
 
 
 def _uses_tcp(iteration: Iteration) -> bool:
-    """Return whether a plan in one cluster sends between its nodes over sockets."""
-    network, (cluster, *others) = iteration.view.network, _used_clusters(iteration)
-    hop = network.hop((cluster,))
-    if others or hop is None or sizes_of(iteration)["gpus"] <= network.width[cluster]:
-        return False
-    return network.nics[cluster][hop.fabric].protocol == "tcp"
+    """Return whether sockets carry more than the pipeline's sends between clusters."""
+    network, transports = iteration.view.network, iteration.transports
+    for cluster in _used_clusters(iteration):
+        hop = network.hop((cluster,))
+        is_tcp = hop is not None and network.nics[cluster][hop.fabric].protocol == "tcp"
+        if is_tcp and transports.leaves_node(cluster):
+            return True
+    return SOCKET in transports.reductions
 
 
 def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     """Yield what makes the time of a plan under cost model 2 less certain."""
     view = iteration.view
     with_shipped_constants = _with_shipped_constants(iteration)
-    if cases := ", or for ".join(unvalidated(iteration)):
+    if cases := ", and with ".join(_causes_of_larger_errors(iteration)):
         yield PlanWarning(
             code="outside-validated-range",
             field=f"clusters[{with_shipped_constants[0]}].calibration"
             if with_shipped_constants
             else "model",
-            message=f"The time is not validated for {cases}.",
+            message=f"The time is less certain with {cases}.",
         )
     notes = {
         note: cluster
@@ -319,59 +311,3 @@ def _shares_nics(iteration: Iteration, cluster: int) -> bool:
     return (
         crosses_nodes and has_neighbours and nics < width and not view.clusters[cluster].gpu.package
     )
-
-
-def _unmeasured_constants(iteration: Iteration) -> Iterator[str]:
-    """Yield what the runs behind the shipped constants in use did not have."""
-    view = iteration.view
-    table = shipped_table()
-    framework = view.training.effective_framework
-    if not (clusters := _with_shipped_constants(iteration)):
-        return
-    yield from _unfitted_options(view)
-    if _uses_tcp(iteration):
-        yield "TCP between nodes"
-    entries = {f"`framework: {framework}`": table["frameworks"].get(framework)}
-    for cluster in clusters:
-        gpu = view.clusters[cluster].gpu
-        entry = entries[f"the GPU `{gpu.name}`"] = table["gpus"].get(family_of(gpu, table))
-        # How fast a framework's kernels are depends on the GPU that they were written for.
-        is_known = entry is not None and framework in table["frameworks"]
-        if is_known and view.training.uses_trainer:
-            if family_of(gpu, table) not in table["frameworks"][framework]["gpus"]:
-                yield f"`framework: {framework}` on the GPU `{gpu.name}`"
-        elif is_known and view.training.flash_attention and framework not in entry["frameworks"]:
-            yield f"`framework: {framework}` with FlashAttention on the GPU `{gpu.name}`"
-    features = features_of(view, iteration.plan)
-    for name, entry in entries.items():
-        if entry is None:
-            yield name
-        elif missing := [feature for feature in features if feature not in entry["measured"]]:
-            yield f"{' and '.join(missing)} with {name}"
-
-
-def _unmeasured_layout(iteration: Iteration) -> Iterator[str]:
-    """Yield the features and sizes of a plan that no calibration run had."""
-    view = iteration.view
-    plan = iteration.plan
-    features = view.transformer.features
-    yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
-    if _error_of_constants(iteration) is None:
-        return  # The constants were not fitted here, so their range is not known.
-    yield from _poor_fit(iteration)
-    if len(_used_clusters(iteration)) > 1:
-        yield "a job across clusters"
-    if plan.shard_group not in (None, iteration.layouts[0].replicas):
-        yield "hybrid sharding"
-    if iteration.layouts[0].framework == "megatron" and plan.effective_sharding == "gradients":
-        yield "ZeRO-2 in Megatron-FSDP"
-    largest = shipped_table()["largest"]
-    for name, size in sizes_of(iteration).items():
-        if size > largest[name]:
-            yield f"`{name}` above {largest[name]:,}"
-    yield from ["preference tuning"] * bool(view.training.preference)
-    yield from ["samples of unequal length"] * bool(view.training.mean_sequence)
-    if view.sample_tokens * plan.micro_batch < FEWEST_TOKENS * plan.context:
-        yield f"passes of fewer than {FEWEST_TOKENS:,} tokens"
-    elif plan.context > 1 and view.prices.sequence < FEWEST_CONTEXT_TOKENS * plan.context:
-        yield f"CP ranks with fewer than {FEWEST_CONTEXT_TOKENS:,} tokens per sample"

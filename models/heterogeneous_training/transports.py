@@ -41,14 +41,16 @@ class Transports:
         ends = self._ends(a, b)
         return ends[0].nccl_network if len({nic.protocol for nic in ends}) == 1 else SOCKET
 
-    def nics(self, cluster: int) -> dict[tuple[str | None, str], Nic]:
-        """Return the NICs over which a cluster sends, by network and fabric, its own first."""
+    def leaves_node(self, cluster: int) -> bool:
+        """Return whether the stages use more than one NVLink domain of a cluster."""
         gpus = max(
             x.first + x.replicas * tensor for tensor, x in self._parts if x.cluster == cluster
         )
-        is_alone = len(self.members) == 1
-        leaves_node = gpus > self._view.network.width[cluster]
-        peers = [cluster] if is_alone or leaves_node else []
+        return gpus > self._view.network.width[cluster]
+
+    def nics(self, cluster: int) -> dict[tuple[str | None, str], Nic]:
+        """Return the NICs over which a cluster sends, by network and fabric, its own first."""
+        peers = [cluster] if len(self.members) == 1 or self.leaves_node(cluster) else []
         peers += [member for member in self.members if member != cluster]
         return {
             (self._name(cluster, b), x.fabric): x for b in peers for x in self._ends(cluster, b)[:1]

@@ -18,12 +18,7 @@ from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.expansion import gpu_value, quantity
 from planner.models.descriptions.job import Job
-from planner.models.descriptions.shipped import (
-    completed,
-    family_of,
-    shipped_table,
-    validation_notes,
-)
+from planner.models.descriptions.shipped import completed, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import FeatureName
 
@@ -81,10 +76,6 @@ def estimated_batch(
         "caveats": caveats,
     }
     batch["expected_error"] = calibration.moe_error if model.moe_layers else calibration.dense_error
-    constants = shipped_table()
-    fitted = constants["gpus"].get(family_of(pool.gpu, constants), {}).get("frameworks", ())
-    if not (layout.framework in fitted or job.uses_trainer or job.step_time or pool.calibration):
-        batch["unvalidated"] = f"`{layout.framework}` kernels on the GPU `{pool.gpu.name}`"
     return batch, _model_notes(model)
 
 

@@ -79,7 +79,7 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
             metrics["samples_per_second"] = batch.sequences * view.machine.devices / time
         error = metrics["expected_error"] = batch.expected_error if view.is_step else None
         if error is not None:
-            metrics |= TimeRange.of(error, is_validated=not batch.unvalidated).metrics()
+            metrics |= TimeRange.untried(error).metrics()
     return Evaluation(
         objectives=_objectives(view, time, used),
         metrics=metrics,

@@ -11,6 +11,7 @@ from planner.models.base.evaluation import (
     Objective,
     Violation,
 )
+from planner.models.costs.uncertainty import RANGE_METRICS
 from planner.results.assessment import Assessment, is_better, matches
 from planner.results.records import BoundedObjective
 from planner.results.result import Result
@@ -62,6 +63,15 @@ def compare(
     yield from _status(result, assessment)
     yield from _reasons(result, checked)
     yield from _baselines(result, evaluation, assessment)
+
+
+def range_differs(result: Result, evaluation: Evaluation | None, tolerance: float) -> bool:
+    """Return whether the likely range of a time has changed; like a warning, it is only advice."""
+    found = evaluation.metrics if evaluation else {}
+    return any(
+        not _same_metric(result.metrics[name], found[name], tolerance)
+        for name in RANGE_METRICS.keys() & result.metrics.keys() & found.keys()
+    )
 
 
 def mismatch(what: str, field: str, claimed: object, recomputed: object) -> Violation:
@@ -151,7 +161,7 @@ def _metrics(
     """Yield metrics that differ; an older result may lack some that evaluators give now."""
     for name, value in claimed.items():
         if name in found:
-            if not _same_metric(value, found[name], tolerance):
+            if name not in RANGE_METRICS and not _same_metric(value, found[name], tolerance):
                 yield mismatch("metric", f"metrics.{name}", value, found[name])
         elif name not in RUN_METRICS or not _is_count(value):
             where = "unknown to the evaluator"

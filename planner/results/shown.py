@@ -11,7 +11,7 @@ from planner.models.base.measures import Measure, Unit, unit_name
 from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SIZE, Dimension
 from planner.models.base.readable import natural_unit, readable
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.costs.uncertainty import RANGE_METRICS, TimeRange
+from planner.models.costs.uncertainty import RANGE_ENDS, TimeRange
 from planner.results.instance import known_instance
 from planner.results.records import ResultRecord
 
@@ -151,7 +151,7 @@ def expected_error(metrics: Mapping[str, Metric]) -> float | None:
 
 def time_range(metrics: Mapping[str, Any]) -> TimeRange | None:
     """Return the likely range of a predicted time; older results have none."""
-    ends = [metrics.get(name) for name in RANGE_METRICS]
+    ends = [metrics.get(name) for name in RANGE_ENDS]
     return TimeRange._make(ends) if all(isinstance(x, int | float) and x for x in ends) else None
 
 

@@ -8,7 +8,7 @@ from planner.results.wording import status_words
 
 UNDIGESTED_INPUT = "`instance.written`, which earlier versions stored without a digest"
 """An entry of `taken_on_trust` that `--strict` accepts, so that older results keep passing."""
-WARNINGS_DIFFER = "the stored warnings differ from the recomputed ones"
+WARNINGS_DIFFER = "the stored likely range or warnings differ from the recomputed ones"
 
 
 class Verification(Record):
@@ -39,7 +39,7 @@ class Verification(Record):
     warnings: tuple[PlanWarning, ...] = ()
     """The warnings of the plan, as recomputed."""
     warnings_differ: bool = False
-    """Whether the stored warnings differ from these. That refutes nothing."""
+    """Whether the stored warnings or the likely range of a time differ. That refutes nothing."""
     seconds: float = 0.0
     """Wall-clock time of the check."""
     planner: str | None = None

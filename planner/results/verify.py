@@ -14,7 +14,7 @@ from planner.models.base.evaluation import CheckedBound, Evaluation, Violation
 from planner.models.base.instance import Instance, digest
 from planner.results import run_warnings
 from planner.results.assessment import Assessment, assess
-from planner.results.claims import compare, mismatch
+from planner.results.claims import compare, mismatch, range_differs
 from planner.results.document import UNREADABLE, document, read, seal
 from planner.results.instance import reload_instance
 from planner.results.judge import tolerance_of
@@ -120,6 +120,7 @@ def _verify_content(
     warnings_differ = "warnings" in result.model_fields_set and stored != warnings
     result = _completed(result, evaluation, checked, assessment)
     tolerance = tolerance_of(get(result.problem))
+    warnings_differ |= range_differs(result, evaluation, tolerance)
     violations += compare(result, evaluation, checked, assessment, tolerance)
     violations += _unsupported_claims(result, checked)
     return Verification(

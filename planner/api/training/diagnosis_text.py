@@ -269,7 +269,10 @@ def _logged(diagnosis: Diagnosis) -> Iterator[str]:
     if abs(ratio - 1) <= 2 * error_of(current):
         yield "They agree within twice the error: the layout can explain the speed."
     elif ratio > 1:
-        yield "The layout does not explain that: check data loading, network and kernels."
+        yield (
+            "The prediction does not explain that: check data loading, kernels, and the links "
+            "between the GPUs, which slow some layouts far more than others."
+        )
     else:
         yield "The prediction is too slow: check the GPU type, or calibrate."
     if peak := diagnosis.logged_memory:

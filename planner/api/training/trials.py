@@ -17,7 +17,7 @@ from planner.formats.applicable import without_logging
 from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
 from planner.models.base.errors import CapabilityError, refuse
-from planner.models.costs.uncertainty import SLOWEST_UNVALIDATED
+from planner.models.costs.uncertainty import SLOWEST_UNTUNED
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
@@ -111,7 +111,7 @@ def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[Pipeli
     yield plan
     if len(plan.clusters) > 1 and not instance.search.every_cluster:
         alone, likely = in_one_cluster(instance, Run()), time_range(result.metrics)
-        slowest = cast("float", result.value) * (likely.high if likely else SLOWEST_UNVALIDATED)
+        slowest = cast("float", result.value) * (likely.high if likely else SLOWEST_UNTUNED)
         if alone.solution and alone.objective <= slowest:
             yield alone.solution
     yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])

@@ -9,11 +9,19 @@ from planner.loading.shared.gpus import is_amd
 from planner.models.base.quantities import DURATION, LINK_RATE, RATE
 from planner.models.base.readable import counted, readable
 from planner.models.descriptions.hardware import Nic
+from planner.models.descriptions.variants import FeatureName
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.machines import Cluster
 
 _PROTOCOLS = {"ib": "InfiniBand", "roce": "RoCE", "slingshot": "Slingshot"}
 _LINKS = {"switch": "NVLink", "mesh": "a mesh", "pcie": "PCIe", "measured": "a measured link"}
+_WITHOUT_RUNS: tuple[FeatureName, ...] = (
+    "sparse_attention",
+    "linear_attention",
+    "mamba",
+    "latent_experts",
+    "full_attention_heads",
+)
 
 
 def assumptions(instance: HeterogeneousTraining) -> tuple[str, ...]:
@@ -24,8 +32,21 @@ def assumptions(instance: HeterogeneousTraining) -> tuple[str, ...]:
         *(_pool(pool, has_network=not is_one_node) for pool in pools),
         *(() if is_one_node else _network(instance)),
         *_software(instance),
+        *_without_published_runs(instance),
         *_measurements(instance),
     )
+
+
+def _without_published_runs(instance: HeterogeneousTraining) -> Iterator[str]:
+    """Yield what the likely range takes from other kinds of job."""
+    view = instance.view
+    if view.corrections.timed:
+        return
+    if len({view.clusters[at].gpu.name for at in view.alive}) > 1:
+        yield "No published run mixes recent GPUs; the likely range is that of one kind."
+    features = view.transformer.features
+    if layers := [features[name].phrase for name in _WITHOUT_RUNS if name in features]:
+        yield f"No run behind the likely range has {' or '.join(layers)}."
 
 
 def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
