@@ -109,6 +109,6 @@ def range_table(runs: list[Run], held_out: FloatArray) -> str:
     slow = math.exp(narrowest(list(map(log_ratio, warned)))[1])
     return (
         f"{table(header, rows)}\n\nThe width is the median ratio of a range's ends. The narrowest "
-        f"interval for {COVERAGE:.0%} of the calibration runs is {below:.2f} to {above:.2f} errors; "
-        f"for the runs with a warning, it ends at {slow:.2f} times the prediction."
+        f"interval for {COVERAGE:.0%} of the calibration runs is {below:.2f} to {above:.2f} "
+        f"errors; for the runs with a warning, it ends at {slow:.2f} times the prediction."
     )
