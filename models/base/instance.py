@@ -170,6 +170,15 @@ class Instance(Record):
         """Return the instance with those fields as in a result's data, on which its plan rests."""
         return self
 
+    @property
+    def _shares_bounds_with_variants(self) -> bool:
+        """Whether a bound without a scope also holds for the other variants of the instance."""
+        return True
+
+    def _prepared_for(self, plan: Plan) -> Self:
+        """Return the instance with those fields that follow from the plan itself."""
+        return self
+
     def _other_preparations(self, plan: Plan) -> Iterator[Self]:
         """Yield the instance with other such fields on which a plan without a result may rest."""
         yield from ()

@@ -6,12 +6,14 @@ store the constants that they used, so the table may be fitted again.
 
 import functools
 import math
+import re
 from collections.abc import Mapping
 from typing import Any, Protocol
 
 import numpy as np
 
 from planner.models.descriptions.hardware import IDEAL_MECHANISMS, Calibration, Gpu, look_up
+from planner.models.descriptions.names import normalised
 from planner.models.descriptions.tables import table
 
 SHIPPED = "shipped"
@@ -40,6 +42,7 @@ A100_MATMUL_SHARE = 0.85
 """The same for the A100, whose factors these GPUs borrow."""
 PCIE_EFFICIENCY = 0.5
 """`link_efficiency` of PCIe: eight cards in a good host reach 28 of 63 GB/s (NCCL issue 1639)."""
+_WITHOUT_BF16 = re.compile(r"(nvidia)?(tesla)?(v100|t4)")
 
 
 class DataSheet(Protocol):
@@ -75,6 +78,11 @@ def family_of(gpu: DataSheet, constants: Mapping[str, Any]) -> str | None:
             if rates == (known.peak, known.peak_4bit, known.memory_bandwidth):
                 return str(family)
     return None
+
+
+def lacks_bf16(gpu_name: str) -> bool:
+    """Return whether a GPU is too old for bf16 and FlashAttention 2."""
+    return bool(_WITHOUT_BF16.match(normalised(gpu_name)))
 
 
 def validation_notes(gpu: DataSheet) -> list[str]:

@@ -5,8 +5,7 @@ kind of run (dense, FSDP or MoE). Its range has a slow end for untuned jobs unti
 """
 
 import math
-import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from statistics import fmean
 
 from planner.models.base.evaluation import PlanWarning
@@ -14,16 +13,14 @@ from planner.models.base.instance import digest
 from planner.models.costs.adapters import adapts_experts
 from planner.models.costs.layout import FSDP
 from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeRange
-from planner.models.descriptions.cluster import Pool
-from planner.models.descriptions.names import normalised
-from planner.models.descriptions.shipped import SHIPPED, validation_notes
+from planner.models.descriptions.shipped import SHIPPED, lacks_bf16, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.imbalance import imbalance_words
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
-from planner.models.heterogeneous_training.machines import Cluster
+from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
 from planner.models.heterogeneous_training.view import View
@@ -47,7 +44,7 @@ WARNINGS = {
     "gpu-lacks-bf16": (
         "The plan uses GPUs without bf16, whose time is predicted from their fp16 peak.",
         "`V100-32G`, `T4`",
-        "Train in fp16 and edit the launch file, or leave these GPUs out.",
+        "Train in fp16 and without `flash_attention`, or leave these GPUs out.",
     ),
     "even-routing-assumed": (
         "Tokens are assumed to be evenly balanced over experts, as most published benchmarks "
@@ -70,23 +67,12 @@ HOST_ERROR = 0.6
 ROUTING_SLOWDOWN = 1.25
 """Time with real over time with balanced routing, where that costs 20 % of the throughput."""
 
-_WITHOUT_BF16 = re.compile(r"(nvidia)?(tesla)?(v100|t4)")
-
 
 def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
-    """Return whether Trainer runs in fp16 on the GPUs of a plan, or else on all GPUs."""
+    """Return whether the launch file trains in fp16 on the GPUs of a plan, or else on all GPUs."""
     used = _used_clusters(iteration) if iteration else view.alive
-    return view.training.uses_trainer and needs_fp16(view.clusters[index] for index in used)
-
-
-def needs_fp16(pools: Iterable[Cluster | Pool]) -> bool:
-    """Return whether any GPU of the pools is too old for bf16 and FlashAttention 2."""
-    return any(pool.nodes and lacks_bf16(pool.gpu.name) for pool in pools)
-
-
-def lacks_bf16(gpu_name: str) -> bool:
-    """Return whether a GPU is too old for bf16 and FlashAttention 2."""
-    return bool(_WITHOUT_BF16.match(normalised(gpu_name)))
+    has_fp16 = view.training.uses_trainer or view.training.effective_framework == "megatron"
+    return has_fp16 and needs_fp16(view.clusters[index] for index in used)
 
 
 def kind_of(model: Transformer, plan: PipelinePlan) -> str:
@@ -181,7 +167,7 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     if _has_similar_trial(iteration) or not _with_shipped_constants(iteration):
         likely = TimeRange.of(error)
     else:
-        likely = TimeRange.untried(error, on_slow_hardware=any(_slow_hardware(iteration)))
+        likely = _untried_range(iteration, error)
     if iteration.is_measured:
         likely = likely.including(*(run.ratio / iteration.ratio for run in iteration.evidence))
     elif _rests_on_an_outlier(iteration):
@@ -193,6 +179,10 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     return likely
 
 
+def _untried_range(iteration: Iteration, error: float) -> TimeRange:
+    return TimeRange.untried(error, on_slow_hardware=any(_slow_hardware(iteration)))
+
+
 def _rests_on_an_outlier(iteration: Iteration) -> bool:
     """Return whether a time is scaled by one other kind of layout, which ran outside its range.
 
@@ -202,7 +192,7 @@ def _rests_on_an_outlier(iteration: Iteration) -> bool:
     kinds = {Kind.of(view, Degrees.of(run.plan)) for run in iteration.evidence}
     if len(kinds) != 1 or Kind.of(view, Degrees.of(iteration.plan)) in kinds:
         return False
-    usual = TimeRange.untried(_error_of_constants(iteration) or 0.0)
+    usual = _untried_range(iteration, _error_of_constants(iteration) or 0.0)
     return not usual.low <= iteration.ratio <= usual.high
 
 
@@ -269,14 +259,10 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
         yield PlanWarning(code="gpu-partly-validated", field=field, message=note)
     for cluster in _used_clusters(iteration):
         if lacks_bf16(name := view.clusters[cluster].gpu.name):
-            advice = "train the whole job in fp16 and edit the launch file, or leave these GPUs out"
-            if view.training.uses_trainer:
-                advice = "the launch file trains in fp16, in which some models (Gemma 3) overflow"
             yield PlanWarning(
                 code="gpu-lacks-bf16",
                 field=f"clusters[{cluster}].gpu",
-                message=f"`{name}` has no bf16 tensor cores and cannot run FlashAttention 2. The "
-                f"time uses its fp16 peak: {advice}.",
+                message=f"`{name}` has no bf16 tensor cores{_fp16_advice(iteration)}.",
             )
             break
     if any(_shares_nics(iteration, cluster) for cluster in with_shipped_constants):
@@ -296,6 +282,16 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
             "Qwen3-235B lost 8 to 20 % of its throughput (Megatron-MoE-ModelZoo)."
             + imbalance_words(iteration),
         )
+
+
+def _fp16_advice(iteration: Iteration) -> str:
+    """Return the rest of the warning on a GPU without bf16."""
+    advice = ", so edit the launch file to train the whole job in fp16"
+    if trains_in_fp16(iteration.view, iteration):
+        advice = ", so the launch file trains in fp16, in which some models (Gemma 3) overflow"
+    if iteration.view.training.flash_attention:
+        advice += ". It cannot run FlashAttention 2 either, on which time and memory rest"
+    return advice
 
 
 def _shares_nics(iteration: Iteration, cluster: int) -> bool:

@@ -17,7 +17,6 @@ from planner.models.descriptions.expansion import (
 )
 from planner.models.descriptions.job import Job, Recipe, RunLength
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.fields import Model
 from planner.models.heterogeneous_training.machines import Gpu, Link
 
@@ -60,9 +59,6 @@ def expand(
         _add_training(expansion, job, given)
         if "model" in expansion.fields and given.get("cost_model") != 1:
             _add_usual_practice(expansion, given)
-        is_old = cluster is not None and needs_fp16(cluster.selected)
-        if is_old and job.uses_trainer and given_at(given, "training.flash_attention") is None:
-            expansion.fields["training"].setdefault("flash_attention", False)
     return expansion
 
 

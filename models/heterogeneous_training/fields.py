@@ -23,6 +23,7 @@ from planner.models.heterogeneous_training.machines import (
     Link,
     Preset,
     Scattered,
+    needs_fp16,
 )
 from planner.models.heterogeneous_training.measurement_fields import Measurement
 
@@ -168,6 +169,10 @@ class Training(RunLength, Recipe):
     uneven_domains: bool | None = None
     """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece.
     Unset in older results."""
+    attention_by_gpu: bool | None = None
+    """Whether `flash_attention` leaves GPUs idle that cannot run it (V100, T4); `solve` then tries
+    it on and off, and keeps the faster plan. On for such a mix unless `flash_attention` is given.
+    """
     tokens: Tokens | None = None
     """Tokens of the whole run of a `model`; gives `duration`, `gpu_hours` and `cost`."""
 
@@ -295,3 +300,10 @@ class Fields(Instance):
     """Devices with latency and bandwidth matrices; replaces all other fields."""
     graph: LayerGraph | None = None
     """A layer graph on identical devices; replaces all other fields."""
+
+    @property
+    def excluded_clusters(self) -> list[Cluster]:
+        """The clusters that no plan may use, because they cannot run FlashAttention."""
+        job = self.training
+        excludes = job is not None and job.attention_by_gpu and job.flash_attention
+        return [each for each in self.clusters if excludes and needs_fp16([each])]

@@ -26,8 +26,8 @@ NOTICEABLE_BUBBLE = 0.05
 
 
 def idle_gpus(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, int]:
-    """Return how many GPUs a plan leaves out, for each cluster that has such."""
-    idle = [cluster.gpus for cluster in instance.clusters]
+    """Return how many usable GPUs a plan leaves out, for each cluster that has such."""
+    idle = [cluster.gpus for cluster in instance.view.clusters]
     for place in instance.view.places(plan):
         for part in place.parts:
             idle[part.cluster] -= part.replicas * place.tensor

@@ -1,17 +1,19 @@
 """The instance of training on heterogeneous clusters, and the choice of its cost model."""
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import product
 from typing import Any, Self
 
+from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.costs.layout_model import LayoutCosts
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.defaults import DEFAULTS
-from planner.models.heterogeneous_training.fields import Fields, Limits
-from planner.models.heterogeneous_training.machines import Nic
+from planner.models.heterogeneous_training.fields import Fields, Limits, Training
+from planner.models.heterogeneous_training.machines import Nic, needs_fp16
+from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.profiles.cost_model import PerLayerCosts
 from planner.models.heterogeneous_training.validation import find_issues, issue
 from planner.models.heterogeneous_training.view import FEW_CLUSTERS, View
@@ -77,8 +79,8 @@ class HeterogeneousTraining(Fields):
             if self.training.framework == "torchtitan" and self.training.as_exported is not False:
                 names += ("even_shards",)
             unset = [name for name in names if getattr(self.training, name) is None]
-            if unset:
-                changes["training"] = self.training.model_copy(update=dict.fromkeys(unset, True))
+            if update := dict.fromkeys(unset, True) | self._attention_on_old_gpus(self.training):
+                changes["training"] = self.training.model_copy(update=update)
             changes["clusters"] = tuple(
                 pool.model_copy(update={"nics": tuple(map(self._corrected_nic, pool.nics))})
                 for pool in self.clusters
@@ -90,6 +92,38 @@ class HeterogeneousTraining(Fields):
             is_usual = self.limits.memory_share <= Limits().memory_share
             changes["limits"] = self.limits.model_copy(update={"reserved": is_usual})
         return self.model_copy(update=changes) if changes else self
+
+    def _attention_on_old_gpus(self, training: Training) -> dict[str, bool]:
+        """Return the fields that keep FlashAttention off GPUs without it, unless it is given."""
+        is_decided = training.attention_by_gpu is not None or not training.flash_attention
+        if is_decided or not needs_fp16(self.clusters):
+            return {}
+        if "flash_attention" in training.model_fields_set:
+            return {"attention_by_gpu": False}  # `data` omits a given `true`, as the default.
+        has_capable_gpus = any(x.nodes and not needs_fp16([x]) for x in self.clusters)
+        return {"flash_attention": False} | ({"attention_by_gpu": True} if has_capable_gpus else {})
+
+    def _with_flash_attention(self, is_on: bool) -> Self:
+        """Return one of the two variants of an instance with `attention_by_gpu`; else itself."""
+        job = self.training
+        if job is None or not job.attention_by_gpu or job.flash_attention == is_on:
+            return self
+        training = job.model_copy(update={"flash_attention": is_on})
+        variant = self.model_copy(update={"training": training})
+        variant._written = self._written
+        return variant
+
+    @property
+    def _shares_bounds_with_variants(self) -> bool:
+        return False
+
+    def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
+        return self._with_flash_attention(stored.get("training", {}).get("flash_attention", True))
+
+    def _prepared_for(self, plan: Plan) -> Self:
+        names = plan.clusters if isinstance(plan, PipelinePlan) else ()
+        used = [each for each in self.clusters if each.name in names]
+        return self._with_flash_attention(not needs_fp16(used))
 
     def _named_figures(self) -> dict[str, Any]:
         clusters = []
@@ -123,9 +157,9 @@ class HeterogeneousTraining(Fields):
             return f"{counted(devices, 'device')} for a grid of {grid.stages} x {grid.replicas}"
         if (graph := self.graph) is not None:
             return f"{counted(len(graph.layers), 'layer')} on {counted(graph.devices, 'device')}"
-        view = self.view
+        view, gpus = self.view, sum(each.gpus for each in self.clusters)
         return (
-            f"{counted(view.gpus, 'GPU')} in {counted(len(self.clusters), 'cluster')}, "
+            f"{counted(gpus, 'GPU')} in {counted(len(self.clusters), 'cluster')}, "
             f"{counted(view.layers, 'layer')}, batch {view.training.global_batch:,}"
         )
 

@@ -1,6 +1,6 @@
 """Input schema of the hardware: clusters, GPUs, NICs, links and scattered devices."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Annotated
 
 from pydantic import Field
@@ -25,7 +25,7 @@ from planner.models.descriptions.hardware import (
     named,
 )
 from planner.models.descriptions.job import Framework
-from planner.models.descriptions.shipped import completed
+from planner.models.descriptions.shipped import completed, lacks_bf16
 from planner.models.descriptions.tables import NamedRecord
 
 __all__ = [
@@ -114,6 +114,11 @@ class Cluster(NamedRecord):
     def constants(self, framework: Framework | None) -> Calibration:
         """Return all constants of cost model 2: `calibration`, completed by the shipped ones."""
         return completed(self.calibration, self.gpu, framework or "megatron")
+
+
+def needs_fp16(clusters: Iterable[Cluster]) -> bool:
+    """Return whether any GPU of the clusters is too old for bf16 and FlashAttention 2."""
+    return any(each.nodes and lacks_bf16(each.gpu.name) for each in clusters)
 
 
 class Region(Record):

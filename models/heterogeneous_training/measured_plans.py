@@ -38,10 +38,11 @@ def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
 def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, list[Issue]]:
     """Fill in each missing `measured_on`; also return the runs that are impossible here."""
     runs, issues = list(instance.measurements), []
-    probe = instance.model_copy(update={"measurements": ()})
+    unmeasured = instance.model_copy(update={"measurements": ()})
     for index, run in enumerate(runs):
         if run.measured_on is not None:
             continue
+        probe = unmeasured._prepared_for(run.plan)
         evaluation = evaluate(probe, run.plan)
         if cause := next((x for x in evaluation.violations if x.code in _CANNOT_START), None):
             message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"

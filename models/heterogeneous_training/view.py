@@ -78,6 +78,10 @@ class View:
     """An instance with its defaults resolved, and with caches for its costs."""
 
     def __init__(self, given: Fields, costs: type[CostModel]) -> None:
+        if excluded := given.excluded_clusters:
+            absent = {"nodes": 0, "hosts": ()}
+            clusters = (x.model_copy(update=absent) if x in excluded else x for x in given.clusters)
+            given = given.model_copy(update={"clusters": tuple(clusters)})
         assert given.training is not None
         self.given = given
         self.clusters, self.model, self.training = given.clusters, given.model, given.training

@@ -123,6 +123,7 @@ def prepared_with_plan(source: PlanSource, instance: Instance) -> tuple[Instance
     if isinstance(source, Result) and source.problem == instance.problem:
         instance = instance._prepared_as(source.instance.data)
     plan = plan_of(source, instance)
+    instance = instance._prepared_for(plan)
     others, defects = list(instance._other_preparations(plan)), []
     for each in [instance, *others] if others else ():
         evaluation = problem_of(instance).model_package().evaluate(each, plan)

@@ -42,6 +42,7 @@ def best_variant(
     first = search(instance, replace(asked, budget=budget))
     figures = first.stage.figures(asked.tolerance)
     is_unbeatable = figures.status == "optimal" and figures.bound_scope is None
+    is_unbeatable &= instance._shares_bounds_with_variants
     if is_unbeatable or first.stage.is_defective or first.stage.stopped_by == "interrupt":
         return first
     is_hard = first.stage.feasible and not (figures.status == "optimal" and figures.bound_verified)

@@ -180,7 +180,8 @@ def _variants(instance: Instance, task: Task) -> list[Instance]:
     named = variants(instance, task.method)
     if task.rescued is None or task.rescued.answer.plan is None:
         return list(named.values())
-    return [named.get(task.rescued.answer.plan.kind, instance)]
+    plan = task.rescued.answer.plan
+    return [named.get(plan.kind, instance._prepared_for(plan))]
 
 
 def _opened(document: bytes | None, base: Base) -> Result | None:

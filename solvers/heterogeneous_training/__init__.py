@@ -7,8 +7,8 @@ scattered devices, and `graph` partitions layer graphs. `proof` turns bounds int
 """
 
 from planner.solvers.heterogeneous_training.explanation import explain
-from planner.solvers.heterogeneous_training.methods import METHODS, verification_seconds
+from planner.solvers.heterogeneous_training.methods import METHODS, variants, verification_seconds
 
-__all__ = ["METHODS", "explain", "recheck_seconds", "verification_seconds"]
+__all__ = ["METHODS", "explain", "recheck_seconds", "variants", "verification_seconds"]
 
 recheck_seconds = verification_seconds  # Released name.

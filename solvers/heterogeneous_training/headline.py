@@ -10,10 +10,15 @@ from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.fields import Training
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
 from planner.solvers.contract import Run
 from planner.solvers.headline import Baseline, Headline, Outcome, joined
+from planner.solvers.heterogeneous_training.methods import (
+    WITH_FLASH_ATTENTION,
+    WITHOUT_FLASH_ATTENTION,
+)
 from planner.solvers.heterogeneous_training.pipeline_methods import (
     is_quick_to_compare,
     single_cluster,
@@ -48,12 +53,13 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     decision = f"Train on {counted(outcome.metrics['gpus'], 'GPU')} with {layout}"
     if len(plan.stages) > 1:
         decision += f", layers {_by_stage([stage.layers for stage in plan.stages])}"
+    remarks = _old_gpus(instance, outcome), _sockets(Iteration(instance.view, plan, simulate=False))
     return Headline(
         decision=decision,
         outcome=_time_words(outcome),
-        baselines=_baselines(instance, plan),
+        baselines=_baselines(instance, plan, outcome),
         failures={"memory-over-limit": "does not fit in memory"},
-        remark=_sockets(Iteration(instance.view, plan, simulate=False)),
+        remark=" ".join(filter(None, remarks)),
         exports=[instance.launch_format],
     )
 
@@ -88,6 +94,19 @@ def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
     return ", ".join(words)
 
 
+def _old_gpus(instance: HeterogeneousTraining, outcome: Outcome) -> str:
+    """Return why GPUs without FlashAttention stay idle, or why the job does not use it."""
+    job = instance.view.training
+    if not job.attention_by_gpu:
+        return ""
+    old = joined([f"{x.gpus:,} {x.gpu.name}" for x in instance.clusters if needs_fp16([x])])
+    if not job.flash_attention:
+        return f"FlashAttention is off, because the {old} cannot run it."
+    other = outcome.baselines.get(WITHOUT_FLASH_ATTENTION)
+    cost = f", and without it the best plan found takes {other:.3g} s" if other else ""
+    return f"The {old} stay idle: they cannot run FlashAttention{cost}."
+
+
 def _sockets(iteration: Iteration) -> str:
     """Return which transfers take sockets in a job that also has RDMA."""
     transports = iteration.transports
@@ -119,7 +138,9 @@ def _by_stage(counts: list[int]) -> str:
     return " to ".join(map(str, sorted({min(counts), max(counts)}))) + " per stage"
 
 
-def _baselines(instance: HeterogeneousTraining, plan: PipelinePlan) -> list[Baseline]:
+def _baselines(
+    instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
+) -> list[Baseline]:
     """Return what is done without a planner, each at its own best degrees."""
     layers = [stage.layers for stage in plan.stages]
     used = {host.cluster for stage in plan.stages for host in stage.hosts}
@@ -130,6 +151,8 @@ def _baselines(instance: HeterogeneousTraining, plan: PipelinePlan) -> list[Base
     if not instance.view.training.uses_trainer and is_quick_to_compare(instance, "uniform"):
         name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
         baselines.append(Baseline(name=name, method="uniform"))
+    if capable_alone := outcome.baselines.get(WITH_FLASH_ATTENTION):
+        baselines.append(Baseline(name="the newer GPUs alone", value=capable_alone))
     is_quick = is_quick_to_compare(instance, "single_cluster")
     if is_quick and len(used) > 1 and not instance.search.every_cluster:
         alone = partial(_plan_on_one_pool, instance)

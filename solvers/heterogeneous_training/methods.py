@@ -5,6 +5,7 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Answer, Method
 
 _PACKAGE = "planner.solvers.heterogeneous_training"
+WITH_FLASH_ATTENTION, WITHOUT_FLASH_ATTENTION = "with_flash_attention", "without_flash_attention"
 
 _BASELINES = {
     "holmes": "Holmes: clusters in the given order, layers in proportion to their speed.",
@@ -32,6 +33,17 @@ def _is_quick(instance: HeterogeneousTraining) -> bool:
 def verification_seconds(instance: HeterogeneousTraining, answer: Answer) -> float:
     """Return about how long it takes to check an answer."""
     return getattr(answer.certificate, "steps", 0) / STEPS_PER_SECOND
+
+
+def variants(instance: HeterogeneousTraining, method: str) -> dict[str, HeterogeneousTraining]:
+    """Return the job on the GPUs that run FlashAttention, and on all GPUs without it."""
+    job = instance.training
+    if job is None or not job.attention_by_gpu or instance.search.every_cluster:
+        return {}
+    return {
+        WITH_FLASH_ATTENTION: instance._with_flash_attention(True),
+        WITHOUT_FLASH_ATTENTION: instance._with_flash_attention(False),
+    }
 
 
 METHODS = (

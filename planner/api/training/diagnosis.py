@@ -37,9 +37,9 @@ from planner.loading.documents.paths import format_path
 from planner.models.base.errors import InputError, refuse
 from planner.models.descriptions.job import DATA_OPTIONS, TRAINER_FRAMEWORKS, RunLength
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result

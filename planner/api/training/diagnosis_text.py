@@ -47,7 +47,24 @@ def verdict(diagnosis: Diagnosis) -> str:
     texts = [each.text for each in diagnosis.remarks if each.is_premise]
     has_times = diagnosis.recommended or diagnosis.remedies or not diagnosis.current.violations
     premises = [f"{x[0].upper()}{x[1:]}." for x in texts if has_times or x != FULL_LENGTH]
-    return " ".join([*premises, *doubts, "As priced, " * bool(doubts) + _judgement(diagnosis)])
+    judgement = _doubtful_fit(diagnosis) or "As priced, " * bool(doubts) + _judgement(diagnosis)
+    return " ".join([*premises, *doubts, judgement])
+
+
+def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
+    """Return a verdict if the known errors of the predicted memory exceed the headroom."""
+    current = diagnosis.current
+    if current.violations or diagnosis.corrected.violations or diagnosis.logged_step_time:
+        return None
+    factors = (pair for each in diagnosis.remarks for pair in each.memory_factors)
+    peak = figure(current, "peak_memory")
+    most = peak + sum((factor - 1) * figure(current, name) for name, factor in factors)
+    if most == peak or (excess := most - _first_stage(current).memory_limit) <= 0:
+        return None
+    return (
+        f"{diagnosis.file} may not fit: it is priced at {peak / GIB:.1f} GiB, but may need "
+        f"{most / GIB:.1f}, {excess / GIB:.1f} above the safe limit. Try a few steps first."
+    )
 
 
 def _judgement(diagnosis: Diagnosis) -> str:
@@ -137,9 +154,11 @@ def _failure(diagnosis: Diagnosis) -> str:
     excess = max(each.amount or 0 for each in violations) / GIB
     peak = figure(diagnosis.current, "peak_memory") / GIB
     fails = "does not fit" if excess > _MEMORY_ERROR * peak else "may run out of memory"
-    if _first_stage(diagnosis.current).peak_moment == "loading":
+    stage = _first_stage(diagnosis.current)
+    if stage.peak_moment == "loading":
         return f"{fails} while transformers 5.27 loads the model, which takes {peak:.1f} GiB"
-    if _has_short_samples(diagnosis):
+    sizes = stage.breakdown
+    if _has_short_samples(diagnosis) and sizes and excess * GIB < sizes.activations + sizes.logits:
         fails += " if samples reach the full length"
     return f"{fails}: it needs {peak:.1f} GiB, {excess:.1f} above the safe limit"
 

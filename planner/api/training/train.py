@@ -166,6 +166,7 @@ def train(
     budget = replace(asked.budget, time_limit=limit and SEARCH_SHARE * limit)
     first = replace(asked, budget=budget)
     result = solve_loaded(instance, method, first, previous=previous, load=load)
+    instance = instance._prepared_as(result.instance.data)
 
     elapsed = time.perf_counter() - start
     rest = Run(Budget(time_limit=limit, is_safeguard=True), seed=seed, elapsed=elapsed)

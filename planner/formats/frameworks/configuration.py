@@ -58,6 +58,8 @@ class Remark(Record):
     affects: tuple[Quantity, ...] = ()
     """What may be wrong by more than the model's error; the verdict then starts with this remark.
     With `memory`, no edit spends memory. With `time`, none is proposed for speed."""
+    memory_factors: tuple[tuple[str, float], ...] = ()
+    """Known errors: the multiple of a metric, such as `peak_memory`, that a run may need."""
     is_premise: bool = False
     """Whether it says which job is judged; the verdict starts with these too."""
 

@@ -33,12 +33,23 @@ class NamedValues(ABC):
         about: str | Written | None = None,
         *,
         affects: tuple[Quantity, ...] = (),
+        **memory_factors: float,
     ) -> None:
         """Add a remark about a setting, a place or the whole file."""
         if isinstance(about, str):
             text, about = f"{self.shown(about)}: {text}".removesuffix(": "), self.written.get(about)
         _, line, file = about or Written("")
-        self.remarks.append(Remark(kind=kind, text=text, file=file, line=line, affects=affects))
+        factors = tuple(memory_factors.items())
+        self.remarks.append(
+            Remark(
+                kind=kind,
+                text=text,
+                file=file,
+                line=line,
+                affects=affects,
+                memory_factors=factors,
+            )
+        )
 
     def premise(self, text: str) -> None:
         """Add an assumption on which job the file describes."""

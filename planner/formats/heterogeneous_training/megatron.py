@@ -75,7 +75,12 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
 def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs; raises `CapabilityError` as `write` does."""
-    job = MegatronJob(launch.layout(), launch.layers(options), launch.model, launch.sequence)
+    from planner.models.heterogeneous_training.accuracy import trains_in_fp16
+
+    in_fp16 = launch.has_layouts and trains_in_fp16(launch.view, launch.costs)
+    job = MegatronJob(
+        launch.layout(), launch.layers(options), launch.model, launch.sequence, in_fp16
+    )
     launch.allow_only(
         *("selective", "interleave", "mixed", "context", "fsdp", "experts", "software", "muon"),
         obstacles=[*launch.broken_rules("megatron", job.layout), *job.obstacles()],

@@ -36,7 +36,8 @@ def mixing_advice(
     idle = idle_gpus(instance, plan)
     pools = [view.clusters[at] for at in view.alive]
     used = {pool.gpu.name for pool in pools if idle.get(pool.name, 0) < pool.gpus}
-    if len(used) < 2:
+    # With `attention_by_gpu`, the headline compares with the newer GPUs and their faster kernels.
+    if len(used) < 2 or view.training.attention_by_gpu:
         return None
     fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
     kept = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)

@@ -18,10 +18,10 @@ from planner.models.base.errors import InputError
 from planner.models.costs.adapters import adapts_experts
 from planner.models.costs.uncertainty import SCALED_ERROR
 from planner.models.descriptions.job import Recipe
-from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result

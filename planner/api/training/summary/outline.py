@@ -91,8 +91,8 @@ def plan_outline(summary: TrainingSummary) -> Outline:
 
 
 def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> str:
-    view = instance.view
-    verdict = f"{method_words(view)} of {model_words(instance)} does not fit on {gpu_words(view)}"
+    job = f"{method_words(instance.view)} of {model_words(instance)}"
+    verdict = f"{job} does not fit on {gpu_words(instance)}"
     if for_result(instance).get("search", {}).keys() - {"micro_batch_tokens", "simplest_within"}:
         verdict += " in the layouts that `search` allows"
     return f"{verdict}." + " Each change below makes it fit." * bool(summary.remedies)

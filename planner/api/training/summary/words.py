@@ -58,10 +58,10 @@ def tokens_per_second(result: Result, factor: float = 1.0) -> str:
     return shown.rounded(factor * figure(result, "tokens_per_second"), error=None)
 
 
-def gpu_words(view: View) -> str:
+def gpu_words(instance: HeterogeneousTraining) -> str:
     """Return the number of GPUs of each kind."""
     gpus: dict[str, int] = {}
-    for pool in (view.clusters[at] for at in view.alive):
+    for pool in (each for each in instance.clusters if each.nodes):
         gpus[pool.gpu.name] = gpus.get(pool.gpu.name, 0) + pool.gpus
     return " + ".join(f"{count:,} {name}" for name, count in gpus.items()) or "no GPUs"
 
@@ -87,7 +87,7 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
     size = f"{short_count(model.parameters)} parameters"
     if model.moe_layers:
         size += f", {short_count(model.active_parameters)} active"
-    yield f"{model_words(instance)} ({size}) on {gpu_words(view)}"
+    yield f"{model_words(instance)} ({size}) on {gpu_words(instance)}"
     framework = training.effective_framework
     precision = "fp16" if trains_in_fp16(view, step) else training.precision
     mean = view.sample_tokens // training.sequences_per_sample

@@ -26,6 +26,8 @@ from planner.models.descriptions.transformer import Transformer
 _PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE)
 _OFFLOADING = ("deepspeed", "offload", "fsdp_offload")
 _ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
+FSDP1_ADAPTER_MEMORY = 1.7
+"""The largest measured over predicted memory of adapters in published runs with FSDP1."""
 
 
 def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configuration:
@@ -145,7 +147,9 @@ def _check_widths(settings: Settings, job: Job) -> None:
     for name in wide:
         part = "moments" if name.startswith("optim") else "frozen weights"
         text = f"its 32-bit {part} are priced in 16 bits, so the unchanged file needs more"
-        settings.remark("unpriced", text, name, affects=("memory",))
+        factors = {"memory_optimizer" if part == "moments" else "memory_weights": 2.0}
+        is_known = part == "moments" or job.frozen_precision == "bf16"
+        settings.remark("unpriced", text, name, affects=("memory",), **factors if is_known else {})
     narrow = [settings.name("optimizer")] if job.optimizer != "adamw" else []
     narrow += [] if job.adapter else settings.names("half_state")
     if narrow and job.offload != "none":
@@ -242,7 +246,8 @@ def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
         if job.get("frozen_precision") == "nf4" and settings.names("host_loading"):
             job["sharded_loading"] = True
             text += ", loaded by transformers 4; in 5.27, each GPU first holds all 4-bit weights"
-        settings.remark("unpriced", text, affects=("memory",))
+        factors = {"peak_memory": FSDP1_ADAPTER_MEMORY} if "adapter" in job else {}
+        settings.remark("unpriced", text, affects=("memory",), **factors)
     return "gradients" if re.search("false|grad_op|zero2|^[25]$", strategy) else "parameters"
 
 

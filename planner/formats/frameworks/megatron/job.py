@@ -44,6 +44,8 @@ class MegatronJob:
     """Layers of each chunk, in the order of the model."""
     model: "Transformer | None" = None
     sequence: int | None = None
+    in_fp16: bool = False
+    """Whether a GPU lacks bf16."""
 
     def settings(self) -> dict[str, object]:
         """Return the settings by the names of Megatron's arguments; `True` is a flag."""
@@ -157,6 +159,9 @@ class MegatronJob:
             "bf16": True,
             "fp8_param_gather": recipe.precision in ("fp8", "mxfp8") and self._is_distributed,
         }
+        if self.in_fp16:  # Unlike `--bf16`, this keeps gradients in 16 bits by default.
+            settings |= {"bf16": False, "grad_reduce_in_bf16": False, "fp16": True}
+            settings["accumulate_allreduce_grads_in_fp32"] = recipe.gradient_bytes == 4
         if recipe.optimizer == "muon":
             settings["optimizer"] = "muon"
         elif recipe.optimizer_bytes == 8 and recipe.parameter_bytes <= 2 and self._is_distributed:

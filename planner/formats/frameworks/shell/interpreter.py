@@ -73,6 +73,8 @@ class Shell:
         """The same at each of the commands."""
         self.unread: list[Written] = []
         """Included files that are not at hand."""
+        self.unnamed: list[Written] = []
+        """Variables without a value that name an included file."""
         self.outputs: set[str] = set()
         """The names of the files that the script writes: what they hold now does not count."""
         self._guarded: set[str] = set()
@@ -336,6 +338,8 @@ class Shell:
             return  # These set up the software, not the job.
         if re.search(r"^$|^dev/|\*", relative) or Path(name).name in self.outputs:
             self.variables.forget()
+            if (unknown := MARK.fullmatch(name)) and unknown[1]:
+                self.unnamed.append(Written(unknown[1], line, self._file))
             return
         if not (path := self.supplied.locate(Path(relative), self.path)):
             self.unread.append(Written(MARK.sub(r"$\1", name), line, self._file))

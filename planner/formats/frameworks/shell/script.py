@@ -43,4 +43,7 @@ def follow_script(source: Source, supplied: Supplied, reader: NamedValues) -> Sh
     for place in shell.unread:
         message = f"the included file {place.value} is missing"
         reader.remark("unresolved", message, place, affects=("memory", "time"))
+    for place in shell.unnamed:
+        message = f"the included file is unknown: give it with `--define {place.value}=FILE`"
+        reader.remark("unresolved", message, place)
     return shell
