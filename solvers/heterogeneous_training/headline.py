@@ -145,14 +145,14 @@ def _baselines(
     layers = [stage.layers for stage in plan.stages]
     used = {host.cluster for stage in plan.stages for host in stage.hosts}
     is_even = max(layers) - min(layers) <= 1
-    if is_even and len(used) == 1:
-        return []
     baselines = []
+    if capable_alone := outcome.baselines.get(WITH_FLASH_ATTENTION):
+        baselines.append(Baseline(name="the newer GPUs alone", value=capable_alone))
+    if is_even and len(used) == 1:
+        return baselines
     if not instance.view.training.uses_trainer and is_quick_to_compare(instance, "uniform"):
         name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
         baselines.append(Baseline(name=name, method="uniform"))
-    if capable_alone := outcome.baselines.get(WITH_FLASH_ATTENTION):
-        baselines.append(Baseline(name="the newer GPUs alone", value=capable_alone))
     is_quick = is_quick_to_compare(instance, "single_cluster")
     if is_quick and len(used) > 1 and not instance.search.every_cluster:
         alone = partial(_plan_on_one_pool, instance)

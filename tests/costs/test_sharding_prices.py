@@ -47,12 +47,6 @@ def test_llama_13b_with_the_defaults(framework, stage):
         assert "no time for the optimizer" in own._repr_html_()
 
 
-def test_megatron_on_a100_has_the_wide_range_in_both():
-    job = {"sequence": 2048, "global_batch": 8}
-    results = both("qwen3-0.6b", {"nodes": 1, "gpu": "A100-80G"}, job, 1)
-    assert {time_range(each.metrics) for each in results} == {(0.98, 1.77)}
-
-
 @repeated(
     "seed",
     range(3 * len(LAYOUTS)),

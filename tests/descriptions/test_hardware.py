@@ -96,11 +96,10 @@ def test_the_suggested_specification_can_be_planned_for():
     quick=["A100-PCIe-40G"],
     in_ci=ALL,
 )
-def test_gpus_without_runs_say_so(gpu, precision):
+def test_gpus_without_runs_have_a_larger_error(gpu, precision):
     """The A100 card has the peak and the memory bandwidth of the module that was measured."""
     result = train(f"{gpu}:1", precision=precision).result
-    (warning,) = result.warnings
-    assert f"not validated for the GPU `{gpu}" in warning.message
+    assert not result.warnings
     assert result.metrics["expected_error"] > 0.2
 
 

@@ -5,6 +5,7 @@ import pytest
 from narrow_search import NARROW_OVERRIDES
 
 import planner as pl
+from planner.api.training.summary.assumptions import assumptions
 from planner.cli.main import main
 from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.heterogeneous_training.training_runs import FORMAT, measurements, read
@@ -161,42 +162,17 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
         ({}, "dense_error", {}),
         ({"sharding": "parameters", "framework": "torchtitan"}, "fsdp_error", {}),
         ({"sharding": "parameters"}, "dense_error", {}),  # Too few runs have Megatron's FSDP.
-        (
-            {"gpu": "A100-80G"},
-            "dense_error",
-            {"outside-validated-range": "`framework: megatron` with FlashAttention on the GPU"},
-        ),
-        ({"gpu": "A100-80G", "flash_attention": 0}, "dense_error", {}),
-        ({"cp": 2, "sequence": 8192}, "dense_error", {}),
-        ({"cp": 2}, "dense_error", {"outside-validated-range": "fewer than 4,096 tokens"}),
-        (
-            EXPERTS | {"num_experts": 128, "ep": 1},
-            "moe_error",
-            {"outside-validated-range": "`experts_per_gpu` above 64", "even-routing-assumed": "%"},
-        ),
+        ({"gpu": "A100-80G"}, "dense_error", {}),
+        ({"cp": 2}, "dense_error", {}),
         (EXPERTS, "moe_error", {"even-routing-assumed": "8 to 20 %"}),
         (
             {"gpu": "V100-32G"},
             None,
-            {"outside-validated-range": "for the GPU `V100-32G`.", "gpu-lacks-bf16": "fp16"},
+            {"outside-validated-range": "with the GPU `V100-32G`.", "gpu-lacks-bf16": "fp16"},
         ),
-        ({"framework": "other"}, None, {"outside-validated-range": "`framework: other`"}),
-        (
-            {"gpu": "A100-80G", "cp": 2},
-            "dense_error",
-            {"outside-validated-range": "context parallelism with the GPU `A100-80G`"},
-        ),
-        (
-            {"sequence": 2**19, "recompute": "full"},
-            "dense_error",
-            {"outside-validated-range": "`sequence` above 262,144"},
-        ),
-        ({"cp": 8}, "dense_error", {"outside-validated-range": "fewer than 1,024 tokens"}),
-        (
-            {"sharding": "parameters", "dp": 16, "shard_group": 8},
-            "dense_error",
-            {"outside-validated-range": "hybrid sharding"},
-        ),
+        ({"gpu": "L40S"}, None, {"outside-validated-range": "PCIe", "gpu-link-assumed": "PCIe"}),
+        ({"framework": "other"}, None, {}),
+        ({"sharding": "parameters", "dp": 16, "shard_group": 8}, "dense_error", {}),
         ({"tp": 2, "pp": 2}, "dense_error", {}),
         ({"tp": 2, "pp": 2, "nic_gbps": None}, "dense_error", {"pipelines-share-nics": "vTrain"}),
     ],
@@ -261,16 +237,20 @@ def test_named_constants_price_a_dense_pipeline_as_they_were_fitted(table, name)
     assert new.objective.value == pytest.approx(old.objective.value, rel=2e-3)
 
 
-def test_hybrids_and_several_clusters_are_not_validated(table):
+def test_hybrids_and_mixed_gpus_are_named_among_the_assumptions(table):
     run = first_run(table({"pp": 2}))
     values = run.instance.data()
     sizes = {"mamba_heads": 16, "mamba_head_size": 64, "mamba_groups": 8, "mamba_state_size": 64}
     values["model"] |= {"blocks": "M*M-M*M-", **sizes}
-    values["clusters"].append(values["clusters"][0] | {"name": "other"})
+    values["clusters"].append(values["clusters"][0] | {"name": "other", "gpu": "A100-80G"})
     plan = run.plan.model_dump()
     plan["stages"][1]["hosts"][0]["cluster"] = "other"
-    (warning,) = evaluate(pl.load(values), type(run.plan).model_validate(plan)).warnings
-    assert "for Mamba-2 layers, or for a job across clusters." in warning.message
+    instance = pl.load(values)
+    assert not evaluate(instance, type(run.plan).model_validate(plan)).warnings
+    text = " ".join(assumptions(instance))
+    assert "No published run mixes recent GPUs" in text
+    assert "No run behind the likely range has Mamba-2 layers." in text
+    assert not any("likely range" in each for each in assumptions(run.instance))
 
 
 def test_ideal_constants_have_no_expected_error_and_a_warning(table):

@@ -114,17 +114,17 @@ def test_own_runs_calibrate_fine_tuning(runs, tmp_path):
 @pytest.mark.parametrize(
     ("changes", "gap"),
     [
-        ({"gpu": "H100"}, "`framework: transformers` on the GPU `H100`"),
-        ({"gpu": "L40S"}, "the GPU `L40S`"),
-        ({"framework": "deepspeed"}, "`framework: deepspeed`"),
+        ({"gpu": "H100"}, None),
+        ({"gpu": "L40S"}, "PCIe between GPUs"),
+        ({"framework": "deepspeed"}, None),
         ({"framework": "deepspeed", "offload": "optimizer"}, "`offload: optimizer`"),
         ({"framework": "automodel", "gpu": "H100"}, "adapters with `framework: automodel`"),
     ],
 )
-def test_what_no_run_had_gets_a_warning_and_a_wider_error(runs, changes, gap):
+def test_what_no_run_had_gets_a_wider_error(runs, changes, gap):
     usual, other = (evaluate(*run[:2]) for run in runs(LORA | FSDP, LORA | FSDP | changes))
     assert not usual.warnings
-    assert any(gap in warning.message for warning in other.warnings)
+    assert any(gap in x.message for x in other.warnings) if gap else not other.warnings
     assert other.metrics["expected_error"] > usual.metrics["expected_error"]
 
 

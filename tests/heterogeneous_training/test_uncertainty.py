@@ -1,6 +1,5 @@
 """Megatron-FSDP's margin, the defaults of TCP and EFA, and the likely range of a time."""
 
-import math
 from pathlib import Path
 
 import pytest
@@ -10,7 +9,6 @@ from planner.models.costs import uncertainty
 from planner.results import shown
 
 IB = {"profile": "NDR", "count": 8}
-WIDE = (0.98, 1.77)
 
 
 def question(gpu="H100", nic=IB, version=2, **job):
@@ -79,30 +77,69 @@ def test_the_data_of_an_older_result_keeps_its_tcp():
     assert instance.training.uneven_domains is None
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("changes", "ends", "reason"),
     [
-        ({}, (0.85, 1.19), None),
-        ({"gpu": "A100-80G"}, WIDE, "FlashAttention on the GPU `A100-80G`"),
-        ({"nic": {"profile": "TCP-100"}}, WIDE, "TCP between nodes"),
-        ({"framework": "deepspeed"}, (0.70, 1.45), "`framework: deepspeed`"),
-        ({"framework": "deepspeed", "nic": {"profile": "TCP-100"}}, WIDE, "TCP"),
+        ({}, (0.85, 1.45), None),
+        ({"gpu": "A100-80G"}, (0.85, 1.45), None),
+        ({"nic": {"profile": "TCP-100"}}, (0.85, 1.77), "TCP between nodes"),
+        ({"framework": "deepspeed"}, (0.71, 1.45), None),
+        ({"gpu": "V100-32G", "sequence": 512}, (0.71, 1.77), "the GPU `V100-32G`"),
     ],
 )
 def test_a_wide_range_replaces_the_printed_warning(changes, ends, reason):
     result = evaluated(question(**changes))
     assert shown.time_range(result.metrics) == pytest.approx(ends, abs=0.005)
-    assert [each.code for each in result.warnings] == ["outside-validated-range"] * bool(reason)
+    codes = [each.code for each in result.warnings if each.code != "gpu-lacks-bf16"]
+    assert codes == ["outside-validated-range"] * bool(reason)
     assert reason in result.headline if reason else "wide" not in result.headline
     text = result._repr_html_()
     assert "±" not in text
-    assert "Warning" not in text
+    assert text.count("less certain") == bool(reason)
 
 
 def test_tcp_does_not_matter_inside_one_node():
     one_node = {"cluster.pools[0].nodes": 1, "cluster.pools[0].gpus_per_node": 16}
     assert not evaluated(pl.load(question(nic={"profile": "TCP-100"}), overrides=one_node)).warnings
+
+
+@pytest.mark.parametrize(
+    ("own", "hosts", "is_warned"),
+    [(IB, "a|b", False), (IB, "ab", True), ({"profile": "TCP-100"}, "a|b", True)],
+)
+def test_tcp_between_pools_matters_only_for_gradients(own, hosts, is_warned):
+    trunk = {"fabric": "eth", "profile": "TCP-25"}
+    pools = [
+        {"name": x, "nodes": 2, "gpu": "H100", "nics": [{"fabric": x, **own}, trunk]} for x in "ab"
+    ]
+    job = {"sequence": 1024, "global_batch": 32}
+    instance = pl.instance(
+        "heterogeneous_training", cluster={"pools": pools}, model="llama-2-7b", job=job
+    )
+    stages = [
+        {"hosts": [{"cluster": x, "replicas": 16} for x in stage], "layers": 16 * len(stage)}
+        for stage in hosts.split("|")
+    ]
+    plan = {"kind": "pipeline", "data": 32 // len(stages), "stages": stages}
+    high = pl.evaluate(instance, plan).metrics["time_ratio_high"]
+    assert high == (1.77 if is_warned else 1.45)
+
+
+def test_one_pcie_card_has_no_slow_link():
+    one = {"cluster.pools[0].nodes": 1, "cluster.pools[0].gpus_per_node": 1}
+    instance = pl.load(question(gpu="L40S", sequence=512), overrides=one)
+    stage = {"hosts": [{"cluster": "a"}], "layers": 16}
+    result = pl.evaluate(instance, {"kind": "pipeline", "data": 1, "stages": [stage]})
+    assert (result.warnings, result.metrics["time_ratio_high"]) == ((), 1.45)
+
+
+def test_another_range_is_reported_but_refutes_nothing():
+    result = evaluated(question())
+    assert not pl.verify(result).warnings_differ
+    for name, holds in (("time_ratio_high", True), ("expected_error", False)):
+        stored = result.model_copy(update={"metrics": {**result.metrics, name: 1.19}}).sealed()
+        found = pl.verify(stored)
+        assert (found.ok, found.warnings_differ) == (holds, holds)
 
 
 def test_a_rate_has_the_inverse_range():
@@ -112,21 +149,18 @@ def test_a_rate_has_the_inverse_range():
     assert shown.error_words(metrics, "{:g}".format, is_rate=True) == " (likely 0.5 to 1.25)"
 
 
-def test_the_validated_range_is_that_of_the_benchmark():
+def test_the_range_in_errors_is_that_of_the_benchmark():
     results = Path(__file__).parents[2] / "benchmarks" / "results.md"
     ends = f"{-uncertainty.ERRORS_BELOW:.2f} to {uncertainty.ERRORS_ABOVE:.2f} errors"
     assert ends in results.read_text("utf-8")
 
 
 @pytest.mark.slow
-def test_the_wide_range_is_the_narrowest_for_the_mixed_runs():
+@pytest.mark.parametrize("name", ["USER_RUNS", "MIXED_RUNS"])
+def test_the_range_holds_nine_in_ten_published_runs(name):
     from benchmarks import _training_ranges as ranges
 
-    if not ranges.MIXED_RUNS.is_file():
-        pytest.skip("`PLANNER_DATA` lacks `mixed_runs`")
-    runs = ranges.mixed_runs()
-    fitted = [run for run in runs if run.source != ranges.ONLY_SCORED]
-    ends = ranges.narrowest([ranges.log_ratio(run) for run in fitted])
-    assert [math.exp(end) for end in ends] == pytest.approx(WIDE, abs=0.01)
-    assert 0.8 <= ranges.coverage(fitted) < 0.82
-    assert ranges.coverage([run for run in runs if run.source == ranges.ONLY_SCORED]) == 1
+    if not (file := getattr(ranges, name)).is_file():
+        pytest.skip(f"`PLANNER_DATA` lacks `{file.parent.name}`")
+    runs = ranges.published_runs(file)
+    assert ranges.covered(runs) >= 0.9 * len(runs)

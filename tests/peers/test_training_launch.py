@@ -162,6 +162,19 @@ def test_megatron_accepts_muon(run_worker, tmp_path):
 
 
 @needs("megatron-core", "0.21")
+@pytest.mark.parametrize("sharding", ["optimizer", "parameters"])
+def test_megatron_accepts_fp16_for_old_gpus(sharding, run_worker, tmp_path):
+    instance = job("llama-3.2-1b", flash_attention=False)
+    instance["clusters"][0]["gpu"] = {"base": "H100", "name": "V100", "memory": "400 GiB"}
+    result = pl.evaluate(instance, pipeline([16], 1, data=8, sharding=sharding))
+    (script,) = pl.export(result, "megatron", tmp_path / "start.sh")
+    (report,) = reports(run_worker, "megatron_launch.py", [megatron_command(script, 8)])
+    found = report["args"]
+    assert (found["fp16"], found["bf16"], found["use_flash_attn"]) == (True, False, False)
+    assert found["accumulate_allreduce_grads_in_fp32"]
+
+
+@needs("megatron-core", "0.21")
 def test_nccl_groups_are_megatrons(run_worker, tmp_path):
     plan = pipeline([16, 16], 2, data=2, context=2, expert=4, sharding="optimizer")
     result = pl.evaluate(job("mixtral-8x7b"), plan)

@@ -138,7 +138,7 @@ def test_mixed_gpus_are_compared_with_the_faster_pool_alone():
     assert str(summary).split().count("alone") == 1
     mixed = summary.result
     alone = pl.train("llama-3-70b", gpus="H100:64", **job).result
-    assert mixed.headline.partition(" The time is not validated")[0].endswith(
+    assert mixed.headline.endswith(
         f"{alone.value / mixed.value:.1f}x faster than the best pool alone ({alone.value:.0f} s)."
     )
     assert alone.headline.endswith(" per step.")

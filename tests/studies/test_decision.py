@@ -31,10 +31,10 @@ def test_the_cheapest_cluster_agrees_with_a_hand_calculation(buyer):
     for case in buyer:
         gpu, _, nodes, *_ = case.labels.values()
         hours = 2e12 / (512 * 8192) * case.row.objective / 3600
-        if hours <= 30 * 24:
+        if 1.45 * hours <= 30 * 24:
             costs[case.number] = hours * 8 * int(nodes) * {"H100": 2.5, "H200": 3.2}[gpu]
     cheapest = min(costs, key=costs.get)
-    assert (buyer.decision.chosen, set(buyer.decision.eligible)) == (cheapest, set(costs))
+    assert (buyer.decision.chosen, set(buyer.decision.safe)) == (cheapest, set(costs))
     cost = f"{round(costs[cheapest], -3):,.0f}"
     days = costs[cheapest] / (128 * 2.5 * 24)
     answer = f"Use H100, XDR, 16 nodes: about {days:.1f} days (likely "
@@ -49,6 +49,7 @@ def test_the_cheapest_cluster_agrees_with_a_hand_calculation(buyer):
 def test_the_caveats_of_the_choice_follow_the_table(preloaded_workers):
     job = {"sequence": 1024, "global_batch": 8, "tokens": "1B"}
     data = {"problem": "heterogeneous_training", "cluster": "A100-80G:1", "model": "gpt2"}
+    job["optimizer"] = "muon"
     choose = {"minimise": "gpu_hours", "at_most": {"duration": "1 d"}}
     buyer = pl.study(data | {"job": job}, axes={"job.global_batch": [8, 16]}, choose=choose).run(1)
     (own,) = buyer[buyer.decision.chosen].warnings
@@ -69,17 +70,38 @@ def test_a_plan_exceeds_its_memory_in_the_unit_of_the_summary(buyer):
     assert "by 3.00 GiB" in pl.evaluate(smaller, result.plan).headline
 
 
-def test_a_narrow_margin_is_flagged_with_the_cheapest_safe_case(buyer):
+def test_a_deadline_holds_at_the_slow_end_and_a_cheaper_case_is_named(buyer):
+    cheapest = buyer.decision.chosen
+    run = by_deadline(buyer, 1.4 * buyer[cheapest].row.metrics["duration"])
+    assert run.headline.startswith("Use H100, XDR, 32 nodes")
+    assert "If a trial run confirms the prediction, use H100, XDR, 16 nodes" in run.headline
+
+
+def test_without_a_safe_case_the_prediction_decides_with_a_warning(buyer):
+    run = by_deadline(buyer, 1.4 * min(case.row.metrics["duration"] for case in buyer))
+    assert (run.decision.safe, run.headline.count("It may fail to finish within")) == ([], 1)
+    assert run.headline.startswith("Use H100, XDR, 32 nodes")
+
+
+@pytest.mark.parametrize(("likely", "nodes"), [((0.85, 1.19), 16), ((0.98, 1.77), 32)])
+def test_cases_of_earlier_releases_keep_their_rule(buyer, monkeypatch, likely, nodes):
+    def as_released(store, identity, read=Store.row, **options):
+        row = read(store, identity, **options)
+        metrics = dict(row.metrics, time_ratio_low=likely[0], time_ratio_high=likely[1])
+        del metrics["time_range_coverage"]
+        return replace(row, metrics=metrics)
+
+    monkeypatch.setattr(Store, "row", as_released)
     run = by_deadline(buyer, 1.02 * buyer[buyer.decision.chosen].row.metrics["duration"])
-    assert run.decision.chosen == buyer.decision.chosen
-    assert "To be safe, use H100, XDR, 32 nodes" in run.headline
+    assert run.headline.startswith(f"Use H100, XDR, {nodes} nodes")
+    assert ("To be safe, use H100, XDR, 32 nodes" in run.headline) == (nodes == 16)
 
 
 @pytest.mark.exhaustive
 def test_limits_are_judged_at_the_slow_end_of_the_range(buyer):
     case = buyer.decision.chosen
     metrics = buyer[case].row.metrics
-    for slack, is_safe in ((1.18, False), (1.2, True)):
+    for slack, is_safe in ((1.44, False), (1.46, True)):
         assert (case in by_deadline(buyer, slack * metrics["duration"]).decision.safe) == is_safe
         least = {"tokens_per_second": metrics["tokens_per_second"] / slack}
         run = pl.study(BUYER, choose={"minimise": "cost", "at_least": least}).results(buyer.store)

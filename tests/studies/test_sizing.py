@@ -16,7 +16,7 @@ JOB = {"batch": 48, "sequence": 2048, "overrides": ["search.pipeline=[1]", "sear
 
 
 @pytest.mark.exhaustive
-def test_a_deadline_uses_the_slow_end_of_an_unvalidated_range(preloaded_workers):
+def test_a_deadline_uses_the_slow_end_of_the_range(preloaded_workers):
     job = {**JOB, "tokens": "1B"}
     one = pl.train("llama-3.2-1b", "A100-80G:1", **job).result.metrics["duration"]
     sizing = size("llama-3.2-1b", "A100-80G:1..2", deadline=f"{1.1 * one} s", workers=1, **job)

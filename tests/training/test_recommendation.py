@@ -218,11 +218,6 @@ def test_the_tolerated_routing_imbalance_is_stated():
     assert "any routing" in message(experts_on_one_node(expert=1), "even-routing-assumed")
 
 
-def test_zero_2_in_megatron_is_not_validated():
-    result = experts_on_one_node(expert=8, sharding="gradients")
-    assert "ZeRO-2 in Megatron-FSDP" in message(result, "outside-validated-range")
-
-
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("model", "gpus", "batch", "sequence", "best"),

@@ -4,6 +4,7 @@ Each solves a modified instance briefly, and returns a sentence that compares th
 raise `StoppedError` when their run is over.
 """
 
+from planner.models.descriptions.shipped import lacks_bf16
 from planner.models.heterogeneous_training.hints import idle_gpus, idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -36,16 +37,16 @@ def mixing_advice(
     idle = idle_gpus(instance, plan)
     pools = [view.clusters[at] for at in view.alive]
     used = {pool.gpu.name for pool in pools if idle.get(pool.name, 0) < pool.gpus}
-    # With `attention_by_gpu`, the headline compares with the newer GPUs and their faster kernels.
-    if len(used) < 2 or view.training.attention_by_gpu:
+    if len(used) < 2:
         return None
     fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
     kept = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
-    other = on_clusters(instance, kept)
+    other = on_clusters(instance, kept)._with_flash_attention(not lacks_bf16(fastest))
     search = quick_search(other, run, ALONE_STEPS)
     gpus = f"{other.view.gpus:,} {fastest} alone"
     if search.solution is None:
         return f"No plan was found on the {gpus}."
+    view = instance._prepared_for(search.solution).view
     if view.corrections.ran:  # Which runs take precedence depends on the size of the cluster.
         search.objective = Iteration(view, search.solution).time
     view.best_alone[kept] = search.solution, search.objective  # The headline compares with it too.

@@ -1,0 +1,98 @@
+"""Clusters with GPUs that have neither bf16 nor FlashAttention."""
+
+import pytest
+from narrow_search import NARROW
+
+import planner as pl
+
+
+def question(cluster="A100-80G:2,V100-32G:1", sequence=8192, **job):
+    return {
+        "problem": "heterogeneous_training",
+        "cluster": cluster,
+        "model": "llama-3.2-1b",
+        "job": {"sequence": sequence, "global_batch": 32} | job,
+        "search": NARROW | {"recompute": ["none", "full"], "tensor": 1},
+    }
+
+
+SHORT = question("A100-80G:1,V100-32G:4", sequence=256)
+
+
+@pytest.fixture(scope="module")
+def long():
+    return pl.solve(question())
+
+
+@pytest.fixture(scope="module")
+def short():
+    return pl.solve(SHORT)
+
+
+def test_old_gpus_stay_idle_where_flash_attention_gains_more(long):
+    without = pl.solve(question(flash_attention=False))
+    assert long.value == pytest.approx(pl.solve(question("A100-80G:2")).value)
+    assert (long.plan.clusters, long.status) == ({"a100"}, "optimal")
+    assert long.value < without.value
+    assert "The 1 V100-32G stay idle: they cannot run FlashAttention" in long.headline
+    assert f"without it the best plan found takes {without.value:.3g} s." in long.headline
+    assert pl.verify(long).ok
+
+
+def test_all_gpus_run_without_it_where_that_is_faster(short):
+    alone = pl.solve(question("A100-80G:1", sequence=256))
+    given = pl.solve(question("A100-80G:1,V100-32G:4", sequence=256, flash_attention=False))
+    assert short.value == pytest.approx(given.value)
+    assert short.baselines["with_flash_attention"].objective.value == pytest.approx(alone.value)
+    assert "than the newer GPUs alone" in short.headline
+    assert "FlashAttention is off, because the 4 V100-32G cannot run it." in short.headline
+    assert pl.verify(short).ok
+
+
+def test_a_proof_for_the_newer_gpus_does_not_end_the_search():
+    data = SHORT | {"search": SHORT["search"] | {"pipeline": 1, "recompute": "none"}}
+    assert "v100" in pl.solve(data, gap=0.5).plan.clusters
+
+
+def test_a_plan_is_evaluated_with_the_kernels_of_its_gpus(long, short):
+    for data, result in ((question(), long), (SHORT, short)):
+        assert pl.evaluate(data, result.plan).value == pytest.approx(result.value)
+        assert pl.recertify(data, result).objective.value == pytest.approx(result.value)
+        assert pl.solve(result).value == pytest.approx(result.value)
+
+
+def test_a_measurement_is_compared_with_the_prediction_for_its_kernels(long):
+    run = {"plan": long.plan.model_dump(mode="json"), "step_time": f"{1.1 * long.value} s"}
+    result = pl.solve(question() | {"measurements": [run]})
+    assert (result.plan, result.metrics["time_ratio"]) == (long.plan, pytest.approx(1.1))
+
+
+def test_a_given_setting_is_kept_and_warned_of():
+    instance = pl.load(question("A100-80G:1,V100-32G:4", sequence=256, flash_attention=True))
+    assert pl.load(instance.data()) == instance
+    result = pl.solve(instance)
+    assert "v100" in result.plan.clusters
+    assert any("cannot run FlashAttention" in each.message for each in result.warnings)
+
+
+def test_old_gpus_alone_never_use_it():
+    training = pl.load(question("V100-32G:4")).training
+    assert (training.flash_attention, training.attention_by_gpu) == (False, None)
+
+
+def test_every_cluster_keeps_the_old_gpus():
+    assert "v100" in pl.solve(question(), overrides={"search.every_cluster": True}).plan.clusters
+
+
+def test_megatron_trains_in_fp16_only_on_old_gpus(long, short, tmp_path):
+    def flags(result):
+        return set(pl.export(result, "megatron", tmp_path / "flags.txt")[0].read_text().split())
+
+    half = {"--fp16", "--accumulate-allreduce-grads-in-fp32", "unfused"}
+    assert flags(short) & {*half, "--bf16"} == half
+    assert flags(long) & {*half, "--bf16"} == {"--bf16"}
+
+
+def test_a_study_solves_both_variants(long):
+    run = pl.study(question(), axes={"job.sequence": [8192]}).run(1)
+    assert run[0].row.objective == pytest.approx(long.value)

@@ -1,0 +1,58 @@
+"""A diagnosis says "fits" or "does not fit" no more firmly than the prediction allows."""
+
+import pytest
+
+import planner as pl
+
+QLORA = (
+    "torchrun --nproc_per_node 2 sft.py --model_name_or_path meta-llama/Llama-2-13b-hf "
+    "--max_length 4096 --packing true --per_device_train_batch_size {batch} --use_peft "
+    "--load_in_4bit --lora_r 16 --lora_target_modules q_proj v_proj --dtype bfloat16 --bf16 "
+    "--gradient_checkpointing --attn_implementation flash_attention_2 --fsdp full_shard"
+)
+GIB = 2**30
+
+
+def diagnosed(folder, text, gpus, name="run.sh", **options):
+    (folder / name).write_text(text)
+    return pl.diagnose(folder / name, gpus, **options)
+
+
+@pytest.mark.parametrize(("batch", "is_doubtful"), [(1, False), (8, True)])
+def test_adapters_under_fsdp1_may_need_more(tmp_path, batch, is_doubtful):
+    found = diagnosed(tmp_path, QLORA.format(batch=batch), "A100-40G:2")
+    peak, text = found.current.metrics["peak_memory"] / GIB, " ".join(str(found).split())
+    assert not found.current.violations
+    assert (1.7 * peak > 0.92 * 40) == is_doubtful
+    assert ("may not fit" in text, "run.sh fits" in text) == (is_doubtful, not is_doubtful)
+    assert (f"may need {1.7 * peak:.1f}" in text) == is_doubtful
+
+
+@pytest.mark.parametrize(("gpu", "is_doubtful"), [("RTX-4090", True), ("A100-80G", False)])
+def test_frozen_weights_in_32_bits_need_twice_their_price(tmp_path, gpu, is_doubtful):
+    text = "trl sft --model_name_or_path Qwen/Qwen3-8B --use_peft --dtype float32 --max_length 256"
+    found = diagnosed(tmp_path, text + " --per_device_train_batch_size 1", f"{gpu}:1")
+    assert ("may not fit" in " ".join(str(found).split())) == is_doubtful
+
+
+@pytest.mark.parametrize(
+    ("model", "length", "depends_on_length"),
+    [("Qwen/Qwen3-32B", 512, False), ("Qwen/Qwen3-8B", 32768, True)],
+)
+def test_weights_that_exceed_the_gpu_fit_at_no_length(tmp_path, model, length, depends_on_length):
+    text = f"model_name_or_path: {model}\nstage: sft\nbf16: true\ncutoff_len: {length}\n"
+    found = diagnosed(tmp_path, text + "per_device_train_batch_size: 2", "A100-40G:1", "job.yaml")
+    verdict = " ".join(str(found).split())
+    assert "job.yaml does not fit" in verdict
+    assert ("if samples reach the full length" in verdict) == depends_on_length
+
+
+def test_a_script_that_includes_its_argument_asks_for_the_file(tmp_path):
+    script = 'ARGS="--num-layers 2 --hidden-size 256 --num-attention-heads 4 --seq-length 128 '
+    script += (
+        '--vocab-size 1024 --micro-batch-size 1 --bf16"\nsource $1\npython pretrain_gpt.py $ARGS'
+    )
+    with pytest.raises(pl.InputError, match="--define 1=FILE"):
+        diagnosed(tmp_path, script, "H100:1")
+    (tmp_path / "site.sh").write_text("NODES=1")
+    assert diagnosed(tmp_path, script, "H100:1", define={"1": "site.sh"}).current.value
