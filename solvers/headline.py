@@ -1,6 +1,7 @@
-"""What the `headline(instance, plan, outcome)` hook of a problem is given, and what it returns.
+"""What a problem's hooks `headline` and `figures` are given, and what they return.
 
-The hook is only called for a plan that satisfies every constraint.
+Both take `(instance, plan, outcome)`, and are only called for a plan that satisfies every
+constraint. `figures` is optional, and runs no baseline.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -8,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from planner.models.base.artefacts import Plan
+from planner.models.base.performance import Condition, Figure
 
 FASTER = ("faster", "slower")
 LESS = ("less", "more")
@@ -44,6 +46,8 @@ class Baseline:
 
     name: str
     """As it stands in a sentence: `ECMP`, `an even layer split`."""
+    short: str = ""
+    """Its name in a column, if that is shorter."""
     method: str | None = None
     """The method that is run, unless it refuses the instance or has made the result itself."""
     options: Mapping[str, Any] = field(default_factory=dict)
@@ -51,8 +55,28 @@ class Baseline:
     """Makes the plan in place of the method, which would also spend time on a bound."""
     value: float | None = None
     """Its objective, where the hook knows it already."""
+    figure: float | None = None
+    """Its value in the problem's figure, where that does not follow from its objective."""
     exempt: Sequence[str] = ()
     """Codes of violations that do not keep people from running it."""
+    is_tie: bool = False
+    """Whether its difference from the plan is within sampling noise."""
+    is_advised: bool = False
+    """Whether the headline advises it instead of the plan."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Figures:
+    """What the problem's field compares, and the plan in a few words."""
+
+    plan: str
+    figures: Sequence[Figure | str] = ()
+    """The first is compared. A name stands for that metric, if known; the objective comes last."""
+    convert: Callable[[float], float] | None = None
+    """From a baseline's objective to the first figure, if they differ."""
+    is_share: bool = False
+    """Whether the objective is shown as a percentage."""
+    conditions: Sequence[Condition] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,18 +85,22 @@ class Headline:
 
     decision: str
     """What to do, without a full stop."""
+    short: str = ""
+    """The plan in a few words, for a problem without the hook `figures`."""
     outcome: str
-    """The objective in words; the first `{}` stands for its value."""
+    """The objective in words; the first `{}` stands for its value.
+
+    `{figure}` stands for the problem's figure, in which the gain is then stated."""
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
     baselines: Sequence[Baseline] = ()
     """The best feasible one is compared with; the first is also named if it is infeasible."""
+    is_too_large: bool = False
+    """Whether baselines were left out because of the size of the instance."""
     comparative: tuple[str, str] = FASTER
     """The words for a better and for a worse objective."""
     compared: float | None = None
     """The figure of the plan that is comparable with the baseline's, if not its objective."""
-    startup: float = 0.0
-    """Time outside the objective that the plan and its baselines all need; the gain counts it."""
     failures: Mapping[str, str] = field(default_factory=dict)
     """What to say of a baseline by the code of its violation: `does not fit in memory`."""
     remark: str = ""
@@ -87,6 +115,23 @@ class Headline:
     """Those of `Problem.main_exports` that carry out this decision, if not all of them."""
     export_options: Mapping[str, str] = field(default_factory=dict)
     """The options that the answer recommends for these exports."""
+
+
+def throughput(
+    plan: str, outcome: Outcome, tokens: float | None, gpus: int, memory: str
+) -> Figures:
+    """Return the figures of a training step: `tokens` per second if known, or else samples."""
+    noun = "tokens" if tokens else "samples"
+    if not (rate := tokens or outcome.metrics.get("samples_per_second")):
+        return Figures(plan=plan, figures=[outcome.objective, memory])
+    name, unit = f"{noun}_per_second", f"{noun}/s"
+    total = Figure(name=name, label="throughput", value=rate, unit=unit, sense="max")
+    each = {"name": f"{name}_per_gpu", "label": "throughput per GPU", "value": rate / gpus}
+    return Figures(
+        plan=plan,
+        figures=[total, total.model_copy(update=each), memory],
+        convert=lambda seconds: rate * outcome.value / seconds,
+    )
 
 
 def joined(words: Sequence[str]) -> str:

@@ -21,7 +21,9 @@ CORE_HOPS = 2
 INTRA_LEAF_HOPS = 2
 """Links between two hosts of one leaf."""
 STATED_STARTUP = 0.25
-"""Start-up time, as a share of the completion time, above which answers state and count it."""
+"""Start-up time, as a share of the NICs' time, above which answers state and count it.
+
+The NICs' time does not depend on the routing, so all plans of a workload are treated alike."""
 
 
 def nic_time(view: View, step: Step) -> float | None:
@@ -69,7 +71,7 @@ def stated_startup(metrics: Mapping[str, Any]) -> float:
     """Return the start-up time of a plan's metrics if answers state it, and otherwise zero."""
     time: float = metrics.get("completion_time") or 0.0
     startup: float = (metrics.get("alpha_beta_time") or time) - time
-    return startup if startup > STATED_STARTUP * time else 0.0
+    return startup if startup > STATED_STARTUP * (metrics.get("nic_time") or time) else 0.0
 
 
 def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> float:

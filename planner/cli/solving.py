@@ -113,14 +113,22 @@ def run(
 
 
 def _keep(solved: Solved, place: Path | None, due: float | None, *, as_json: bool) -> None:
-    """Save the result, then show it: after Ctrl-C whoever reads stdout may be gone.
+    """Compare and save the result, then show it: after Ctrl-C whoever reads stdout may be gone.
 
     `due` is when the command is to end, by `time.monotonic`.
     """
-    from planner.results.headline import headline
+    from planner.results.performance import with_performance
 
     found = solved.result
     written: list[Path] = []
+    seconds = None if due is None else max(due - time.monotonic(), 0.0) + FOR_BASELINES
+    try:
+        found = with_performance(found, seconds)
+    except BaseException as error:  # Whatever ends the comparison, the plan is kept.
+        _tell(found, found.save(place) if place else [])
+        if isinstance(error, KeyboardInterrupt) and place:
+            raise KeyboardInterrupt("Interrupted while comparing with baselines.") from None
+        raise
     try:
         if place is not None:
             written = found.save(place)
@@ -129,8 +137,6 @@ def _keep(solved: Solved, place: Path | None, due: float | None, *, as_json: boo
             if as_json:
                 show.document(found.data())
             else:
-                if due is not None:
-                    headline(found, max(due - time.monotonic(), 0.0) + FOR_BASELINES)
                 solved.show()
         finally:
             _tell(found, written)

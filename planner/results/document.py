@@ -80,7 +80,8 @@ def document(result: ResultRecord) -> tuple[dict[str, Any], dict[str, NDArray[An
         part: BaseModel | None = getattr(result, field)
         dumped = None if part is None else part.model_dump(mode="python", by_alias=True)
         values[field] = array_store.extract_arrays(dumped, field, arrays)
-    return {key: values[key] for key in ResultRecord.model_fields if key in values}, arrays
+    keys = (info.serialization_alias or name for name, info in ResultRecord.model_fields.items())
+    return {key: values[key] for key in keys if key in values}, arrays
 
 
 def seal(values: Mapping[str, Any]) -> str:

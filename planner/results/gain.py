@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.models.base.errors import PlannerError
-from planner.models.base.evaluation import Objective, Violation
+from planner.models.base.evaluation import Sense, Violation
 from planner.models.base.instance import Instance
+from planner.models.base.performance import SKIPPED, Performance, Practice
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
 from planner.results.recompute import recompute
@@ -36,7 +37,7 @@ class Reached:
 
 def reached(instance: Instance, baseline: Baseline) -> Reached | None:
     """Run a baseline in this process and evaluate its plan; `None` where it has no plan."""
-    if baseline.value is not None:
+    if baseline.value is not None or (baseline.figure is not None and baseline.plan is None):
         return Reached(baseline.value, None)
     problem = get(instance.problem)
     methods = {each.name: each for each in problem.solver_package().METHODS}
@@ -83,44 +84,75 @@ def cpu_time_limit(seconds: float | None) -> Iterator[None]:
         signal.signal(signal.SIGPROF, before)
 
 
-def gain_words(
+def compare(
+    performance: Performance,
     instance: Instance,
     headline: Headline,
-    objective: Objective,
     method: str,
-    text_of: Callable[[float], str],
-) -> str:
-    """Return what follows the objective: `, 1.4x faster than ZeRO-3 (2 s); DDP does not fit`.
+    convert: Callable[[float], float] | None = None,
+) -> Performance:
+    """Run the baselines, and return the performance with the best feasible one.
 
-    `method` made the plan, and `text_of` writes a value of the objective.
+    `method` made the plan, and `convert` turns an objective into the figure.
     """
-    planned = objective.value if headline.compared is None else headline.compared
+    figure, failed, feasible = performance.figure, None, []
+    planned = figure.value if headline.compared is None else headline.compared
     assert planned is not None
-    failed = ""
-    feasible: dict[str, float] = {}
-    others = [baseline for baseline in headline.baselines if baseline.method != method]
-    for baseline in others:
+    for baseline in (each for each in headline.baselines if each.method != method):
         outcome = reached(instance, baseline)
         if outcome is None:
             continue
-        if outcome.violation is None and outcome.value is not None:
-            feasible[baseline.name] = outcome.value
+        value = baseline.figure
+        if value is None and outcome.value is not None:
+            value = convert(outcome.value) if convert else outcome.value
+        if outcome.violation is None and value is not None:
+            feasible.append(_practice(baseline, outcome.value, value, planned, figure.sense))
         elif outcome.violation is not None and not (failed or feasible):
             general = f"violates `{outcome.violation.constraint}`"
-            failed = f"; {baseline.name} {headline.failures.get(outcome.violation.code, general)}"
-    if not feasible:
-        return failed
-    best = min if objective.sense == "min" else max
-    name = best(feasible, key=feasible.__getitem__)
-    other = feasible[name]
-    if math.isclose(planned, other, rel_tol=CONTINUOUS):
-        return f", the same as {name}{failed}"
-    better, worse = headline.comparative
-    word = better if best(planned, other) == planned else worse
-    startup, is_speed = headline.startup, headline.comparative == FASTER
-    amount = _difference_text(planned + startup, other + startup, is_speed=is_speed)
-    value = f"{text_of(other)} plus start-up" if startup else text_of(other)
-    return f", {amount}{word} than {name} ({value}){failed}"
+            failed = f"{baseline.name} {headline.failures.get(outcome.violation.code, general)}"
+    feasible.sort(key=lambda each: each.value, reverse=figure.sense == "max")
+    found = {
+        "baseline": feasible[0] if feasible else None,
+        "other_baselines": tuple(feasible[1:]),
+        "infeasible_baseline": failed,
+        "skipped": "too_large" if headline.is_too_large else None,
+    }
+    return performance.model_copy(update=found)
+
+
+def _practice(
+    baseline: Baseline, objective: float | None, value: float, planned: float, sense: Sense
+) -> Practice:
+    above, below = (value, planned) if sense == "min" else (planned, value)
+    return Practice(
+        name=baseline.short or baseline.name,
+        description=baseline.name,
+        method=baseline.method,
+        value=value,
+        planned=planned,
+        objective=objective,
+        gain=above / below if min(above, below) > 0 else None,
+        is_tie=baseline.is_tie or math.isclose(planned, value, rel_tol=CONTINUOUS),
+        is_advised=baseline.is_advised,
+    )
+
+
+def gain_words(performance: Performance, comparative: tuple[str, str], value: str) -> str:
+    """Return what follows the figure: `, 1.4x faster than ZeRO-3 (2 s); DDP does not fit`.
+
+    `value` is the text of the baseline's value.
+    """
+    skipped = performance.skipped and SKIPPED[performance.skipped]
+    clauses = "".join(f"; {each}" for each in (performance.infeasible_baseline, skipped) if each)
+    if (other := performance.baseline) is None:
+        return clauses
+    if math.isclose(other.planned, other.value, rel_tol=CONTINUOUS):
+        return f", the same as {other.description}{clauses}"
+    if other.is_tie:
+        return f", a tie within noise with {other.description} ({value}){clauses}"
+    is_better = (other.planned < other.value) == (performance.figure.sense == "min")
+    amount = _difference_text(other.planned, other.value, is_speed=comparative == FASTER)
+    return f", {amount}{comparative[not is_better]} than {other.description} ({value}){clauses}"
 
 
 def _difference_text(planned: float, other: float, *, is_speed: bool) -> str:

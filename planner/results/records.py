@@ -1,10 +1,10 @@
 """The stored form of a result: instance, objectives, bounds, baselines and provenance."""
 
 from collections.abc import Mapping
-from dataclasses import replace
-from typing import Annotated, Any, Literal
+from dataclasses import dataclass, replace
+from typing import Annotated, Any, Literal, Self
 
-from pydantic import Field, PrivateAttr, SerializeAsAny, WithJsonSchema
+from pydantic import AliasChoices, Field, PrivateAttr, SerializeAsAny, WithJsonSchema
 
 from planner.loading import validate
 from planner.models.base.artefacts import Certificate, Plan
@@ -17,16 +17,31 @@ from planner.models.base.evaluation import (
     Violation,
 )
 from planner.models.base.instance import Instance, digest
+from planner.models.base.performance import Performance
 from planner.models.base.record import Record
 from planner.models.base.sidecar import SidecarReader
 from planner.results.recompute import Findings
 from planner.solvers.contract import Budget, StopReason
+from planner.solvers.headline import Headline
 
 Status = Literal["optimal", "feasible", "infeasible", "unknown", "violates_limits"]
 FORMAT: Literal["planner-result/1"] = "planner-result/1"
 
 OPTIONAL_KEYS = {"bound_scope", "solver_bound", "solver_bound_by", "checked_bound", "warnings"}
 """Keys that files of earlier versions lack; they are written where a result has them."""
+_INCIDENTAL = {"provenance", "sha256", "stored_performance"}
+"""Fields that say nothing about the plan, or that follow from the others."""
+
+
+@dataclass(slots=True)
+class Memo:
+    """What was computed about a plan on first use."""
+
+    performance: Performance | None = None
+    parts: Headline | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Memo, (self.performance,)  # The parts hold closures.
 
 
 class InstanceRecord(Record):
@@ -194,6 +209,13 @@ class ResultRecord(Record):
     plan: Annotated[SerializeAsAny[Plan] | None, _artefact_schema("plan")] = None
     baselines: Mapping[str, Baseline] = {}
     """By method."""
+    stored_performance: Performance | None = Field(
+        default=None,
+        validation_alias=AliasChoices("performance", "stored_performance"),
+        serialization_alias="performance",
+    )
+    """The field's figure and the comparison with current practice, as the command line and the
+    service store them under the key `performance`. In Python, read `Result.performance`."""
     why: tuple[Reason, ...] = ()
     """Why there is no plan, or why demands were rejected."""
     provenance: Provenance
@@ -207,13 +229,21 @@ class ResultRecord(Record):
     _instance: Instance | None = PrivateAttr(default=None)
     # The instance and the recomputed values: set by `judge`, or else on first use.
     _findings: Findings | None = PrivateAttr(default=None)
+    _memo: Memo = PrivateAttr(default_factory=Memo)
+
+    def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
+        """Return a copy; one with the same answer shares the comparison with baselines."""
+        copy = super().model_copy(update=update, deep=deep)
+        if set(update or ()) - _INCIDENTAL - {"stopped_by", "warnings"}:
+            copy._memo = Memo()
+        return copy
 
     def __eq__(self, other: object) -> bool:
         """Return whether both give the same answer to the same instance, however long it took."""
         return isinstance(other, ResultRecord) and self._answer() == other._answer()
 
     def _answer(self) -> tuple[Any, ...]:
-        apart = {"instance", "plan", "certificate", "provenance", "sha256"}
+        apart = {"instance", "plan", "certificate", *_INCIDENTAL}
         rest = self.model_dump(mode="json", exclude=apart)
         return self.instance.sha256, self.plan, self.certificate, rest
 
@@ -254,6 +284,8 @@ def absent_keys(result: ResultRecord) -> dict[str, Any]:
     Writing them would break its digest.
     """
     absent: dict[str, Any] = dict.fromkeys(OPTIONAL_KEYS - result.model_fields_set, True)
+    if result.stored_performance is None:
+        absent["stored_performance"] = True
     optional = ("written", "written_sha256")
     absent["instance"] = {key for key in optional if getattr(result.instance, key) is None}
     added = ("build", "programs")

@@ -7,9 +7,11 @@ from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.loading.data_files.in_memory import write_arrays
 from planner.models.base.errors import CapabilityError
+from planner.models.base.performance import Performance
 from planner.results.document import document, read, seal, write
 from planner.results.headline import headline
 from planner.results.instance import instance_of
+from planner.results.performance import performance_of
 from planner.results.plan_table import frame, plan_table
 from planner.results.records import ResultRecord
 from planner.results.shown import judged, label_in, predicted
@@ -31,9 +33,17 @@ class Result(ResultRecord):
     def headline(self) -> str:
         """The decision, its objective and the gain over the usual baseline, or why no plan exists.
 
-        One or two sentences of plain text, computed on first use and not stored.
+        One or two sentences of plain text, which word `performance`.
         """
         return headline(self)
+
+    @property
+    def performance(self) -> Performance | None:
+        """The figure that the field compares, the gain over current practice, and the short plan.
+
+        It is `None` without a feasible plan. Unless it is stored, the first use runs the baselines.
+        """
+        return performance_of(self)
 
     @property
     def summary(self) -> str:

@@ -14,6 +14,11 @@ WARNINGS = {
         "an all-reduce without `algorithm`",
         "Write `schema_version: 2`, or give the field.",
     ),
+    "baseline-advised": (
+        "The answer advises current practice instead of the plan.",
+        "8 rings on 7 spines, where tuned ECMP is faster than pinned paths",
+        "Follow the headline, or solve with the baseline's method.",
+    ),
     "domains-uneven": (
         "A training job has unequal shares of NVLink domains that span several nodes.",
         "the first 64 nodes of four NVL72 racks",

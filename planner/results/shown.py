@@ -8,6 +8,7 @@ from planner.catalog import get
 from planner.models.base.evaluation import Metric, Objective, Violation
 from planner.models.base.instance import Instance
 from planner.models.base.measures import Measure, Unit, unit_name
+from planner.models.base.performance import Figure
 from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SIZE, Dimension
 from planner.models.base.readable import natural_unit, readable
 from planner.models.base.rounding import COMBINATORIAL
@@ -133,6 +134,22 @@ def brief(
     # Near 1, as of a utilisation, the distance matters; and 114.5 would be rounded to 114.
     digits = MORE_DIGITS if abs(value - 1) < 0.005 or math.isclose(value % 1, 0.5) else DIGITS - 1
     return quantity(100 * value if is_share else value, unit, digits)
+
+
+def figure_text(problem: str, figure: Figure, value: float | None) -> str:
+    """Return a value of a figure with its unit, in about three digits."""
+    if value is not None and value >= 1000 and figure.unit.endswith("/s") and figure.unit != "B/s":
+        value = float(f"{value:.{DIGITS}g}")
+    return brief(value, problem, figure, {}, is_share=figure.is_share)
+
+
+def likely_figure(problem: str, figure: Figure, metrics: Mapping[str, Metric]) -> str:
+    """Return the value of a figure, a prediction as in `90 tokens/s (likely 70 to 99)`."""
+
+    def text(ratio: float) -> str:
+        return figure_text(problem, figure, ratio * (figure.value or 0))
+
+    return text(1) + error_words(metrics, lambda x: text(x).split()[0], figure.sense == "max")
 
 
 def predicted(objective: Objective | None, problem: str, metrics: Mapping[str, Metric]) -> str:

@@ -8,6 +8,8 @@ from planner.results.wording import status_words
 
 UNDIGESTED_INPUT = "`instance.written`, which earlier versions stored without a digest"
 """An entry of `taken_on_trust` that `--strict` accepts, so that older results keep passing."""
+PERFORMANCE = "the figures and the comparison under `performance`"
+"""An entry that `--strict` also accepts: it claims nothing about feasibility or optimality."""
 WARNINGS_DIFFER = "the stored likely range or warnings differ from the recomputed ones"
 
 

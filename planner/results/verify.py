@@ -20,7 +20,7 @@ from planner.results.instance import reload_instance
 from planner.results.judge import tolerance_of
 from planner.results.recompute import recompute
 from planner.results.result import Result
-from planner.results.verification import UNDIGESTED_INPUT, Verification
+from planner.results.verification import PERFORMANCE, UNDIGESTED_INPUT, Verification
 from planner.solvers.contract import Answer
 
 CLAIMS = {
@@ -246,6 +246,8 @@ def _trusted_claims(result: Result, checked: CheckedBound | None) -> Iterator[st
         yield "the reasons, which have no proof"
     if result.baselines:
         yield "the values of the baselines, whose plans are not stored"
+    if result.stored_performance is not None:
+        yield PERFORMANCE
     if result.instance.written is not None and result.instance.written_sha256 is None:
         yield UNDIGESTED_INPUT
 

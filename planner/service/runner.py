@@ -221,7 +221,8 @@ class Runner:
         if row.document is not None:
             solved = solves.Solved(body.model_dump_json(), row.document)
             with suppress(PlannerError, MemoryError):  # The result is worth keeping without it.
-                headline = errand(budget, solves.headline_of, solved)
+                headline, document = errand(budget, solves.compared, solved)
+                row = replace(row, document=document)
         return {"row": row, **outcome(row, headline)}
 
     def _study(self, job: Job, ticket: Ticket) -> dict[str, Any]:

@@ -40,6 +40,7 @@ from planner.results import shown
 from planner.results.document import artefact, read
 from planner.results.instance import instance_of
 from planner.results.messages import is_outdated, warnings_of
+from planner.results.performance import with_performance
 from planner.results.plan_table import cells, plan_table
 from planner.results.result import Result
 from planner.results.verification import Verification
@@ -50,7 +51,7 @@ from planner.service.intake import Sent, document_of, load, sidecars_of
 from planner.solvers.contract import Answer, Run
 from planner.studies import present
 from planner.studies.batch import Batch, work
-from planner.studies.rows import Row, filled, unpack
+from planner.studies.rows import Row, filled, pack, unpack
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -170,9 +171,10 @@ def _written(result: Result, body: SolveBody) -> dict[str, Any]:
     return override(document_of(body.instance, body.file_name, body.files).data, body.changes)
 
 
-def headline_of(solved: Solved) -> str:
-    """Return the headline of a result."""
-    return solved.result().headline
+def compared(solved: Solved) -> tuple[str, bytes]:
+    """Return the headline of a result, and the packed result with its comparison."""
+    result = with_performance(solved.result())
+    return result.headline, pack(result)
 
 
 def view(solved: Solved) -> View:

@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.base.artefacts import Plan
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
 from planner.models.base.rounding import COMBINATORIAL, agrees
@@ -38,7 +39,7 @@ from planner.solvers.entanglement_scheduling.reservations.greedy import (
 )
 from planner.solvers.entanglement_scheduling.sizes import estimate_intervals
 from planner.solvers.formulation import FORMULATION
-from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome, joined
+from planner.solvers.headline import HIGHER, LOWER, Baseline, Figures, Headline, Outcome, joined
 
 MAX_TASKS = 30
 MAX_DEMANDS = 8
@@ -284,3 +285,12 @@ def _remark(view: View, admitted: int, outcome: Outcome) -> str:
         choices = "periods or protocols" if view.instance.limits.periods else "protocols"
         sentences.append(f"Other {choices} might serve more.")
     return " ".join(sentences)
+
+
+def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> Figures:
+    """Return the objective, with the demands and the pairs per second that are served."""
+    if isinstance(plan, AllocationPlan):
+        return Figures(plan=f"{span(plan.memories)} memories per router")
+    mode = "reservations" if isinstance(plan, ReservationPlan) else "timetable"
+    short = f"{outcome.metrics['admitted']:,} of {len(instance.view.demands):,} by {mode}"
+    return Figures(plan=short, figures=[outcome.objective, "admitted", "throughput"])

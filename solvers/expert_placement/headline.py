@@ -7,6 +7,7 @@ from itertools import pairwise
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.performance import Condition, Figure
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
 from planner.models.expert_placement import costs
@@ -18,7 +19,7 @@ from planner.models.expert_placement.metrics import step_balance
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.load.greedy import eplb_placement
-from planner.solvers.headline import LOWER, Baseline, Headline, Outcome, joined
+from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome
 
 MAX_CELLS = 5_000_000
 """Entries of the trace, or of the traffic between GPUs, up to which the baseline is evaluated."""
@@ -34,9 +35,18 @@ _SYNTHETIC = (
     "The loads are synthetic: to deploy a plan, give your recording as "
     "`workload.loads: {file: loads.npz}`."
 )
+_WIDTH = (
+    "The same tokens are divided among more GPUs, so the widest always wins; choosing a width "
+    "needs attention and the KV cache, which are not modelled."
+)
+_PASS = "A pass of fewer tokens takes less time because it does less work."
+_FIGURES = {
+    "layer_time": ("MoE layer time", "s", "about {figure} per MoE layer"),
+    "max_to_mean": ("max/mean load", "1", "max/mean load {figure}"),
+    "peak_activation": ("peak GPU activation", "1", "peak GPU activation {figure}"),
+}
+"""The label, the unit and the words of each figure of a balanced placement."""
 _OUTCOMES = {
-    **dict.fromkeys(("load", "step_load"), "peak GPU load {}"),
-    "activated_experts": "peak GPU activation {}",
     "affinity": "cross-GPU traffic cost {}",
     "max_link": "traffic cost {} on the busiest links",
     "fan_out": "dispatch fan-out {}",
@@ -49,7 +59,7 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
     summary = _summary(instance, plan, outcome)
     remarks = [summary.remark]
     if "layer_time" in outcome.metrics and instance.balances and outcome.method != "eplb":
-        remarks += _time_remarks(instance.view, plan)
+        remarks += _fewer_slots(instance.view, plan)
     if instance.workload.is_synthetic:
         remarks.append(_SYNTHETIC)
     is_exflow = instance.runtime_model == "context_coherent" and not instance.view.fills_slots
@@ -57,20 +67,54 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
     return replace(summary, remark=" ".join(remarks).strip(), exports=exports)
 
 
-def _time_remarks(view: View, plan: Placement) -> Iterator[str]:
-    """Yield a layer's time beside EPLB's, and that with the fewest slots if it is shorter."""
+def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Figures:
+    """Return a layer's time, or else max/mean load, on held-out steps where there are any."""
+    view, found = instance.view, []
+    for name in _figure_names(outcome) if instance.balances else ():
+        (label, unit, _), value = _FIGURES[name], _score(name, *_scored(view, plan))
+        found.append(Figure(name=name, label=label, value=value, unit=unit))
+    conditions = [Condition(name="gpus", value=view.gpus, reason=_WIDTH)]
+    if instance.balances and "layer_time" in outcome.metrics:
+        tokens = instance.workload.tokens_per_pass or 0
+        conditions.append(Condition(name="tokens_per_pass", value=tokens, reason=_PASS))
+    short = counted(outcome.metrics["redundant_experts"], "replica")
+    if view.current is not None:
+        short += f", {counted(outcome.metrics['moves'], 'move')}"
+    declared = [*(found or [outcome.objective]), "memory_per_gpu"]
+    return Figures(plan=short, figures=declared, conditions=conditions)
+
+
+def _figure_names(outcome: Outcome) -> list[str]:
+    balance = "peak_activation" if outcome.objective == "activated_experts" else "max_to_mean"
+    return ["layer_time", balance] if "layer_time" in outcome.metrics else [balance]
+
+
+def _scored(view: View, plan: Placement) -> tuple[View, IntArray, FloatArray | None]:
+    """Return the view that holds steps out, with the placement and shares that were made for it."""
     earlier, scored = scored_pair(view, plan) or (view, plan)
-    routing, placed = earlier.evaluation or view.profile, scored.by_gpu(view)
-    own = layer_times(view, routing, placed, costs.shares_of(view, placed, scored.shares)).mean
-    _, eplb_placed, shares = _engine_eplb(earlier)
-    eplb = layer_times(view, routing, eplb_placed, shares).mean
-    subject = "On those steps an MoE layer" if earlier.evaluation else "An MoE layer"
-    yield f"{subject} takes about {readable(own, DURATION)} (EPLB: {readable(eplb, DURATION)})."
+    placed = scored.by_gpu(view)
+    return earlier, placed, costs.shares_of(view, placed, scored.shares)
+
+
+def _score(name: str, view: View, placed: IntArray, shares: FloatArray | None) -> float:
+    """Return one of `_FIGURES` for a placement, on the view's held-out steps if it has any."""
+    routing = view.evaluation or view.profile
+    if name == "layer_time":
+        return layer_times(view, routing, placed, shares).mean
+    if name == "peak_activation":
+        return float(costs.layer_costs(view, routing, placed, shares).sum())
+    mean = routing.loads.sum() / view.speed.sum() or 1.0
+    return float(costs.peaks_by_step(view, routing, placed, shares).sum() / mean)
+
+
+def _fewer_slots(view: View, plan: Placement) -> Iterator[str]:
+    """Yield a layer's time with the fewest slots, if it is shorter."""
     if (slots := -(-view.experts // view.gpus)) < view.slots:
+        earlier, *own = _scored(view, plan)
         fewest = replace(earlier, slots=slots)
         placed = eplb_placement(fewest, earlier.profile.loads)
-        seconds = layer_times(fewest, routing, placed, costs.shares_of(fewest, placed)).mean
-        if seconds < (1 - NOTABLE_SAVING) * own:
+        seconds = _score("layer_time", fewest, placed, costs.shares_of(fewest, placed))
+        if seconds < (1 - NOTABLE_SAVING) * _score("layer_time", earlier, *own):
             yield (
                 f"Without spare slots it would take {readable(seconds, DURATION)}, as each active "
                 "replica is another read of weights."
@@ -106,20 +150,12 @@ def _summary(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
             pause_text = f", a pause of {readable(pause, DURATION)}" if pause else ""
             decision += f" ({readable(size, SIZE)}{pause_text})"
         baseline = Baseline(name=_CURRENT, method="in_force")
+    summary = Headline(decision=decision, outcome="", overview=list(_overview(view, plan, outcome)))
+    if instance.balances:
+        return _compare_per_step(summary, view, plan, outcome)
     outcome_text, trace = _OUTCOMES[outcome.objective], view.profile.trace
-    if outcome.objective in ("load", "step_load"):
-        counts = {"layer": view.layers, "step": view.profile.step_count if view.sums_steps else 1}
-        summed = joined([counted(count, noun) for noun, count in counts.items() if count > 1])
-        balance = metrics["step_balance" if view.sums_steps else "peak_to_average"]
-        outcome_text += (f" summed over {summed}" if summed else "") + f" (max/mean {balance:.2f})"
     if view.price and metrics["moves"]:
         outcome_text += f", of which {view.price * metrics['moves']:,.6g} are the price of moves"
-    overview = list(_overview(view, plan, outcome))
-    summary = Headline(
-        decision=decision, outcome=outcome_text, comparative=LOWER, overview=overview
-    )
-    if instance.balances and outcome.method != "eplb":
-        return _compare_per_step(summary, view, plan, outcome)
     ratio = None if outcome.method == "contiguous" else metrics.get("evaluation_to_contiguous")
     remark = "" if ratio is None else f"On held-out tokens it is {_versus(ratio, 1)} {_CONTIGUOUS}."
     is_primary = outcome.objective in ("affinity", "max_link") and instance.workload.pairs != "all"
@@ -127,46 +163,57 @@ def _summary(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         outcome_text += " for each token's first expert"
         remark = _top_k_remark(view, plan, in_order)
     cells = max(view.layers * view.gpus * view.width, 0 if trace is None else trace.size)
-    baselines = [baseline] if cells <= MAX_CELLS else []
-    return replace(summary, outcome=outcome_text, baselines=baselines, remark=remark)
+    return replace(
+        summary,
+        outcome=outcome_text,
+        baselines=[baseline] if cells <= MAX_CELLS else [],
+        is_too_large=cells > MAX_CELLS,
+        comparative=LOWER,
+        remark=remark,
+    )
 
 
 def _compare_per_step(summary: Headline, view: View, plan: Placement, outcome: Outcome) -> Headline:
-    """Add a comparison of per-step loads, on held-out steps where there are any."""
-    earlier, scored = scored_pair(view, plan) or (view, plan)
-    routing, is_load = earlier.evaluation or view.profile, outcome.objective != "activated_experts"
-    peaks, placed = costs.peaks_by_step if is_load else costs.layer_costs, scored.by_gpu(view)
-    own = peaks(view, routing, placed, costs.shares_of(view, placed, scored.shares))
-    eplb, eplb_placed, shares = _engine_eplb(earlier)
-    values = {eplb: peaks(view, routing, eplb_placed, shares)}
-    if (current := view.current) is None and earlier.evaluation is None and routing.step_count == 1:
-        baseline = Baseline(name=eplb, method="eplb", value=float(values[eplb].sum()))
-        return replace(summary, baselines=[baseline], remark=_UNTESTED)
-    if current is not None and outcome.method != "in_force" and view.held.any(axis=1).all():
-        values[_CURRENT] = peaks(view, routing, current, costs.shares_of(view, current))
-    if view.node_groups and not view.groups and view.fields.split != "by_rank":
-        # The plan spreads groups over nodes, so EPLB is also given that freedom.
-        spread = eplb_placement(earlier, earlier.profile.loads)
-        values["global EPLB"] = peaks(view, routing, spread, None)
-    mean = (routing.loads.sum() / view.speed.sum() or 1.0) if is_load else 1.0
-    gains = []
-    for name, other in values.items():
-        is_tie = earlier.evaluation is not None and _is_within_noise(own, other)
-        versus = "a tie within noise with" if is_tie else _versus(own.sum(), other.sum())
-        gains.append(f"{versus} {name} ({other.sum() / mean:.2f})")
-    metric_text = f"max/mean {own.sum() / mean:.2f} per step" if is_load else f"{own.sum():.2f}"
-    comparison = f"{metric_text}, {joined(gains)}"
-    if earlier.evaluation is None:
-        caveat = _NO_TRIAL if view.trial else _UNTESTED
-        return replace(summary, remark=f"It has {comparison}. {caveat}")
-    subject = "a trial plan" if view.trial else "it"
-    remark = f"On {counted(routing.step_count, 'held-out step')} {subject} has {comparison}."
-    if view.trial and routing.step_count == 1:
+    """Add the figure and its baselines, on held-out steps where there are any."""
+    earlier, *own = _scored(view, plan)
+    routing, figure = earlier.evaluation or view.profile, _figure_names(outcome)[0]
+    peaks = costs.layer_costs if outcome.objective == "activated_experts" else costs.peaks_by_step
+    own_peaks, baselines = peaks(view, routing, *own), []
+    for baseline, *other in _rivals(view, earlier, outcome.method):
+        is_tie = bool(earlier.evaluation) and _is_within_noise(
+            own_peaks, peaks(view, routing, *other)
+        )
+        baselines.append(replace(baseline, figure=_score(figure, earlier, *other), is_tie=is_tie))
+    words, remark = _FIGURES[figure][2], _NO_TRIAL if view.trial else _UNTESTED
+    if earlier.evaluation is not None:
+        words, remark = f"{words} on {counted(routing.step_count, 'held-out step')}", ""
+    if earlier.evaluation is not None and view.trial and routing.step_count == 1:
         # The trial lacks what may be a whole kind of traffic, and the plan does not.
         _, eplb_placed, shares = _engine_eplb(view)
         versus = _versus(outcome.metrics["step_balance"], step_balance(view, eplb_placed, shares))
-        remark += f" One step is a noisy test; on all steps the plan is {versus} EPLB."
-    return replace(summary, remark=remark)
+        remark = f"One step is a noisy test; on all steps the plan is {versus} EPLB."
+    comparative = FASTER if figure == "layer_time" else LOWER
+    return replace(
+        summary, outcome=words, baselines=baselines, comparative=comparative, remark=remark
+    )
+
+
+def _rivals(
+    view: View, earlier: View, method: str
+) -> Iterator[tuple[Baseline, IntArray, FloatArray | None]]:
+    """Yield the placements that are used without a planner, each with its shares."""
+    if (current := view.current) is not None and view.held.any(axis=1).all():
+        usual = Baseline(name=_CURRENT, short="current", method="in_force")
+        yield usual, current, costs.shares_of(view, current)
+    if method == "eplb":
+        placed = contiguous(view)
+        yield Baseline(name=_CONTIGUOUS, method="contiguous"), placed, costs.shares_of(view, placed)
+        return
+    name, placed, shares = _engine_eplb(earlier)
+    yield Baseline(name=name, short="EPLB", method="eplb"), placed, shares
+    if view.node_groups and not view.groups and view.fields.split != "by_rank":
+        # The plan spreads groups over nodes, so EPLB is also given that freedom.
+        yield Baseline(name="global EPLB"), eplb_placement(earlier, earlier.profile.loads), None
 
 
 def _is_within_noise(own: FloatArray, other: FloatArray) -> bool:

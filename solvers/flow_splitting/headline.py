@@ -7,9 +7,11 @@ pairs. On a graph without hosts it is ECMP or greedy routing.
 from dataclasses import replace
 
 from planner.models.base.errors import CapabilityError
+from planner.models.base.performance import Figure
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.bounds import counting_bound
 from planner.models.flow_splitting.caveats import FULL_UTILISATION, format_percentage
+from planner.models.flow_splitting.input.ranks import rank_hosts
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, FlowPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import forwarding
@@ -23,7 +25,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     format_time,
     tune_queue_pairs,
 )
-from planner.solvers.headline import LOWER, Baseline, Headline, Outcome, joined
+from planner.solvers.headline import LOWER, Baseline, Figures, Headline, Outcome, joined
 
 MAX_TRACED_FLOWS = 2_000_000
 """Flows up to which forwarding tables are followed, and a plan's next hops are listed."""
@@ -42,12 +44,10 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     flows = sum(len(step.traffic) for step in instance.view.steps)
     if not is_hashed(instance.view):
         return _on_graph(instance, plan, flows, outcome)
-    startup = stated_startup(outcome.metrics)
     is_tuned = outcome.options.get("method") == "ecmp_tuned"
     summary = Headline(
         decision=_decision(instance, plan, flows, outcome),
-        outcome=f"completion time {_time_words(instance, plan, outcome, startup)}",
-        startup=startup,
+        outcome=f"completion time {_time_words(instance, plan, outcome)}",
         overview=_overview(instance, plan, flows, outcome),
         exports=["nccl-env" if uses_ecmp(plan) or is_tuned else "plan-csv"],
     )
@@ -59,12 +59,51 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         and flows <= MAX_TRACED_FLOWS
         and tables.refuses(instance) is None
     ):
-        static = Baseline(name="the fabric's forwarding tables", method="tables")
+        static = Baseline(name="the fabric's forwarding tables", short="tables", method="tables")
         remark = f"{ON_INFINIBAND}." if instance.topology.protocol == "ib" else ""
         return replace(summary, baselines=[static], remark=remark)
     if outcome.method == "ecmp":
         return summary
     return replace(summary, refined=lambda: _against_ecmp(instance, plan, summary, outcome, flows))
+
+
+def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figures:
+    """Return the bus bandwidth of a collective, or else the objective, with any stated start-up."""
+    short, startup = _short_plan(instance, plan, outcome), stated_startup(outcome.metrics)
+    if not (size := _bus_bytes(instance)):
+        return Figures(
+            plan=short,
+            figures=["alpha_beta_time"] if startup else [],
+            convert=lambda time: time + startup,
+            is_share=instance.workload.is_steady,
+        )
+    # The plan of the method `ecmp` may be one random sample.
+    mean = outcome.baselines.get("ecmp") if outcome.method == "ecmp" else None
+    value = size / ((mean or outcome.value) + startup)
+    bus = Figure(name="bus_bandwidth", label="bus bandwidth", value=value, unit="B/s", sense="max")
+    return Figures(plan=short, figures=[bus], convert=lambda time: size / (time + startup))
+
+
+def _bus_bytes(instance: FlowSplitting) -> float | None:
+    """Return what nccl-tests divides by the time for `busbw`, if there is one whole collective."""
+    workload, collective = instance.workload, instance.workload.collective
+    if collective is None or collective.step is not None or instance.is_normalised:
+        return None
+    ranks = len(rank_hosts(collective, instance.topology)) * workload.ranks_per_host(collective)
+    passes = 2 if collective.operation == "all_reduce" else 1
+    return passes * collective.size * (ranks - 1) / ranks if is_hashed(instance.view) else None
+
+
+def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
+    if uses_ecmp(plan):
+        pinned, hashed = _pinned_flows(instance, plan), counted(plan.queue_pairs or 1, "queue pair")
+        return f"{pinned:,} pinned, ECMP for the rest" if pinned else f"ECMP, {hashed}"
+    if outcome.options.get("method") in SPRAYING:
+        return "packet spraying"
+    by_split = {None: "multipath", 0: "one path per flow"}
+    split = outcome.metrics["split_flows"]
+    routing = by_split.get(split) or f"{counted(round(split), 'flow')} split"
+    return {"ecmp": "ECMP", "tables": "forwarding tables"}.get(outcome.method, routing)
 
 
 def _decision(instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outcome) -> str:
@@ -99,7 +138,7 @@ def _pinned_flows(instance: FlowSplitting, plan: ExplicitPlan) -> int:
         raise ValueError(error) from None
 
 
-def _time_words(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, startup: float) -> str:
+def _time_words(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
     """Return `{}` for the objective, with what it covers and what it leaves out."""
     words = "{} on average" if uses_ecmp(plan) else "{}"
     if outcome.method == "ecmp" and not uses_ecmp(plan) and (mean := outcome.baselines.get("ecmp")):
@@ -107,9 +146,9 @@ def _time_words(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, start
     steps = sorted({each.step for each in instance.workload.collectives if each.step is not None})
     if steps:
         words += f" for step {joined(list(map(str, steps)))} of the collective alone"
-    if startup:
+    if startup := stated_startup(outcome.metrics):
         words += f" plus {format_time(instance, startup)} of start-up under any routing"
-    return words
+    return words + ", bus bandwidth {figure}" * bool(_bus_bytes(instance))
 
 
 def _overview(
@@ -144,18 +183,21 @@ def _against_ecmp(
     """Compare with tuned ECMP, and say so if the plan gains under 5 %."""
     tuning = tune_queue_pairs(instance)
     if tuning is None:
-        return replace(summary, remark="The instance is too large to sample ECMP for comparison.")
+        return replace(summary, is_too_large=True)
     count, time = tuning.count, tuning.times[tuning.count].mean
     name = f"ECMP on average with {counted(count, 'queue pair')} per connection"
     default = format_time(instance, tuning.times[1].mean)
     remark = f"NCCL's default of 1 takes {default}" if count > 1 else "That is NCCL's default"
     if tuning.limit and count == max(tuning.times):
         remark += f" ({tuning.limit})"
-    worthwhile_from = NEGLIGIBLE_RATIO * (outcome.value + summary.startup) - summary.startup
+    startup = stated_startup(outcome.metrics)
+    worthwhile_from = NEGLIGIBLE_RATIO * (outcome.value + startup) - startup
     is_worthwhile = time >= worthwhile_from or instance.pin  # ECMP cannot keep the user's pins.
-    baseline = Baseline(name=name, value=time, method="ecmp_tuned")
+    baseline = Baseline(name=name, short="tuned ECMP", value=time, method="ecmp_tuned")
     if instance.is_infiniband:
-        baseline = Baseline(name="random static routes on average", value=time)
+        baseline = Baseline(
+            name="random static routes on average", short="static routes", value=time
+        )
         remark = ON_INFINIBAND
     elif outcome.options.get("method") in SPRAYING:
         summary = replace(summary, exports=[])
@@ -177,11 +219,12 @@ def _against_ecmp(
     elif instance.view.may_hash and time > outcome.value * FULL_UTILISATION:
         remark, summary = remark + SMALL_GAIN, replace(summary, exports=["frr-policy", "nccl-env"])
     else:
+        baseline = replace(baseline, is_advised=True)
         setting = f"Set `NCCL_IB_QPS_PER_CONNECTION={count}`" if count > 1 else "Keep ECMP"
         summary = replace(
             summary,
             decision=f"{setting} instead of pinning {counted(flows, 'flow')}",
-            outcome=f"the plan takes {_time_words(instance, plan, outcome, summary.startup)}",
+            outcome=f"the plan takes {_time_words(instance, plan, outcome)}",
             exports=["nccl-env"],
         )
     return replace(summary, baselines=[baseline], remark=f"{remark}.")
@@ -234,6 +277,7 @@ def _on_graph(instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outc
         outcome="maximum link utilisation {}" if is_steady else template,
         is_share=is_steady,
         baselines=baselines,
+        is_too_large=not baselines,
         comparative=LOWER,
         remark=remark,
         overview=_overview(instance, plan, flows, outcome),

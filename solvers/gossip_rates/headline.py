@@ -10,6 +10,7 @@ from planner.models.gossip_rates.evaluation.bandwidth import (
     overload_warnings,
     suggested_fix,
 )
+from planner.models.gossip_rates.evaluation.constraints import node_loads
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
 from planner.models.gossip_rates.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
@@ -19,16 +20,16 @@ from planner.models.gossip_rates.slow_links import edge_names, slow_sets, subgra
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
 from planner.solvers.gossip_rates.matchings import greedy_pairs
-from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome, named
+from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome, named
 
 MAX_NODES = 400
 MAX_EDGES = 3_000
 """Sizes up to which the eigenvalues of the baseline are computed."""
 
 _OUTCOMES = {
-    "fastest_mixing": ("algebraic connectivity {}", HIGHER),
-    "edge_selection": ("algebraic connectivity {}", HIGHER),
-    "gradient_rate": ("sustainable gradient rate {}", HIGHER),
+    "fastest_mixing": ("algebraic connectivity {}, 1e-6 MSE after {figure}", FASTER),
+    "edge_selection": ("algebraic connectivity {}, 1e-6 MSE after {figure}", FASTER),
+    "gradient_rate": ("sustainable gradient rate {}, 1e-6 MSE after {figure}", FASTER),
     "fewest_messages": ("communication cost {} per gradient round", LOWER),
     "total_resistance": ("total effective resistance {}", LOWER),
 }
@@ -68,11 +69,27 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
         decision=decision,
         outcome=words,
         baselines=[baseline, tuned] if is_small else [],
+        is_too_large=not is_small,
         comparative=comparative,
         remark=" ".join(filter(None, remarks)),
         overview=_overview(instance, plan),
         exports=["gossip-schedule"] if is_greedy else None,
         export_options={"pairs": "greedy"} if is_greedy else {},
+    )
+
+
+def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
+    """Return the time to average, or else the rounds; an objective that is a cost comes first."""
+    time = outcome.metrics.get("consensus_time")
+    if outcome.objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
+        short = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
+        return Figures(plan=short, figures=["consensus_time", "rounds_to_1e-6"])
+    short = _edges(instance, outcome)
+    if time is None or _OUTCOMES[outcome.objective][1] != FASTER:
+        return Figures(plan=short, figures=[outcome.objective, "consensus_time"])
+    # The error decays at a rate that is proportional to these objectives.
+    return Figures(
+        plan=short, figures=["consensus_time"], convert=lambda rate: time * outcome.value / rate
     )
 
 
@@ -103,14 +120,22 @@ def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headli
     if "metropolis_rounds" not in metrics:  # A result of an earlier version.
         metrics |= evaluate(instance, plan).metrics
     rounds, edges = metrics["rounds_to_1e-6"], counted(instance.view.edges, "edge")
-    baseline = Baseline(name="Metropolis weights", value=metrics["metropolis_rounds"])
     speed = f"1e-6 MSE after {counted(rounds, 'round')}" if rounds else "no convergence"
+    theirs, is_timed = metrics["metropolis_rounds"], "consensus_time" in outcome.metrics
+    if theirs and is_timed:
+        theirs *= float(node_loads(instance.view, instance.view.usable).max())
+    baseline = Baseline(
+        name="Metropolis weights",
+        method="metropolis_hastings",
+        value=metrics["metropolis_radius"],
+        figure=theirs,
+        is_advised=instance.algorithm == "gradient_tracking",
+    )
     return Headline(
         decision=f"Average with weights on {(plan.rate != 0).sum():,} of {edges}",
-        outcome=f"convergence factor {{}}, {speed}",
-        baselines=[baseline] if rounds and baseline.value else [],
-        compared=rounds,
-        comparative=("fewer", "more"),
+        outcome=f"convergence factor {outcome.value:.3g}, {speed}" + " in {figure}" * is_timed,
+        baselines=[baseline] if rounds and theirs else [],
+        comparative=FASTER if is_timed else ("fewer", "more"),
         remark=f"{faster_all_reduce(metrics)} {_training_remark(instance, outcome)}".strip(),
         overview=_overview(instance, plan),
     )

@@ -14,7 +14,7 @@ from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
 from planner.solvers.contract import Run
-from planner.solvers.headline import Baseline, Headline, Outcome, joined
+from planner.solvers.headline import Baseline, Figures, Headline, Outcome, joined, throughput
 from planner.solvers.heterogeneous_training.methods import (
     WITH_FLASH_ATTENTION,
     WITHOUT_FLASH_ATTENTION,
@@ -62,6 +62,15 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         remark=" ".join(filter(None, remarks)),
         exports=[instance.launch_format],
     )
+
+
+def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -> Figures | None:
+    """Return the throughput of a pipeline plan, in all and per GPU."""
+    if not isinstance(plan, PipelinePlan):
+        return None
+    short, metrics = _degrees(plan).removeprefix("TP 1, ").removeprefix("PP 1, "), outcome.metrics
+    tokens = metrics.get("tokens_per_second")
+    return throughput(short, outcome, tokens, metrics["gpus"], "peak_memory")
 
 
 def _time_words(outcome: Outcome) -> str:
@@ -152,11 +161,13 @@ def _baselines(
         return baselines
     if not instance.view.training.uses_trainer and is_quick_to_compare(instance, "uniform"):
         name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
-        baselines.append(Baseline(name=name, method="uniform"))
+        baselines.append(Baseline(name=name, short="even split", method="uniform"))
     is_quick = is_quick_to_compare(instance, "single_cluster")
     if is_quick and len(used) > 1 and not instance.search.every_cluster:
         alone = partial(_plan_on_one_pool, instance)
-        baselines.append(Baseline(name=ONE_POOL, method="single_cluster", plan=alone))
+        baselines.append(
+            Baseline(name=ONE_POOL, short="best pool", method="single_cluster", plan=alone)
+        )
     return baselines
 
 

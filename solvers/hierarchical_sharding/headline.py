@@ -6,6 +6,7 @@ from functools import partial
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
+from planner.models.descriptions.expansion import given_at
 from planner.models.hierarchical_sharding.bounds.uniform import uniform_plan_count
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.frameworks.overhead import has_no_framework, overheads
@@ -14,7 +15,7 @@ from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
 from planner.models.hierarchical_sharding.view import TIE, View
-from planner.solvers.headline import Baseline, Headline, Outcome, joined
+from planner.solvers.headline import Baseline, Figures, Headline, Outcome, joined, throughput
 from planner.solvers.hierarchical_sharding.baselines import fitting_plan, plan_of, sharding_of
 from planner.solvers.hierarchical_sharding.report.verdict import framework_optimum
 from planner.solvers.hierarchical_sharding.uniform.optimum import find_optimum
@@ -102,7 +103,7 @@ def _tuned_fsdp(view: View, plan: ShardingPlan) -> list[Baseline]:
     name = "the best plain FSDP or HSDP" + " in FSDP2" * ("fsdp2" not in view.frameworks)
     # It fits with the buffers of FSDP2, whatever those of the instance's frameworks are.
     exempt = ("not-expressible", "memory-over-limit")
-    return [Baseline(name=name, plan=lambda: best.plan, exempt=exempt)]
+    return [Baseline(name=name, short="plain FSDP", plan=lambda: best.plan, exempt=exempt)]
 
 
 def _describe_schedule(instance: HierarchicalSharding, number: int) -> str:
@@ -187,3 +188,20 @@ def _describe_degrees(sharding: Sharding) -> str:
     if sharding.secondary != sharding.parameters:
         words += f", secondary parameters (hpZ) {math.prod(sharding.secondary):,}-way"
     return f"{words}, keeping gathered parameters" if sharding.keep else words
+
+
+def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome) -> Figures:
+    """Return the throughput, and the sharding's name or its degrees."""
+    view, metrics = instance.view, outcome.metrics
+    first, *others = {share.sharding for share in shares_of(view, plan)}
+    ways = (math.prod(x) for x in (first.parameters, first.gradients, first.optimizer))
+    short = "P/G/O shards " + "/".join(map(str, ways))
+    if name := _standard_name(first, view.layers[0].fanout):
+        short = _BASELINES.get(name, name).removeprefix("plain ")
+    short = f"{len(others) + 1} shardings" if others else short
+    if not view.is_step:
+        return Figures(plan=short, figures=[outcome.objective, "memory"])
+    sequence = given_at(instance._written or {}, "job.sequence")
+    samples = metrics.get("samples_per_second")
+    tokens = samples * sequence if samples and isinstance(sequence, int) else None
+    return throughput(short, outcome, tokens, metrics["devices"], "memory")

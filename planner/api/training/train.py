@@ -34,7 +34,6 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision
 from planner.models.heterogeneous_training.hints import idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.results.headline import keep_headline
 from planner.results.messages import lacks_memory
 from planner.results.result import Result
 from planner.solvers.contract import Budget, Listener, Run
@@ -229,6 +228,4 @@ def with_notes(summary: TrainingSummary, *, is_interrupted: bool) -> TrainingSum
     }
     if is_interrupted:
         changes["stopped_by"] = "interrupt"
-    noted = result.model_copy(update=changes).sealed()
-    keep_headline(result, noted)
-    return summary.model_copy(update={"result": noted})
+    return summary.model_copy(update={"result": result.model_copy(update=changes).sealed()})

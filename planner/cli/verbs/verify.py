@@ -35,7 +35,7 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
     """
     import planner as pl
     from planner.cli import result_view
-    from planner.results.verification import UNDIGESTED_INPUT
+    from planner.results.verification import PERFORMANCE, UNDIGESTED_INPUT
 
     with noticed(results=[result], with_data=True):
         found = pl.verify(result, data)
@@ -48,7 +48,9 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
         result_view.warnings(found.warnings)
         show.facts(_facts(found))
         result_view.violations(found.problem, sorted(found.violations, key=_rank))
-    holds = found.ok and not (strict and set(found.taken_on_trust) - {UNDIGESTED_INPUT})
+    holds = found.ok and not (
+        strict and set(found.taken_on_trust) - {UNDIGESTED_INPUT, PERFORMANCE}
+    )
     return Exit.FINE if holds else Exit.REFUTED
 
 

@@ -1,0 +1,82 @@
+"""A plan's performance as data: the figure that its field compares, against current practice."""
+
+from typing import Literal
+
+from planner.models.base.evaluation import Objective
+from planner.models.base.record import Record
+
+Skipped = Literal["not_requested", "too_large", "time_limit"]
+
+SKIPPED: dict[Skipped, str] = {
+    "not_requested": "no comparison with current practice was requested",
+    "too_large": "the instance is too large to compare with current practice",
+    "time_limit": "the time limit left no time to compare with baselines (`planner explain` does)",
+}
+"""Why a comparison was skipped, as a clause."""
+
+
+class Figure(Objective):
+    """A quantity of a plan, in a base unit such as `s`, `B/s` or `tokens/s`."""
+
+    label: str
+    """What people call it: `bus bandwidth`."""
+    is_share: bool = False
+    """Whether it is shown as a percentage."""
+
+
+class Condition(Record):
+    """A property that two instances must share if their figures are to rank them."""
+
+    name: str
+    value: float
+    reason: str
+    """Why the figure cannot rank instances that differ in it, as a sentence."""
+
+
+class Practice(Record):
+    """A baseline: what is done without a planner."""
+
+    name: str
+    """A few words, fit for a column: `tuned ECMP`."""
+    description: str
+    """As it stands in a sentence: `ECMP on average with 16 queue pairs per connection`."""
+    method: str | None = None
+    """The method or scheme that `solve` takes for it, if there is one."""
+    value: float
+    """Its value in the figure."""
+    planned: float
+    """The plan's value under the same conditions: the figure's, unless both were replayed."""
+    objective: float | None = None
+    """Its value in the result's objective, if that is known."""
+    gain: float | None = None
+    """The ratio of `planned` and `value`, above 1 if the plan is better; `None` if one is zero."""
+    is_tie: bool = False
+    """Whether the difference is within rounding or sampling noise."""
+    is_advised: bool = False
+    """Whether the answer advises this baseline instead of the plan."""
+
+
+class Performance(Record):
+    """What a feasible plan achieves. `verify` does not recompute it."""
+
+    figure: Figure
+    """The figure that the problem's field compares, or else the objective."""
+    others: tuple[Figure, ...] = ()
+    """Further figures, the most useful first: per GPU, memory, the objective."""
+    plan: str
+    """The plan in a few words, fit for a column."""
+    conditions: tuple[Condition, ...] = ()
+    """The figure ranks only results that agree in the value of each of these."""
+    baseline: Practice | None = None
+    """The best feasible one; `None` if there is none, or the comparison was skipped."""
+    other_baselines: tuple[Practice, ...] = ()
+    """The other feasible ones, the best first."""
+    infeasible_baseline: str | None = None
+    """A clause on the usual baseline if it is infeasible: `DDP does not fit in memory`."""
+    skipped: Skipped | None = None
+    """Why baselines were left out. A result stored with `time_limit` is compared on first use."""
+
+    @property
+    def gain(self) -> float | None:
+        """The gain over the baseline, above 1 if the plan is better; `None` if it is unknown."""
+        return None if self.baseline is None else self.baseline.gain
