@@ -95,6 +95,10 @@ class Headline:
     """Whether the objective is shown as a percentage."""
     baselines: Sequence[Baseline] = ()
     """The best feasible one is compared with; the first is also named if it is infeasible."""
+    names_all: bool = False
+    """Whether the headline names every feasible baseline, not only the best."""
+    baseline_words: str = "{}"
+    """A baseline's objective in words; `{}` stands for its value."""
     is_too_large: bool = False
     """Whether baselines were left out because of the size of the instance."""
     comparative: tuple[str, str] = FASTER
@@ -110,7 +114,7 @@ class Headline:
     overview: Sequence[tuple[str, str]] = ()
     """Up to about five rows of a label and a text, shown in place of a long plan's table."""
     details: Sequence[tuple[str, str]] = ()
-    """Rows that follow the plan, however long it is."""
+    """Rows that follow the plan, however long it is; a short answer leaves out each `Aside`."""
     exports: Sequence[str] | None = None
     """Those of `Problem.main_exports` that carry out this decision, if not all of them."""
     export_options: Mapping[str, str] = field(default_factory=dict)

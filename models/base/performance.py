@@ -9,7 +9,7 @@ Skipped = Literal["not_requested", "too_large", "time_limit"]
 
 SKIPPED: dict[Skipped, str] = {
     "not_requested": "no comparison with current practice was requested",
-    "too_large": "the instance is too large to compare with current practice",
+    "too_large": "the instance is too large to compare with every baseline",
     "time_limit": "the time limit left no time to compare with baselines (`planner explain` does)",
 }
 """Why a comparison was skipped, as a clause."""

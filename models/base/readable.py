@@ -72,6 +72,12 @@ def natural_unit(value: float, dimension: Dimension, digits: int = 3) -> tuple[f
     return scale[-1] if value else next(pair for pair in scale if pair[0] <= 1)
 
 
+class Aside(str):
+    """A text that `explain`, reports and the page show, and that a short answer leaves out."""
+
+    __slots__ = ()
+
+
 def counted(number: int, one: str, many: str | None = None) -> str:
     """Return a number with its noun: `1 leaf`, `1,024 leaves`; without `many` an s is added."""
     return f"{number:,} {one if number == 1 else many or f'{one}s'}"

@@ -21,6 +21,7 @@ FamilyName = Literal[
     "grid",
     "torus",
     "hypercube",
+    "exponential",
     "barbell",
     "lollipop",
     "wheel",
@@ -101,6 +102,11 @@ def _hypercube(dimension: int) -> IntArray:
     return np.vstack([_pairs(node, node ^ (1 << bit)) for bit in range(dimension)])
 
 
+def _exponential(n: int) -> IntArray:
+    node = np.arange(n)
+    return np.vstack([_pairs(node, (node + 2**k) % n) for k in range((n - 1).bit_length())])
+
+
 def _barbell(clique: int) -> IntArray:
     bridge = np.array([[clique - 1, clique]])
     return np.vstack([_complete(clique), _complete(clique, clique), bridge])
@@ -163,6 +169,7 @@ _GENERATORS: dict[str, Callable[..., IntArray]] = {
     "grid": _grid,
     "torus": _torus,
     "hypercube": _hypercube,
+    "exponential": _exponential,
     "barbell": _barbell,
     "lollipop": _lollipop,
     "wheel": _wheel,
@@ -180,4 +187,5 @@ _NODE_COUNTS: dict[str, Callable[..., int]] = {
     "binary_tree": lambda depth: 2 ** (depth + 1) - 1,
     "random_regular": lambda n, degree: n,
     **dict.fromkeys(("path", "cycle", "star", "complete", "wheel", "random_tree"), lambda n: n),
+    "exponential": lambda n: n,
 }

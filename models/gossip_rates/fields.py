@@ -3,7 +3,7 @@
 from typing import Annotated, Literal
 
 import numpy as np
-from pydantic import AfterValidator, Field
+from pydantic import AfterValidator, BeforeValidator, Field
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.field_errors import field_error
@@ -136,10 +136,14 @@ class Family(Record):
 
     kind: Literal["family"]
     """Selects the type of topology."""
-    family: FamilyName
-    """Name of the family; the hub of a star or wheel is `node0`."""
-    size: tuple[Count, ...] = Field(min_length=1, max_length=3)
-    """Workers (path, cycle, star, complete, wheel, random_tree); two or three sides (grid, torus);
+    family: Annotated[FamilyName, BeforeValidator(lambda x: "cycle" if x == "ring" else x)]
+    """Name of the family; `ring` is read as `cycle`. The hub of a star or wheel is `node0`.
+    `exponential` joins each worker to those 1, 2, 4, ... places further round a ring."""
+    size: Annotated[tuple[Count, ...], BeforeValidator(lambda x: [x] if type(x) is int else x)] = (
+        Field(min_length=1, max_length=3)
+    )
+    """One number, or a list. Workers (path, cycle, star, complete, wheel, exponential,
+    random_tree); two or three sides (grid, torus);
     workers of either part (complete_bipartite); workers of a clique, then of the path that hangs
     off it (lollipop); workers of one of the two cliques that a bridge joins (barbell); rungs
     (ladder); dimension (hypercube); depth (binary_tree); workers and degree (random_regular)."""

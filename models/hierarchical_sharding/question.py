@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from planner.models.base.quantities import DURATION, MEMORY, RATE
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.expansion import given_at
 from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
@@ -54,8 +54,13 @@ def question(given: Fields, view: View) -> Iterator[tuple[str, str]]:
     allowed = "any, even if no framework runs it" if "any" in view.frameworks else f"for {names}"
     yield "plans", given._marked(allowed, "policy.frameworks", "job.framework")
     yield "assumed", "; ".join(_assumptions(given, view, written))
+    if view.margin and "megatron_fsdp" in view.priced_frameworks:
+        margin = f"{100 * view.margin:g} % more time"
+        yield "", Aside(f"{margin} if only Megatron-FSDP runs a ZeRO-2 or 3 plan")
+    sizes = f"{view.parameter_bytes:g} weight, {view.gradient_bytes:g} gradient"
+    yield "", Aside(f"bytes per parameter: {sizes}, {view.optimizer_bytes:g} optimizer")
     if view.is_step and view.priced_frameworks:
-        yield "differs", _UNLIKE_TRAIN
+        yield "differs", Aside(_UNLIKE_TRAIN)
     if view.is_step and (batch := given.training.batch) and batch.unvalidated:
         yield "range", f"wide, because the time is not validated for {batch.unvalidated}"
 
@@ -79,12 +84,11 @@ def _job(given: Fields, view: View, written: Mapping[str, Any]) -> str:
     if (batch := given.training.batch) is None:
         counts = sorted({schedule.microbatches for schedule in view.schedules})
         return f"{model}, micro-batches per step: {' or '.join(map(str, counts))}"
-    words = (
-        f"{model}, global batch of {counted(batch.sequences * view.machine.devices, 'sequence')}"
-    )
-    if sequence := given_at(written, "job.sequence"):
-        words += f" of {format(sequence, ',' if isinstance(sequence, int) else '')} tokens"
-    return words
+    count, sequence = batch.sequences * view.machine.devices, given_at(written, "job.sequence")
+    if not sequence:
+        return f"{model}, global batch of {counted(count, 'sequence')}"
+    tokens = format(sequence, "," if isinstance(sequence, int) else "")
+    return f"{model}, global batch of {count:,} x {tokens} tokens"
 
 
 def _cluster(view: View, written: Mapping[str, Any]) -> str:
@@ -102,14 +106,8 @@ def _cluster(view: View, written: Mapping[str, Any]) -> str:
 def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
     overlap = _OVERLAPS[given.training.overlap] if view.is_step else "only communication counts"
     yield given._marked(overlap, "training.overlap", "job.overlap_gradients", "objective")
-    if view.margin and "megatron_fsdp" in view.priced_frameworks:
-        yield f"{100 * view.margin:g} % more time if only Megatron-FSDP runs a ZeRO-2 or 3 plan"
     if view.machine.uplinks:
         yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
     is_estimated = given.training.batch and not given._is_written("training.batch.activations")
     if is_estimated and given_at(written, "job.framework") is None:
         yield "activations of unfused layers (default; see `job.framework`)"
-    yield (
-        f"bytes per parameter: {view.parameter_bytes:g} weight, {view.gradient_bytes:g} gradient, "
-        f"{view.optimizer_bytes:g} optimizer"
-    )

@@ -3,24 +3,26 @@
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from html import escape
 from pathlib import Path
 
 from planner.formats.applicable import MainExport, main_export
 from planner.models.base.errors import PlannerError
+from planner.models.base.readable import Aside
 from planner.models.base.table import Table
 from planner.results import html, shown
-from planner.results.headline import headline_parts
 from planner.results.instance import known_instance
-from planner.results.messages import is_outdated, warnings_of
-from planner.results.outline import Row, Section, under
+from planner.results.messages import is_outdated, reasons_of
+from planner.results.outline import Outline, Row, Section, under, without_asides
+from planner.results.performance import declares_figures, headline_parts, shown_warnings
 from planner.results.plan_table import cells, plan_table
-from planner.results.proof import algorithm_line, proof_line
+from planner.results.proof import algorithm_line, proof_line, verdict
 from planner.results.result import Result
 from planner.results.wording import STALE, STOPS
 
-SHORT_PLAN = 12
+SHORT_PLAN = 8
 """Rows up to which a plan is listed, even if its problem can summarise it."""
 LONG_PLAN = 32
 """Rows above which a plan is never listed."""
@@ -44,28 +46,68 @@ class Answer:
     notes: Sequence[str]
 
 
-def answer_of(result: Result, comparing: float = 0.0) -> Answer:
-    """Return what every view says of a result; its time includes `comparing` seconds."""
-    warnings = warnings_of(result)
+def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -> Answer:
+    """Return what every view says of a result.
+
+    A short answer leaves the rest to `explain`. The time of a new one includes the comparison.
+    """
+    warnings = shown_warnings(result)
     is_current = not is_outdated(warnings)
-    question, metrics = _training(result) or (_question(result), metric_rows(result))
-    parts = headline_parts(result)
+    is_short &= result.performance is not None and declares_figures(result.problem)
+    is_closed = is_short and result.is_optimal and result.bound_verified
+    proof = verdict(result) if is_closed else proof_line(result)
+    listed = _figure_rows(result, with_objective=is_closed) + (
+        [] if is_short else metric_rows(result)
+    )
+    question, metrics = _training(result) or (_question(result), listed)
+    parts, plan = headline_parts(result), _plan(result) if is_current else Section("Plan")
+    metrics = [*(parts.details if parts else ()), *metrics, *_baseline_rows(result)]
+    if is_short:
+        question, metrics = without_asides(question), without_asides(metrics)
+        plan = plan if plan.head else replace(plan, rows=without_asides(plan.rows))
     return Answer(
         headline=result.headline,
         warnings=[str(each) for each in warnings],
         question=question,
-        plan=_plan(result) if is_current else Section("Plan"),
-        metrics=[*(parts.details if parts else ()), *metrics] if is_current else [],
+        plan=plan,
+        metrics=metrics if is_current else [],
         proof=[
-            ("proof", proof_line(result) if is_current else STALE),
-            ("method", _method(result, comparing)),
+            ("proof", proof if is_current else STALE),
+            ("method", _method(result, result._memo.seconds if is_new else 0.0)),
         ],
         notes=[note for note in result.provenance.notes if not note.startswith("auto picked")],
     )
 
 
-def next_commands(export: MainExport | None, file: Path, data: Path | None = None) -> list[str]:
-    """Return the commands for the main export and the report; `data` holds the data files."""
+def answer_text(result: Result) -> str:
+    """Return the short answer as text of 80 columns, for `print`."""
+    from planner.api.training.summary.text import text
+
+    answer = answer_of(result, is_short=True)
+    plan = answer.plan
+    if plan.head:  # With `details`, all columns are aligned.
+        plan = replace(plan, details=[""] * len(plan.rows))
+    why = under("why", (f"{each.where}: {each.message}" for each in reasons_of(result)))
+    rest = [*answer.metrics, *answer.proof, *under("notes", answer.notes)]
+    sections = [Section("", rows=[*answer.question, *why]), plan, Section("", rows=rest)]
+    return text(Outline(answer.headline, answer.warnings, (), (), sections, ())).rstrip()
+
+
+def left_out(result: Result) -> list[Row]:
+    """Return the question and the figures in full, if the short answer abridges them."""
+    whole, short = answer_of(result), answer_of(result, is_short=True)
+    if whole == short:
+        return []
+    overview = (
+        [(label, text) for label, text, *_ in whole.plan.rows] if whole.plan != short.plan else []
+    )
+    return [*whole.question, *overview, *whole.metrics]
+
+
+def next_commands(
+    export: MainExport | None, file: Path, data: Path | None = None, *, explains: bool = False
+) -> list[str]:
+    """Return the commands for the main export, `explain` and the report; `data` has data files."""
     source = [f"./{file}" if str(file).startswith("-") else str(file)]
     source += ["--data", str(data)] if data else []
     commands = []
@@ -74,6 +116,8 @@ def next_commands(export: MainExport | None, file: Path, data: Path | None = Non
         for name, value in export.options.items():
             options += ["--option", f"{name}={value}"]
         commands.append(["export", export.format, *source, "-o", export.file, *options])
+    if explains:
+        commands.append(["explain", *source])
     return [shlex.join(["planner", *words]) for words in (*commands, ["report", *source])]
 
 
@@ -112,6 +156,28 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
         for name, text in shown.spreads(baseline.metrics, baseline.objective).items():
             rows.append((f"{method} {shown.label_in(result.problem, name)}", text))
     return rows
+
+
+def _figure_rows(result: Result, *, with_objective: bool) -> list[Row]:
+    """Return the further figures in one row, without an objective that the headline gives."""
+    performance, parts, objective = result.performance, headline_parts(result), result.objective
+    if performance is None or parts is None or objective is None:
+        return []
+    texts = [
+        f"{each.label} {shown.figure_text(result.problem, each, each.value)}"
+        for each in performance.others
+        if each.name != objective.name or (with_objective and "{}" not in parts.outcome)
+    ]
+    return [("figures", ", ".join(texts))] if texts else []
+
+
+def _baseline_rows(result: Result) -> list[Row]:
+    """Return the baselines that are not the best."""
+    if (found := result.performance) is None or not declares_figures(result.problem):
+        return []
+    value = partial(shown.figure_text, result.problem, found.figure)
+    texts = (Aside(f"{each.description}: {value(each.value)}") for each in found.other_baselines)
+    return under("compared", texts)
 
 
 def _question(result: Result) -> list[Row]:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from html import escape
 from pathlib import Path
 
+from planner.api.answer import left_out
 from planner.api.solve import solve
 from planner.api.sources import InstanceSource, ResultSource, problem_of, stored_result
 from planner.models.base.errors import InputError
@@ -12,7 +13,8 @@ from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.results import shown
 from planner.results.instance import instance_of
-from planner.results.messages import is_outdated, reasons_of, violations_of, warnings_of
+from planner.results.messages import is_outdated, reasons_of, violations_of
+from planner.results.performance import shown_warnings
 from planner.results.proof import bounds
 from planner.results.records import Status
 from planner.results.result import Result
@@ -44,13 +46,16 @@ class Explanation(Record):
     """Bottlenecks, violations, or causes of infeasibility; the most important first."""
     warnings: tuple[PlanWarning, ...] = ()
     """Why the headline may not hold in the real system."""
+    details: tuple[tuple[str, str], ...] = ()
+    """The question, the assumptions and the metrics in full, if the answer abridges them."""
 
     def __str__(self) -> str:
         lines = [
             f"{reason.constraint} ({reason.where}): {reason.message}" for reason in self.reasons
         ]
         warnings = [f"Warning: {each}" for each in self.warnings]
-        return "\n".join((self.headline, *warnings, *lines, self.proof))
+        details = [f"{label}: {text}" if label else f"  {text}" for label, text in self.details]
+        return "\n".join((self.headline, *warnings, *lines, *details, self.proof))
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
@@ -85,7 +90,7 @@ def explain(
     holds = result.plan is not None and not result.violations
     instance = _instance_of(result, data_dir)
     reasons = [*reasons_of(result), *(_broken(result.problem, x) for x in violations_of(result))]
-    warnings = warnings_of(result)
+    warnings = shown_warnings(result)
     proof = _proof(result)
     if is_outdated(warnings):
         proof = STALE
@@ -100,6 +105,7 @@ def explain(
         proof=proof,
         reasons=tuple(reasons),
         warnings=warnings,
+        details=tuple(left_out(result)),
     )
 
 

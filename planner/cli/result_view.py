@@ -1,7 +1,6 @@
 """A result as text: the headline, its warnings, the question, the plan, and the proof."""
 
 import re
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,9 +11,9 @@ from planner.api.answer import answer_of, metric_rows, next_commands
 from planner.cli import show
 from planner.formats.applicable import MainExport
 from planner.results import shown
-from planner.results.headline import headline
 from planner.results.instance import known_instance
 from planner.results.outline import Row, Section, under
+from planner.results.performance import declares_figures
 
 if TYPE_CHECKING:
     from planner.models.base.evaluation import Reason, Violation
@@ -30,31 +29,33 @@ _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
 
 def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) -> None:
     """Write the answer of a result to stdout; with `all_metrics` every metric replaces the plan."""
-    start = time.perf_counter()
-    headline(found)  # It solves the baselines, for which the user of `solve` waits too.
-    answer = answer_of(found, time.perf_counter() - start if is_new else 0.0)
+    answer = answer_of(found, is_short=not all_metrics, is_new=is_new)
     colour = _COLOURS.get(found.status, "red")
     if answer.warnings and colour == "green":
         colour = "yellow"
     show.wrapped(answer.headline, colour=colour)
     warnings(answer.warnings)
-    _facts(answer.question)
+    facts(answer.question)
     violations(found.problem, found.violations)
     reasons(found.why)
     if not all_metrics:
         _plan(answer.plan)
     others = metric_rows(found, every=True) if all_metrics else []
-    _facts(answer.metrics)
-    _facts([row for row in others if row not in answer.metrics])
+    is_joined = not all_metrics and declares_figures(found.problem) and found.performance
+    facts([] if is_joined else answer.metrics)
+    facts([row for row in others if row not in answer.metrics])
     # Notes on the instance went to stderr when it was read.
     instance = known_instance(found)
     printed = () if instance is None else instance.origin.notes
-    _facts([*answer.proof, *under("notes", [x for x in answer.notes if x not in printed])])
+    notes = under("notes", [x for x in answer.notes if x not in printed])
+    facts([*(answer.metrics if is_joined else ()), *answer.proof, *notes])
 
 
-def next_steps(export: MainExport | None, file: Path, data: Path | None) -> None:
+def next_steps(
+    export: MainExport | None, file: Path, data: Path | None, *, explains: bool = False
+) -> None:
     """Write the commands for a saved result to stderr, unwrapped so that they can be copied."""
-    for command in next_commands(export, file, data):
+    for command in next_commands(export, file, data, explains=explains):
         click.echo(f"next: {show.plain(command)}", err=True)
 
 
@@ -106,7 +107,8 @@ def _plan(plan: Section) -> None:
         show.wrapped(plan.note)
 
 
-def _facts(rows: Sequence[Row]) -> None:
+def facts(rows: Sequence[Row]) -> None:
+    """Write labelled rows after an empty line, if there are any."""
     if rows:
         show.line()
         show.facts(rows)

@@ -150,12 +150,14 @@ def _go_on(solved: Solved, file: Path) -> None:
     if found.has_plan:
         from planner.cli.result_view import next_steps
         from planner.formats.applicable import main_export
+        from planner.results.performance import declares_figures
 
         is_apart = found.instance.sidecars and solved.folder.resolve() != file.parent.resolve()
         export = main_export(found) if solved.offers_export else None
         if export and export.format != "table" and found.problem == "heterogeneous_training":
             _offer_trials(found, file)
-        next_steps(export, file, solved.folder if is_apart else None)
+        data = solved.folder if is_apart else None
+        next_steps(export, file, data, explains=declares_figures(found.problem))
         is_single = solved.offers_export and found.metrics.get("gpus") == 1
         if is_single and (command := trainer_command(found, file, "-o", "sft.yaml")):
             click.echo(f"next, to fine-tune with TRL: {command}", err=True)

@@ -16,9 +16,9 @@ from planner.formats.options import MissingOptionError, Options
 from planner.formats.registry import format_for, formats
 from planner.loading.output import skipping_generated
 from planner.models.base.errors import CapabilityError, InputError
-from planner.results.headline import headline_parts
 from planner.results.instance import instance_of
 from planner.results.messages import is_outdated, warnings_of
+from planner.results.performance import headline_parts
 from planner.results.plan_table import LONGEST, plan_table
 
 if TYPE_CHECKING:

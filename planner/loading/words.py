@@ -60,7 +60,7 @@ def nearest(word: str, options: Iterable[str], likeness: float = 0.6) -> str | N
     return known[found[0]] if found else None
 
 
-def choices(options: Iterable[str], most: int = 12) -> str:
+def choices(options: Iterable[str], most: int = 20) -> str:
     """Return the options as a list in prose, cut after `most`."""
     names = [f"`{option}`" for option in options]
     return ", ".join(names[:most]) + (f" and {len(names) - most} more" if names[most:] else "")

@@ -17,7 +17,7 @@ from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
 from planner.results.recompute import recompute
 from planner.solvers.contract import Answer, Run
-from planner.solvers.headline import FASTER, Baseline, Headline
+from planner.solvers.headline import FASTER, Baseline, Headline, joined
 
 FACTOR_FROM = 2.0
 """Ratio from which a gain is a factor rather than a percentage."""
@@ -137,22 +137,32 @@ def _practice(
     )
 
 
-def gain_words(performance: Performance, comparative: tuple[str, str], value: str) -> str:
+def gain_words(
+    performance: Performance, headline: Headline, text_of: Callable[[Practice], str]
+) -> str:
     """Return what follows the figure: `, 1.4x faster than ZeRO-3 (2 s); DDP does not fit`.
 
-    `value` is the text of the baseline's value.
+    `text_of` writes the value of a baseline.
     """
-    skipped = performance.skipped and SKIPPED[performance.skipped]
-    clauses = "".join(f"; {each}" for each in (performance.infeasible_baseline, skipped) if each)
-    if (other := performance.baseline) is None:
-        return clauses
+    named = (performance.baseline, *(performance.other_baselines if headline.names_all else ()))
+    sense = performance.figure.sense
+    gains = joined([_versus(x, sense, headline.comparative, text_of(x)) for x in named if x])
+    clauses = (
+        performance.infeasible_baseline,
+        performance.skipped and SKIPPED[performance.skipped],
+    )
+    return f", {gains}" * bool(gains) + "".join(f"; {each}" for each in clauses if each)
+
+
+def _versus(other: Practice, sense: Sense, comparative: tuple[str, str], value: str) -> str:
     if math.isclose(other.planned, other.value, rel_tol=CONTINUOUS):
-        return f", the same as {other.description}{clauses}"
+        return f"the same as {other.description}"
     if other.is_tie:
-        return f", a tie within noise with {other.description} ({value}){clauses}"
-    is_better = (other.planned < other.value) == (performance.figure.sense == "min")
+        return f"a tie within noise with {other.description} ({value})"
+    better, worse = comparative
+    word = better if (other.planned < other.value) == (sense == "min") else worse
     amount = _difference_text(other.planned, other.value, is_speed=comparative == FASTER)
-    return f", {amount}{comparative[not is_better]} than {other.description} ({value}){clauses}"
+    return f"{amount}{word} than {other.description} ({value})"
 
 
 def _difference_text(planned: float, other: float, *, is_speed: bool) -> str:

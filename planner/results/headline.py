@@ -1,9 +1,10 @@
 """The headline of a result: the decision, its objective, and the gain over the usual baseline."""
 
 import re
+from functools import partial
 from itertools import groupby
 
-from planner.models.base.performance import Performance
+from planner.models.base.performance import Figure, Performance, Practice
 from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.gain import gain_words
@@ -14,12 +15,12 @@ from planner.results.messages import (
     violations_of,
     warnings_of,
 )
-from planner.results.performance import headline_parts, parts_of, performance_of
+from planner.results.performance import headline_parts, performance_of
 from planner.results.records import ResultRecord
 from planner.results.wording import STOPS, no_plan
 from planner.solvers.headline import Headline
 
-__all__ = ["headline", "headline_parts", "parts_of"]
+__all__ = ["headline", "headline_parts"]
 
 
 def headline(result: ResultRecord, seconds: float | None = None) -> str:
@@ -57,7 +58,9 @@ def _compose(result: ResultRecord, performance: Performance | None) -> str:
         return f"The plan of `{result.method}` has {label} {value}."
     figure = shown.likely_figure(result.problem, performance.figure, result.metrics)
     outcome = parts.outcome.replace("{figure}", figure).replace("{}", value, 1)
-    gain = gain_words(performance, parts.comparative, _baseline_text(result, performance, parts))
+    gain = gain_words(
+        performance, parts, partial(_baseline_text, result, performance.figure, parts)
+    )
     return f"{parts.decision}: {outcome}{gain}. {parts.remark}".strip() + range_remark(result)
 
 
@@ -67,15 +70,13 @@ def _objective_text(result: ResultRecord, parts: Headline | None, value: float |
     return shown.brief(value, result.problem, result.objective, result.metrics, is_share=is_share)
 
 
-def _baseline_text(result: ResultRecord, performance: Performance, parts: Headline) -> str:
+def _baseline_text(result: ResultRecord, figure: Figure, parts: Headline, other: Practice) -> str:
     """Return the baseline's values in the quantities that the headline gives for the plan."""
-    if (other := performance.baseline) is None:
-        return ""
     texts = []
     if "{}" in parts.outcome and other.objective is not None:
-        texts.append(_objective_text(result, parts, other.objective))
+        texts.append(parts.baseline_words.format(_objective_text(result, parts, other.objective)))
     if "{figure}" in parts.outcome or not texts:
-        texts.append(shown.figure_text(result.problem, performance.figure, other.value))
+        texts.append(shown.figure_text(result.problem, figure, other.value))
     return ", ".join(texts)
 
 

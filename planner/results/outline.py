@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from planner.models.base.readable import Aside
+
 TEXT_BYTES = 100_000
 """For the text of one table or listing."""
 
@@ -13,6 +15,17 @@ Row = tuple[str, str]
 def under(label: str, texts: Iterable[str]) -> list[Row]:
     """Return texts as rows, with the label beside the first alone."""
     return [("" if position else label, text) for position, text in enumerate(texts)]
+
+
+def without_asides(rows: Iterable[Sequence[str]]) -> list[Row]:
+    """Return the rows of a short answer; a label moves to the first of its texts that remains."""
+    kept, pending = [], ""
+    for label, text in rows:
+        pending = label or pending
+        if not isinstance(text, Aside):
+            kept.append((pending, text))
+            pending = ""
+    return kept
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@
 import importlib
 import importlib.util
 import logging
+import time
 from typing import Any, TypeVar
 
 from planner.catalog import get
@@ -45,7 +46,9 @@ def performance_of(result: ResultRecord, seconds: float | None = None) -> Perfor
     memo, stored = result._memo, result.stored_performance
     if memo.performance is None and _is_feasible(result):
         is_final = stored is not None and stored.skipped in (None, "too_large")
+        start = time.perf_counter()
         memo.performance = stored if is_final else _compared(result, seconds)
+        memo.seconds = time.perf_counter() - start
     return memo.performance
 
 
@@ -72,6 +75,11 @@ def headline_parts(result: ResultRecord) -> Headline | None:
         parts = _from_hook("headline", result, known_instance(result))
         memo.parts = parts.refined() if parts and parts.refined else parts
     return memo.parts
+
+
+def declares_figures(problem: str) -> bool:
+    """Return whether a problem has figures of its own, which replace metrics in short answers."""
+    return _hook(problem, "figures") is not None
 
 
 def parts_of(result: ResultRecord, instance: Instance) -> Headline | None:

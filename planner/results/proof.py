@@ -37,9 +37,14 @@ def bounds(result: Result) -> Iterator[Bound]:
         yield Bound(value, bound_source("certificate"))
 
 
+def verdict(result: Result) -> str:
+    """Return the status with its scope, and whether it is verified."""
+    status = status_words(result.status, result.bound_scope)
+    return f"{status}, {'verified' if result.verified else 'not verified'}"
+
+
 def proof_line(result: Result) -> str:
     """Return the status, the objective, its bounds with their sources, and the gap in one line."""
-    status = status_words(result.status, result.bound_scope)
     parts = []
     if first := result.objective:
         value = shown.predicted(first, result.problem, result.metrics)
@@ -49,8 +54,7 @@ def proof_line(result: Result) -> str:
     if result.gap is not None and result.gap > CONTINUOUS:
         parts.append(f"gap {shown.percent(result.gap)}")
     parts += [f"bound {each.value} ({each.source})" for each in bounds(result)]
-    verdict = f"{status}, {'verified' if result.verified else 'not verified'}"
-    return f"{verdict}: {', '.join(parts)}" if parts else verdict
+    return f"{verdict(result)}: {', '.join(parts)}" if parts else verdict(result)
 
 
 def algorithm_line(result: Result) -> str:

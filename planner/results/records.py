@@ -39,6 +39,8 @@ class Memo:
 
     performance: Performance | None = None
     parts: Headline | None = None
+    seconds: float = 0.0
+    """Wall-clock time of the comparison."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Memo, (self.performance,)  # The parts hold closures.

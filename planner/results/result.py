@@ -65,7 +65,7 @@ class Result(ResultRecord):
         return f"{', '.join(parts)} [{self.method}]"
 
     def __str__(self) -> str:
-        return self.summary
+        return str(resolve("planner.api.answer:answer_text")(self))
 
     def __repr__(self) -> str:
         return f"<Result {self.summary}>"

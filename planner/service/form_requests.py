@@ -93,6 +93,8 @@ def _values(problem: str, case: Case, files: Files) -> dict[str, Any]:
             raise refuse("number-ambiguous", f"{quote(text)} may be one or more values", fix, label)
         if not (text or field.blank):
             raise refuse("missing-key", "there is no value", f"Try `{field.value}`.", label)
+        if field.path.endswith("sequence") and re.fullmatch(r"\d{1,6}[kK]", text):
+            text = str(1024 * int(text[:-1]))  # As in "a 4k context".
         is_number = re.fullmatch(r"\d+(\.\d+)?", text)  # The loader reads all other text.
         value = parse_overrides([f"value={text}"])[0][1] if is_number else choices.get(text, text)
         if value not in (None, ""):

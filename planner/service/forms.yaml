@@ -1,6 +1,10 @@
 # The form of each core problem, by label. `forms.FormField` documents the keys.
 flow_splitting:
-  Servers: {path: "cluster.pools[0].nodes", hint: Each has 8 GPUs and 8 NICs of 400 Gbit/s.}
+  Servers: {path: "cluster.pools[0].nodes", hint: Each has 8 GPUs.}
+  NICs per server: {path: "cluster.pools[0].nics[0].count"}
+  NIC rate:
+    path: cluster.pools[0].nics[0].profile
+    choices: {400 Gbit/s: RoCE-400, 200 Gbit/s: RoCE-200, 100 Gbit/s: RoCE-100, 800 Gbit/s: RoCE-800}
   Leaves: {path: cluster.fabrics.eth.leaves, hint: The servers fill them in order.}
   Spines: {path: cluster.fabrics.eth.spines, hint: Each has one link to every leaf.}
   Leaf-spine link rate: {path: cluster.fabrics.eth.link_rate}

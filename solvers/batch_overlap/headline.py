@@ -26,5 +26,6 @@ def headline(instance: Fields, plan: RhythmPlan, outcome: Outcome) -> Headline:
     return Headline(
         decision=decision,
         outcome="predicted {} per layer" + " on average" * (sizes > 1),
+        is_too_large=bool(split) and not is_compared,
         baselines=[Baseline(name="no split", method="whole")] if is_compared else [],
     )

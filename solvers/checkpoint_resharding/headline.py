@@ -23,9 +23,11 @@ def headline(instance: CheckpointResharding, plan: ReshardingPlan, outcome: Outc
     seconds = outcome.metrics["resharding_time"]
     duration = f" (predicted {readable(seconds, DURATION)})" if seconds else ""
     baseline = Baseline(name="assigning shards in rank order", method="in_place")
+    is_small = len(view.shards) + len(view.stored) <= MOST_RANGES
     return Headline(
         decision=decision,
         outcome="{} moved" + duration,
-        baselines=[baseline] if len(view.shards) + len(view.stored) <= MOST_RANGES else [],
+        is_too_large=not is_small,
+        baselines=[baseline] if is_small else [],
         comparative=LESS,
     )

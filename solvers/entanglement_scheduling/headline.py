@@ -8,7 +8,7 @@ import numpy as np
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.quantities import DURATION
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
 from planner.models.base.rounding import COMBINATORIAL, agrees
 from planner.models.entanglement_scheduling.defaults import SWAP_TIME
 from planner.models.entanglement_scheduling.evaluation.allocation import allocation_remark
@@ -42,7 +42,7 @@ from planner.solvers.formulation import FORMULATION
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Figures, Headline, Outcome, joined
 
 MAX_TASKS = 30
-MAX_DEMANDS = 8
+MAX_DEMANDS = 30
 MAX_INTERVALS = 20_000
 MAX_SLOTS = 20_000
 """Sizes up to which the baseline is scheduled; each demand needs a search for its protocols."""
@@ -123,7 +123,8 @@ def headline(
     baseline = Baseline(
         name="earliest deadline first", method="rcpsp_np_edf", plan=lambda: edf_plan(instance)
     )
-    baselines = [baseline] if admitted and is_small and is_comparable and is_fair else []
+    is_wanted = admitted > 0 and is_comparable and is_fair
+    baselines = [baseline] if is_wanted and is_small else []
     if baselines and view.counts_pairs:
         name = "tuned earliest deadline first"
         baselines.append(Baseline(name=name, plan=lambda: tuned_edf_plan(instance)))
@@ -136,6 +137,7 @@ def headline(
         decision=f"{decision} in a cycle of {cycle}" if admitted else decision,
         outcome="{} delivered as requested" if is_delivered else _OUTCOMES[outcome.objective],
         baselines=baselines,
+        is_too_large=(is_wanted and not is_small) or len(view.demands) > MAX_COMPARED,
         comparative=LOWER if is_latency else HIGHER,
         failures={"mandatory-missing": "rejects a mandatory demand"},
         remark=_remark(view, admitted, outcome),
@@ -143,7 +145,7 @@ def headline(
         exports=None if admitted else (),
     )
     if admitted and view.counts_pairs:
-        parts = replace(parts, details=[("margin", _margins(view, plan, outcome.metrics))])
+        parts = replace(parts, details=[("margin", Aside(_margins(view, plan, outcome.metrics)))])
     return _with_details(view, plan, parts, outcome, other_mode="reservations")
 
 
@@ -293,4 +295,4 @@ def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> F
         return Figures(plan=f"{span(plan.memories)} memories per router")
     mode = "reservations" if isinstance(plan, ReservationPlan) else "timetable"
     short = f"{outcome.metrics['admitted']:,} of {len(instance.view.demands):,} by {mode}"
-    return Figures(plan=short, figures=[outcome.objective, "admitted", "throughput"])
+    return Figures(plan=short, figures=[outcome.objective, "admitted", "goodput"])

@@ -9,7 +9,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.performance import Condition, Figure
 from planner.models.base.quantities import DURATION, SIZE
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.inputs.routing import pair_counts
@@ -31,10 +31,7 @@ NOTABLE_SAVING = 0.02
 _CONTIGUOUS, _CURRENT = "contiguous placement", "the current placement"
 _UNTESTED = "This holds for these loads only; record more windows to test it."
 _NO_TRIAL = "This holds for these loads only; no trial plan was scored on held-out steps."
-_SYNTHETIC = (
-    "The loads are synthetic: to deploy a plan, give your recording as "
-    "`workload.loads: {file: loads.npz}`."
-)
+_SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
 _WIDTH = (
     "The same tokens are divided among more GPUs, so the widest always wins; choosing a width "
     "needs attention and the KV cache, which are not modelled."
@@ -130,7 +127,7 @@ def _overview(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[s
     if replicas.max() > 1:
         layer, expert = divmod(int(replicas.argmax()), view.experts)
         yield "replicated", f"{(replicas > 1).sum():,} of {replicas.size:,} experts"
-        yield "most replicas", f"{replicas.max()}, of expert {expert} in MoE layer {layer}"
+        yield "most replicas", Aside(f"{replicas.max()}, of expert {expert} in MoE layer {layer}")
     if outcome.metrics.get("peak_to_average_sglang", 0) > outcome.metrics["peak_to_average"] + TIE:
         yield "with DeepEP", "SGLang prefers near replicas; `--set split=nearest` plans for that"
 
@@ -194,7 +191,12 @@ def _compare_per_step(summary: Headline, view: View, plan: Placement, outcome: O
         remark = f"One step is a noisy test; on all steps the plan is {versus} EPLB."
     comparative = FASTER if figure == "layer_time" else LOWER
     return replace(
-        summary, outcome=words, baselines=baselines, comparative=comparative, remark=remark
+        summary,
+        outcome=words,
+        baselines=baselines,
+        names_all=True,
+        comparative=comparative,
+        remark=remark,
     )
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from planner.models.base.errors import CapabilityError
 from planner.models.base.performance import Figure
-from planner.models.base.readable import counted
+from planner.models.base.readable import Aside, counted
 from planner.models.flow_splitting.bounds import counting_bound
 from planner.models.flow_splitting.caveats import FULL_UTILISATION, format_percentage
 from planner.models.flow_splitting.input.ranks import rank_hosts
@@ -48,6 +48,7 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     summary = Headline(
         decision=_decision(instance, plan, flows, outcome),
         outcome=f"completion time {_time_words(instance, plan, outcome)}",
+        baseline_words="{} plus start-up" if stated_startup(outcome.metrics) else "{}",
         overview=_overview(instance, plan, flows, outcome),
         exports=["nccl-env" if uses_ecmp(plan) or is_tuned else "plan-csv"],
     )
@@ -169,7 +170,7 @@ def _overview(
     rows = [("flows", f"{flows:,}, {paths}"), ("bottleneck", limit)]
     if server_time:
         busy = format_percentage(link_time / outcome.value)
-        rows.append(("fabric", f"its most loaded link is busy {busy} of the time"))
+        rows.append(("fabric", Aside(f"its most loaded link is busy {busy} of the time")))
     if uses_ecmp(plan):
         rows.append(("bound", "assumes perfect splitting, which hashing does not reach"))
     if instance.view.per_target and outcome.method != "ecmp":
@@ -185,7 +186,7 @@ def _against_ecmp(
     if tuning is None:
         return replace(summary, is_too_large=True)
     count, time = tuning.count, tuning.times[tuning.count].mean
-    name = f"ECMP on average with {counted(count, 'queue pair')} per connection"
+    name = f"ECMP on average with {counted(count, 'queue pair')}"
     default = format_time(instance, tuning.times[1].mean)
     remark = f"NCCL's default of 1 takes {default}" if count > 1 else "That is NCCL's default"
     if tuning.limit and count == max(tuning.times):

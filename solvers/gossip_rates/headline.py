@@ -22,8 +22,8 @@ from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_
 from planner.solvers.gossip_rates.matchings import greedy_pairs
 from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome, named
 
-MAX_NODES = 400
-MAX_EDGES = 3_000
+MAX_NODES = 1_000
+MAX_EDGES = 20_000
 """Sizes up to which the eigenvalues of the baseline are computed."""
 
 _OUTCOMES = {
@@ -53,7 +53,7 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
     else:
         unit = "/s" if view.unit == "1/s" else ""
         highest = f"{float(f'{plan.rate.max():.3g}'):g}{unit}"
-        decision = f"Gossip on {_edges(instance, outcome)} at rates up to {highest}"
+        decision = f"Gossip on {_edges(instance, outcome)} at up to {highest}"
     words, comparative = _OUTCOMES[outcome.objective]
     is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
     remarks = [faster_all_reduce(outcome.metrics) or _training_remark(instance, outcome)]

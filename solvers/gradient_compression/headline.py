@@ -23,6 +23,7 @@ def headline(instance: GradientCompression, plan: ChoicesPlan, outcome: Outcome)
     return Headline(
         decision=f"Compress with {joined(uses)}",
         outcome="{} sent per step" if is_size else "all gradients sent after a predicted {}",
+        is_too_large=not is_small,
         baselines=[Baseline(name=name, method="uniform")] if is_small else [],
         comparative=LESS if is_size else FASTER,
         failures={"error-over-budget": "exceeds the error budget"},

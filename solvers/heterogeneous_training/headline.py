@@ -25,7 +25,6 @@ from planner.solvers.heterogeneous_training.pipeline_methods import (
 )
 
 LISTED_STAGES = 8
-ONE_POOL = "the best pool alone"
 
 _ZERO_STAGES = ("none", "optimizer", "gradients", "parameters")
 _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": "FSDP, ZeRO-3"}
@@ -53,13 +52,16 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     decision = f"Train on {counted(outcome.metrics['gpus'], 'GPU')} with {layout}"
     if len(plan.stages) > 1:
         decision += f", layers {_by_stage([stage.layers for stage in plan.stages])}"
-    remarks = _old_gpus(instance, outcome), _sockets(Iteration(instance.view, plan, simulate=False))
+    sockets = _sockets(Iteration(instance.view, plan, simulate=False))
+    baselines, is_too_large = _baselines(instance, plan, outcome)
     return Headline(
         decision=decision,
         outcome=_time_words(outcome),
-        baselines=_baselines(instance, plan, outcome),
+        baselines=baselines,
+        is_too_large=is_too_large,
         failures={"memory-over-limit": "does not fit in memory"},
-        remark=" ".join(filter(None, remarks)),
+        remark=_old_gpus(instance, outcome),
+        details=[("sockets", sockets)] if sockets else [],
         exports=[instance.launch_format],
     )
 
@@ -78,7 +80,8 @@ def _time_words(outcome: Outcome) -> str:
     if source == "measured":
         return f"measured {{}} per step, {ratio:.2f} times the prediction"
     scaled = f", scaled by {ratio:.2f} from the measurements" if source else ""
-    return "predicted {} per step" + scaled
+    value = "{figure}" if outcome.metrics.get("tokens_per_second") else "{} per step"
+    return f"predicted {value}{scaled}"
 
 
 def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
@@ -149,8 +152,8 @@ def _by_stage(counts: list[int]) -> str:
 
 def _baselines(
     instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
-) -> list[Baseline]:
-    """Return what is done without a planner, each at its own best degrees."""
+) -> tuple[list[Baseline], bool]:
+    """Return what is done without a planner, and whether all of it takes too long to plan."""
     layers = [stage.layers for stage in plan.stages]
     used = {host.cluster for stage in plan.stages for host in stage.hosts}
     is_even = max(layers) - min(layers) <= 1
@@ -158,17 +161,20 @@ def _baselines(
     if capable_alone := outcome.baselines.get(WITH_FLASH_ATTENTION):
         baselines.append(Baseline(name="the newer GPUs alone", value=capable_alone))
     if is_even and len(used) == 1:
-        return baselines
-    if not instance.view.training.uses_trainer and is_quick_to_compare(instance, "uniform"):
+        return baselines, False
+    has_layer_split = not instance.view.training.uses_trainer
+    has_pools = len(used) > 1 and not instance.search.every_cluster
+    if has_layer_split and is_quick_to_compare(instance, "uniform"):
         name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
         baselines.append(Baseline(name=name, short="even split", method="uniform"))
-    is_quick = is_quick_to_compare(instance, "single_cluster")
-    if is_quick and len(used) > 1 and not instance.search.every_cluster:
+    if has_pools and is_quick_to_compare(instance, "single_cluster"):
         alone = partial(_plan_on_one_pool, instance)
         baselines.append(
-            Baseline(name=ONE_POOL, short="best pool", method="single_cluster", plan=alone)
+            Baseline(
+                name="the best pool alone", short="best pool", method="single_cluster", plan=alone
+            )
         )
-    return baselines
+    return baselines, (has_layer_split or has_pools) and not baselines
 
 
 def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:

@@ -4,8 +4,11 @@ import math
 from dataclasses import replace
 from functools import partial
 
+from pydantic import TypeAdapter
+
 from planner.models.base.quantities import DURATION
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
+from planner.models.base.record import Count
 from planner.models.descriptions.expansion import given_at
 from planner.models.hierarchical_sharding.bounds.uniform import uniform_plan_count
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
@@ -65,23 +68,26 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         for method, words in _BASELINES.items()
         if shardings != {plan_of(view, method).sharding}
     ]
-    remark = ""
+    time = "{}" if view.is_step else "{} of communication"
+    remark, details = "", []
     if frameworks:
         baselines = _tuned_fsdp(view, plan) or [
             baseline for baseline in baselines if baseline.method == "zero3"
         ]
         remark = "" if name else _simpler_remark(instance, shardings, outcome.value)
-        remark += _unrestricted_remark(view, _time_without_margin(instance, plan))
+        unrestricted = _unrestricted_remark(view, _time_without_margin(instance, plan))
+        details = [("any plan", Aside(unrestricted))]
     elif has_no_framework(view, shares):
         remark = _runnable_remark(view)
     return Headline(
         decision=decision + _describe_schedule(instance, plan.schedule),
-        outcome="predicted {} per step"
-        if view.is_step
-        else "predicted {} of communication per step",
+        outcome="predicted {figure}"
+        if _tokens(instance, outcome)
+        else f"predicted {time} per step",
         baselines=baselines,
         failures={"memory-over-limit": "does not fit in memory"},
         remark=remark,
+        details=details,
         exports=[each.replace("_", "-") for each in frameworks] or None,
     )
 
@@ -201,7 +207,11 @@ def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome
     short = f"{len(others) + 1} shardings" if others else short
     if not view.is_step:
         return Figures(plan=short, figures=[outcome.objective, "memory"])
+    return throughput(short, outcome, _tokens(instance, outcome), metrics["devices"], "memory")
+
+
+def _tokens(instance: HierarchicalSharding, outcome: Outcome) -> float | None:
+    """Return the tokens per second, if whole steps are timed and the sequence length is given."""
     sequence = given_at(instance._written or {}, "job.sequence")
-    samples = metrics.get("samples_per_second")
-    tokens = samples * sequence if samples and isinstance(sequence, int) else None
-    return throughput(short, outcome, tokens, metrics["devices"], "memory")
+    samples = outcome.metrics.get("samples_per_second") if instance.view.is_step else None
+    return samples * TypeAdapter(Count).validate_python(sequence) if samples and sequence else None

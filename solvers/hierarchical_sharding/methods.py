@@ -122,6 +122,14 @@ METHODS = (
         for name, summary in _BASELINES.items()
     ),
     Method(
+        name="hsdp",
+        proves="baseline",
+        summary="An alias of `mics`.",
+        entry=f"{_PACKAGE}.baselines:mics",
+        refuses=baselines.refuses,
+        instead="mics",
+    ),
+    Method(
         name="amsp",
         proves="baseline",
         summary="The plan that AMSP's cost model chooses, evaluated with this cost model.",

@@ -34,6 +34,7 @@ def headline(instance: JobScheduling, plan: DispatchPlan, outcome: Outcome) -> H
         return Headline(
             decision=f"Run {jobs} {rule}, for a mean job completion time of {mean}",
             outcome="{} executor" + "s" * (plan.executors > 1),
+            is_too_large=not is_small,
             baselines=[Baseline(name="FIFO", method="fifo")] if is_small else [],
             comparative=("fewer", "more"),
             failures=failures,
@@ -43,6 +44,7 @@ def headline(instance: JobScheduling, plan: DispatchPlan, outcome: Outcome) -> H
     return Headline(
         decision=f"Run {jobs} on {counted(plan.executors, 'executor')} {rule}",
         outcome="mean job completion time {}",
+        is_too_large=plan != fifo and not is_compared,
         baselines=[Baseline(name="FIFO", method="fifo", plan=lambda: fifo)] if is_compared else [],
         failures=failures,
     )

@@ -35,6 +35,7 @@ def headline(instance: ModelPlacement, plan: Placement, outcome: Outcome) -> Hea
         decision=decision,
         outcome="planned cold-start latency {} per request. "
         f"In a replay it is {readable(replayed, DURATION)}",
+        is_too_large=not is_small,
         baselines=[Baseline(name="LRU without a plan", method="lru")] if is_small else [],
         comparative=LOWER,
         compared=replayed,

@@ -69,6 +69,7 @@ def headline(
     return Headline(
         decision=decision,
         outcome="predicted {} per step",
+        is_too_large=bool(dimensions and baselines) and not is_small,
         baselines=baselines if dimensions and is_small else [],
         failures={"memory-over-limit": "does not fit in memory"},
     )

@@ -24,6 +24,7 @@ def headline(instance: PassingOrder, plan: OrdersPlan, outcome: Outcome) -> Head
     return Headline(
         decision=decision,
         outcome="makespan {}" if outcome.objective == "makespan" else "mean arrival time {}",
+        is_too_large=bool(places) and len(view.stays) > MOST_STAYS,
         baselines=[baseline] if places and len(view.stays) <= MOST_STAYS else [],
         failures={"deadlock": "ends in a deadlock"},
     )

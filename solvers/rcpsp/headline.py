@@ -23,6 +23,7 @@ def headline(instance: Rcpsp, plan: RcpspPlan, outcome: Outcome) -> Headline:
     return Headline(
         decision=f"Schedule {activities} with {path} on the critical path",
         outcome="makespan {}" + (f" (ends {end})" if end else ""),
+        is_too_large=len(plan.start) > MOST_ACTIVITIES,
         baselines=[baseline] if len(plan.start) <= MOST_ACTIVITIES else [],
         comparative=("shorter", "longer"),
         remark=_without_resources(instance, outcome),

@@ -40,6 +40,7 @@ def headline(instance: WanTraining, plan: SchedulePlan, outcome: Outcome) -> Hea
         f"at {plan.bits:g} bits",
         outcome=outcome_text,
         is_share=is_utilisation,
+        is_too_large=not is_small,
         baselines=[
             Baseline(
                 name=_NAMES[name],

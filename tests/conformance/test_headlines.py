@@ -6,8 +6,8 @@ import pytest
 from suite import KINDS, PROBLEMS, SOLVES, result_of, run_with
 
 import planner as pl
-from planner.results.headline import parts_of
 from planner.results.instance import instance_of
+from planner.results.performance import parts_of
 
 OURS = {each.name for each in PROBLEMS if each.models.startswith("planner.")}
 """Our own problems must have the hook, those of other packages may."""

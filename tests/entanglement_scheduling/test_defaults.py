@@ -15,8 +15,8 @@ from planner.models.entanglement_scheduling import timing
 from planner.models.entanglement_scheduling.fitting import search
 from planner.models.entanglement_scheduling.reasons.unserved import why_unserved
 from planner.pictures.entanglement_scheduling import pictures
-from planner.results.headline import headline_parts
 from planner.results.messages import reasons_of
+from planner.results.performance import headline_parts
 from planner.results.run_warnings import input_warnings
 
 FAST = {"swap": "100 us", "capabilities": [{"fidelity": 0.97, "rate": "5 kHz"}]}

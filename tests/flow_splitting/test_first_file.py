@@ -6,7 +6,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.results.headline import parts_of
+from planner.results.performance import parts_of
 from planner.results.run_warnings import input_warnings
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
 

@@ -11,7 +11,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.models.gossip_rates.fields import OBJECTIVES_OF
 from planner.pictures.gossip_rates import pictures
-from planner.results.headline import parts_of
+from planner.results.performance import parts_of
 from planner.solvers.gossip_rates.baselines.rules import metropolis_plan
 
 TEMPLATE = Path(__file__).parents[2] / "models/gossip_rates/template.yaml"

@@ -4,7 +4,7 @@ import pytest
 
 import planner as pl
 from planner.models.hierarchical_sharding.explain import mean_received
-from planner.results.headline import headline_parts
+from planner.results.performance import headline_parts
 
 
 def changed(changes):

@@ -12,7 +12,7 @@ from planner.formats.applicable import main_export
 from planner.models.hierarchical_sharding.divisors import divisors
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.plan import Sharding, UniformPlan
-from planner.results.headline import headline_parts
+from planner.results.performance import headline_parts
 
 SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 60))]
 HEAD = {"problem": "hierarchical_sharding", "schema_version": 1, "name": "test"}

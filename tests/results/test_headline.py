@@ -12,8 +12,8 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.models.base.evaluation import Objective
 from planner.results import gain, shown
-from planner.results.headline import parts_of
 from planner.results.instance import instance_of
+from planner.results.performance import parts_of
 from planner.solvers.headline import FASTER, HIGHER, LESS, Baseline, Headline
 
 ROOT = Path(__file__).parents[2]

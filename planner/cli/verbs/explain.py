@@ -32,7 +32,7 @@ def command(
     time_limit: float | None,
     as_json: bool,
 ) -> int:
-    """Show a plan's bottlenecks, or why no plan exists.
+    """Show a plan's bottlenecks and assumptions, or why no plan exists.
 
     Takes a result file, or an instance, which is solved first. For an infeasible instance it names
     the conflicting fields and, if known, the smallest change that resolves the conflict.
@@ -54,6 +54,7 @@ def command(
         result_view.warnings(found.warnings)
         has_plan = found.status in ("optimal", "feasible")
         (result_view.binding if has_plan else result_view.reasons)(found.reasons)
+        result_view.facts(found.details)
         show.line()
         show.wrapped(found.proof)
         if has_plan and isinstance(source, Path):

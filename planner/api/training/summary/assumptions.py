@@ -7,7 +7,7 @@ from itertools import combinations
 
 from planner.loading.shared.gpus import is_amd
 from planner.models.base.quantities import DURATION, LINK_RATE, RATE
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.hardware import Nic
 from planner.models.descriptions.variants import FeatureName
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -43,7 +43,7 @@ def _without_published_runs(instance: HeterogeneousTraining) -> Iterator[str]:
     if view.corrections.timed:
         return
     if len({view.clusters[at].gpu.name for at in view.alive}) > 1:
-        yield "No published run mixes recent GPUs; the likely range is that of one kind."
+        yield "No published run mixes recent GPUs; the range is that of one kind."
     features = view.transformer.features
     if layers := [features[name].phrase for name in _WITHOUT_RUNS if name in features]:
         yield f"No run behind the likely range has {' or '.join(layers)}."
@@ -77,10 +77,7 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
     is_small = sum(pool.gpus for pool in pools) == 1 or all(x.gpu.link == "pcie" for x in pools)
     suits_trl = is_small and training.effective_framework == "megatron"
     trl = "To fine-tune with TRL, add --framework transformers. Also: " if suits_trl else ""
-    return (
-        f"{trl}--set {hardware}, --set {software} and the like; "
-        "or --save-instance FILE, edit it, and solve it."
-    )
+    return f"{trl}--set {hardware}, --set {software}, or --save-instance FILE"
 
 
 def _pool(pool: Cluster, *, has_network: bool) -> str:
@@ -114,7 +111,7 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
     if shares:
         share = f"{shares[0]} to {shares[-1]}" if len(shares) > 1 else shares[0]
         limit = "every link's rate" if tiers else "every NIC's rate at once"
-        yield f"The fabric carries {share} % of {limit}; no other job uses it."
+        yield Aside(f"The fabric carries {share} % of {limit}; no other job uses it.")
     if tiers:
         yield f"Oversubscribed {' and '.join(tiers)} uplinks slow only what crosses them."
         yield from (_oversubscription(instance, tier) for tier in tiers)
@@ -137,7 +134,8 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
         ways.setdefault(_way(instance, pair), []).append(names)
     for way, between in ways.items():
         who = "All pools" if len(between) == len(pairs) > 1 else "Pools " + "; ".join(between)
-        yield f"{who} {way}."
+        is_default = not (instance.links or tiers) and all(map(view.network.hop, pairs))
+        yield Aside(f"{who} {way}.") if is_default else f"{who} {way}."
     if len({is_amd(view.clusters[at].gpu.name) for at in view.alive}) > 1:
         yield "Your software joins AMD and NVIDIA GPUs in one job; RCCL and NCCL do not."
 
@@ -208,11 +206,13 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
         if size := training.frozen_encoder:
             yield f"A frozen encoder adds {size / 1e6:,.0f}M weights, but no time or activations."
     else:
-        yield from _switches(instance)
+        yield from map(Aside, _switches(instance))
     if training.effective_framework == "megatron" and (margin := training.megatron_fsdp_margin):
-        yield f"ZeRO-2 and ZeRO-3 are charged {100 * margin:g} % more time (megatron_fsdp_margin)."
+        yield Aside(
+            f"ZeRO-2 and ZeRO-3 are charged {100 * margin:g} % more time (megatron_fsdp_margin)."
+        )
     parameter = "trained parameter" if training.adapter else "parameter"
-    yield (
+    yield Aside(
         f"Bytes per {parameter}: {training.parameter_bytes:g} weight, {training.gradient_bytes:g} "
         f"gradient, {training.optimizer_bytes:g} optimizer. A plan may allocate "
         f"{100 * instance.limits.memory_share:.3g} % of a GPU's memory"

@@ -14,7 +14,7 @@ from planner.api.training.summary.words import (
     tokens_per_second,
 )
 from planner.models.base.quantities import DURATION
-from planner.models.base.readable import readable
+from planner.models.base.readable import Aside, readable
 from planner.models.costs.pricing import reserved_bytes
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration, StageCosts
@@ -50,7 +50,13 @@ def key_metrics(result: Result, iteration: Iteration | None) -> list[KeyMetric]:
         return []
     if result.value is None:
         return [_needed_memory(iteration)]
-    return [_throughput(result, iteration.view), *run_metrics(result), _memory(result, iteration)]
+    seconds = shown.judged(result.value, result.problem, result.objective, result.metrics)
+    likely = shown.predicted(result.objective, result.problem, result.metrics).removeprefix(seconds)
+    per_gpu = f"{tokens_per_second(result, 1 / figure(result, 'gpus'))} tokens/s per GPU"
+    usage = f"{likely.strip()}, {per_gpu}, MFU {100 * figure(result, 'mfu'):.0f} %"
+    step = KeyMetric("step", seconds, [usage])
+    memory = _memory(result, iteration)
+    return [_throughput(result, iteration.view), step, *run_metrics(result), memory]
 
 
 def shown_iteration(result: Result, view: View) -> Iteration | None:
@@ -74,7 +80,9 @@ def _throughput(result: Result, view: View) -> KeyMetric:
     else:
         details.append(f"{teraflops}, as Megatron-LM logs it")
         details.append(f"{mfu}, masked attention included (as in PaLM)")
-    return KeyMetric("throughput", f"{tokens_per_second(result)} tokens/s", details)
+    return KeyMetric(
+        "throughput", f"{tokens_per_second(result)} tokens/s", list(map(Aside, details))
+    )
 
 
 def run_metrics(result: Result) -> Iterator[KeyMetric]:
@@ -136,7 +144,7 @@ def _memory(result: Result, iteration: Iteration) -> KeyMetric:
             f"{allocated / GIB:.1f} GiB allocated, about {reserved / GIB:.1f} reserved, of "
             f"{pool.gpu.memory / GIB:.1f}" + f" on {pool.name}" * (len(view.alive) > 1)
         )
-    lines.insert(1, breakdown_words(iteration))
+    lines.insert(1, Aside(breakdown_words(iteration)))
     if result.metrics.get("host_memory"):
         lines.append(host_memory(result))
     if is_tight and not result.violations:

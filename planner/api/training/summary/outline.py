@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
 from planner.api.training.narrowed import is_narrowed
+from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import (
     duration_words,
     key_metrics,
@@ -27,7 +28,7 @@ from planner.api.training.summary.words import (
     tokens_per_second,
 )
 from planner.loading.changes.written import for_result
-from planner.models.base.readable import counted
+from planner.models.base.readable import Aside, counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.measured_plans import measured_plans
@@ -38,7 +39,6 @@ from planner.results.messages import lacks_memory, reasons_of, warnings_of
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.proof import algorithm_line
 from planner.results.wording import plans_with
-from planner.solvers.heterogeneous_training.headline import ONE_POOL
 from planner.solvers.heterogeneous_training.layouts.alternatives import (
     KEPT_MEASURED,
     RUNNER_UP_MARGIN,
@@ -62,8 +62,10 @@ def outline(summary: TrainingSummary) -> Outline:
     else:
         closest = shown_iteration(result, instance.view)
         answer = [Section("Why there is no plan", rows=list(_no_plan(summary, closest)))]
-    basis = [*under("assumed", summary.assumptions), _proof(summary)]
-    basis.append(("method", algorithm_line(result)))
+    # A record keeps the sentences, but not which of them are asides.
+    marked = {each: each for each in assumptions(instance)}
+    basis = [*under("assumed", (marked.get(x, x) for x in summary.assumptions)), _proof(summary)]
+    basis.append(("method", Aside(algorithm_line(result))))
     return replace(
         start,
         answer=[section for section in (*answer, _remedies(summary)) if section.rows],
@@ -119,7 +121,8 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
     result = summary.result
     for broken in result.violations:
         yield "violates", f"[{broken.code}] {broken.constraint}: {broken.where}"
-    if summary.mixing and ONE_POOL not in result.headline:
+    baseline = result.performance.baseline if result.performance else None
+    if summary.mixing and not (baseline and baseline.method == "single_cluster"):
         yield "mixing", summary.mixing
     if summary.idle:
         yield "idle" if result.metrics["idle_gpus"] else "batch", summary.idle

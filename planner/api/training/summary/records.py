@@ -97,11 +97,12 @@ class TrainingSummary(Record):
 
     def __str__(self) -> str:
         instance = cast("HeterogeneousTraining", instance_of(self.result))
-        return text(outline(self), ("to change", how_to_change(instance)))
+        last = ("to change", how_to_change(instance))
+        return text(outline(self), last, is_short=self.result.performance is not None)
 
     def plan_text(self) -> str:
         """Return the beginning of the printed summary, which does not depend on the advice."""
-        return text(plan_outline(self))
+        return text(plan_outline(self), is_short=self.result.performance is not None)
 
     def __repr__(self) -> str:
         return f"<TrainingSummary {self.result.summary}>"

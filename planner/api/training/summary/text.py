@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 
 from planner.loading.words import printable
-from planner.results.outline import KeyMetric, Outline, Row, Section, under
+from planner.results.outline import KeyMetric, Outline, Row, Section, under, without_asides
 
 WIDTH = 80
 
@@ -18,23 +18,28 @@ _NAMES_OF_NUMBERS = (
 )
 
 
-def text(outline: Outline, *last_rows: Row) -> str:
-    """Return an outline, and further rows directly below it."""
+def text(outline: Outline, *last_rows: Row, is_short: bool = False) -> str:
+    """Return an outline, and further rows directly below it; a short one has no asides."""
+
+    def rows(found: Iterable[Sequence[str]]) -> str:
+        return aligned(without_asides(found) if is_short else found)
+
     warnings = [wrapped(each, "warning: ", 2) for each in outline.warnings]
     blocks = [
         "\n".join([wrapped(outline.headline, "", 0), *warnings]),
         "\n".join(wrapped(line, "", 2) for line in outline.question),
-        aligned(metric_rows(outline.metrics)),
+        rows(metric_rows(outline.metrics)),
     ]
     for section in (*outline.answer, *outline.basis):
-        blocks.append("\n".join(_table(section)) if section.head else aligned(section.rows))
-    return "\n\n".join(filter(None, blocks)) + "\n" + aligned(last_rows)
+        blocks.append("\n".join(_table(section)) if section.head else rows(section.rows))
+    return "\n\n".join(filter(None, blocks)) + "\n" + rows(last_rows)
 
 
 def metric_rows(metrics: Iterable[KeyMetric]) -> Iterator[Row]:
     """Yield the lines of each metric, the first with its label."""
     for each in metrics:
-        yield from under(each.label, [f"{each.value} {each.details[0]}", *each.details[1:]])
+        first, *others = each.details
+        yield from under(each.label, [type(first)(f"{each.value} {first}"), *others])
 
 
 def _table(section: Section) -> Iterator[str]:
@@ -60,7 +65,7 @@ def _table(section: Section) -> Iterator[str]:
 
 def aligned(rows: Iterable[Sequence[str]]) -> str:
     """Return rows as text, with their labels in one column."""
-    return "\n".join(wrapped(line, f"{label:<{_LABEL}}", _LABEL + 2) for label, line in rows)
+    return "\n".join(wrapped(line, f"{label:<{_LABEL - 1}} ", _LABEL + 2) for label, line in rows)
 
 
 def wrapped(line: str, start: str, indent: int) -> str:
