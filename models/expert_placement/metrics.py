@@ -141,7 +141,9 @@ METRICS = {
     ),
     "redundant_experts": Measure(meaning="Extra replicas per layer."),
     "experts_per_gpu": Measure(meaning="Slots of the fullest GPU over all layers."),
-    "memory_per_gpu": Measure(meaning="Memory for the experts of the fullest GPU.", unit=SIZE),
+    "memory_per_gpu": Measure(
+        meaning="Memory for the experts of the fullest GPU.", label="memory per GPU", unit=SIZE
+    ),
     "replica_memory": Measure(
         meaning="Memory for the extra replicas, mean over the GPUs.",
         label="replica memory per GPU",

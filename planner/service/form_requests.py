@@ -24,6 +24,7 @@ from planner.studies.values import expand_range
 
 MAX_CASES = 100
 """Every case is loaded while the request waits."""
+_RAILS, _NICS = "cluster.fabrics.eth.rails", "cluster.pools[0].nics[0].count"
 
 
 class FormBody(UploadBody):
@@ -107,6 +108,8 @@ def _built(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]
     values = _values(problem, case, files)
     if values.get("is_sizing"):
         return sizing_request(arguments(values, files)), ()
+    if _RAILS in values:
+        values[_RAILS] = {"count": values[_NICS]}
     if problem == TRAINING:
         data, notes = training_data(values, files)
     else:

@@ -4,7 +4,7 @@ flow_splitting:
   NICs per server: {path: "cluster.pools[0].nics[0].count"}
   NIC rate:
     path: cluster.pools[0].nics[0].profile
-    choices: {400 Gbit/s: RoCE-400, 200 Gbit/s: RoCE-200, 100 Gbit/s: RoCE-100, 800 Gbit/s: RoCE-800}
+    choices: {400 Gbit/s: RoCE-400, 200 Gbit/s: RoCE-200, 100 Gbit/s: RoCE-100}
   Leaves: {path: cluster.fabrics.eth.leaves, hint: The servers fill them in order.}
   Spines: {path: cluster.fabrics.eth.spines, hint: Each has one link to every leaf.}
   Leaf-spine link rate: {path: cluster.fabrics.eth.link_rate}
@@ -14,7 +14,7 @@ flow_splitting:
   Buffer size: {path: workload.collective.size, hint: The full buffer of one GPU.}
   Rails:
     path: cluster.fabrics.eth.rails
-    choices: {None: null, One per NIC: {count: 8}}
+    choices: {None: null, One per NIC: true}
   Failed links:
     path: cluster.fabrics.eth.failed_links
     choices:
