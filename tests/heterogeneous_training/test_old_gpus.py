@@ -96,3 +96,13 @@ def test_megatron_trains_in_fp16_only_on_old_gpus(long, short, tmp_path):
 def test_a_study_solves_both_variants(long):
     run = pl.study(question(), axes={"job.sequence": [8192]}).run(1)
     assert run[0].row.objective == pytest.approx(long.value)
+
+
+def test_the_advice_of_train_is_for_the_variant_that_won():
+    def on(gpus):
+        search = {f"search.{name}": value for name, value in question()["search"].items()}
+        return pl.train("llama-3.2-1b", gpus, batch=32, sequence=8192, overrides=search)
+
+    mixed, alone = on("A100-80G:2,V100-32G:1"), on("A100-80G:2")
+    assert any("On: flash_attention" in each for each in mixed.assumptions)
+    assert [x.step_time for x in mixed.runners_up] == [x.step_time for x in alone.runners_up]

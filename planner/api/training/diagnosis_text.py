@@ -54,7 +54,7 @@ def verdict(diagnosis: Diagnosis) -> str:
 def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
     """Return a verdict if the known errors of the predicted memory exceed the headroom."""
     current = diagnosis.current
-    if current.violations or diagnosis.corrected.violations or diagnosis.logged_step_time:
+    if current.violations or diagnosis.corrected.violations:
         return None
     factors = (pair for each in diagnosis.remarks for pair in each.memory_factors)
     peak = figure(current, "peak_memory")
