@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     )
     from planner.models.base.evaluation import Objective, PlanWarning, Reason, Violation
     from planner.models.base.instance import Instance
+    from planner.models.base.performance import Figure, Performance, Practice
     from planner.results.result import Result
     from planner.results.verification import Verification
     from planner.solvers.contract import Budget, Method, Progress
@@ -69,6 +70,7 @@ __all__ = [
     "Diagnosis",
     "Evaluator",
     "Explanation",
+    "Figure",
     "Finding",
     "Formulation",
     "InputError",
@@ -76,9 +78,11 @@ __all__ = [
     "Job",
     "Method",
     "Objective",
+    "Performance",
     "Plan",
     "PlanWarning",
     "PlannerError",
+    "Practice",
     "Problem",
     "Progress",
     "Reason",
@@ -161,6 +165,7 @@ _WHERE = {
     ),
     "planner.models.base.evaluation": ("Objective", "PlanWarning", "Reason", "Violation"),
     "planner.models.base.instance": ("Instance",),
+    "planner.models.base.performance": ("Figure", "Performance", "Practice"),
     "planner.results.result": ("Result",),
     "planner.results.verification": ("Verification",),
     "planner.solvers.contract": ("Budget", "Method", "Progress"),

@@ -1,0 +1,79 @@
+"""An answer fits on one screen, and `explain` has what it leaves out."""
+
+import math
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+import planner as pl
+from planner.cli.main import main
+from planner.results import gain
+
+README = Path(__file__).parents[2] / "README.md"
+TOKENS = 512 * 4096
+"""Of one step of the templates of training and sharding."""
+
+
+def shown(*words: str) -> str:
+    """Return stdout and stderr of a command in 80 columns."""
+    done = CliRunner().invoke(main, words, env={"COLUMNS": "80"}, catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+def rows(text: str) -> int:
+    """Return the rows on a terminal of 80 columns, which also wraps the commands."""
+    return sum(max(1, math.ceil(len(line) / 80)) for line in text.splitlines())
+
+
+def exhaustive(*values: object) -> object:
+    return pytest.param(*values, marks=pytest.mark.exhaustive)
+
+
+@pytest.mark.parametrize(
+    ("problem", "figure", "left_out"),
+    [
+        ("flow_splitting", "bus bandwidth 360 GB/s", "its most loaded link is busy"),
+        ("gossip_rates", "1e-6 MSE after 3.45 s", "uniform rates: 4.10 s"),
+        ("hierarchical_sharding", "tokens/s", "bytes per parameter"),
+        exhaustive("heterogeneous_training", "tokens/s", "Bytes per parameter"),
+        exhaustive("expert_placement", "ms per MoE layer", "most replicas"),
+        exhaustive("entanglement_scheduling", "33 ebit/s", "smallest in rate"),
+    ],
+)
+def test_answer_of_a_template(problem, figure, left_out, monkeypatch):
+    shown("new", problem, "-o", f"{problem}.yaml")
+    answer, file = shown("solve", f"{problem}.yaml"), f"{problem}.result.json"
+    assert rows(answer) <= 30, answer
+    monkeypatch.setattr(gain, "reached", None)  # A stored result runs no baseline.
+    result = pl.Result.load(file)
+    assert len(result.headline.split()) <= 36
+    assert figure in result.headline
+    assert f"next: planner explain {file}" in answer
+    assert left_out not in " ".join(answer.split())
+    assert left_out in " ".join(shown("explain", file).split())
+    found = result.performance
+    assert found.gain >= 1
+    assert len(found.plan) <= 30
+    if found.figure.unit == "tokens/s":
+        gpus = 32 if problem == "heterogeneous_training" else 128
+        assert found.figure.value == pytest.approx(TOKENS / result.value)
+        assert found.others[0].value == pytest.approx(TOKENS / result.value / gpus)
+        assert found.baseline.value == pytest.approx(TOKENS / found.baseline.objective)
+    if problem == "entanglement_scheduling":
+        assert found.figure.value == pytest.approx(4 + 4 + 3 + 4 + 3 + 3 + 12)
+        assert (found.others[0].name, found.others[0].value) == ("admitted", 7)
+
+
+@pytest.mark.exhaustive
+def test_answer_of_the_training_example_of_the_readme():
+    command = re.search(r"planner (train .*)", README.read_text(encoding="utf-8"))[1]
+    answer = shown(*shlex.split(command))
+    assert rows(answer) <= 36, answer
+    assert "No published run mixes recent GPUs" in answer
+    assert answer.split().count("alone") == 1
+    details = shown("explain", re.search(r"saved (\S+)", answer)[1])
+    assert all(words in details for words in ("TFLOP/s per GPU", "at the peak", "On: "))

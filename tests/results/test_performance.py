@@ -1,0 +1,267 @@
+"""The field's figure and the comparison with current practice, as data."""
+
+import copy
+import json
+import math
+import pickle
+import signal
+
+import numpy as np
+import pytest
+import yaml
+from click.testing import CliRunner
+
+import planner as pl
+from planner.cli.main import main
+from planner.results import gain, performance
+from planner.results.performance import figures_of, performance_of, with_performance
+from planner.results.verification import PERFORMANCE
+from planner.solvers.gossip_rates import headline as gossip_headline
+
+GB = 1e9
+
+
+def fabric(servers=16, leaves=8, spines=8, operation="all_reduce", size="1 GB"):
+    nics = [{"fabric": "eth", "profile": "RoCE-400", "count": 8}]
+    eth = {"kind": "leaf_spine", "leaves": leaves, "spines": spines, "link_rate": "400 Gbit/s"}
+    return {
+        "problem": "flow_splitting",
+        "schema_version": 2,
+        "cluster": {
+            "pools": [{"name": "gpus", "nodes": servers, "gpu": "H100", "nics": nics}],
+            "fabrics": {"eth": eth},
+        },
+        "workload": {"routes": "per_target", "collective": {"operation": operation, "size": size}},
+    }
+
+
+def gossip(family, size, network=None, **fields):
+    topology = {"kind": "family", "family": family, "size": size, **(network or {})}
+    return {"problem": "gossip_rates", "topology": topology, **fields}
+
+
+def experts(gpus, model=None, topology=None, **workload):
+    return {
+        "problem": "expert_placement",
+        "objective": "load",
+        "model": {"layers": 1, "experts": 4, **(model or {})},
+        "topology": {"nodes": 1, "gpus_per_node": gpus, **(topology or {})},
+        "workload": {"loads": [[6, 3, 2, 1]], **workload},
+    }
+
+
+def run(*words):
+    return CliRunner().invoke(main, list(words), catch_exceptions=False)
+
+
+def no_baseline(*arguments):
+    raise AssertionError("a baseline was run")
+
+
+@pytest.fixture
+def path_file(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "path.yaml").write_text(json.dumps(gossip("path", 6, objective="fastest_mixing")))
+    return "path.yaml"
+
+
+@pytest.mark.parametrize(
+    ("instance", "expected"),
+    [
+        # Each of a server's 8 NICs carries 90 % of 50 GB/s.
+        (fabric(), 8 * 45 * GB),
+        # A rank sends 47/48 of its buffer, and 40/48 of it through its NIC.
+        (fabric(6, 2, 24, "all_to_all"), 47 / 40 * 45 * GB),
+    ],
+)
+def test_bus_bandwidth_is_that_of_nccl_tests(instance, expected):
+    result = pl.solve(instance)
+    found = figures_of(result)
+    assert (found.figure.name, found.figure.unit) == ("bus_bandwidth", "B/s")
+    assert found.figure.value == pytest.approx(expected)
+    assert [(each.name, each.value) for each in found.others] == [("completion_time", result.value)]
+
+
+def test_bus_bandwidth_of_a_small_message_counts_the_start_up_on_any_fabric():
+    """The start-up is over a quarter of the time on 8 spines, and under it on 2."""
+    for spines in (8, 2):
+        result = pl.solve(fabric(spines=spines, size="300 MB"))
+        moved, found = 2 * 127 / 128 * 0.3 * GB, result.performance
+        assert found.figure.value == pytest.approx(moved / result.metrics["alpha_beta_time"])
+        startup = result.metrics["alpha_beta_time"] - result.value
+        assert found.baseline.value == pytest.approx(moved / (found.baseline.objective + startup))
+
+
+def test_a_program_gets_the_advice_that_a_person_gets(tmp_path):
+    """Two of 8 pinned rings share one of 7 uplinks; a simulation of ECMP gives 8.61 ms."""
+    (file := tmp_path / "seven.yaml").write_text(yaml.safe_dump(fabric(spines=7)))
+    stored = json.loads(run("solve", str(file), "--json").stdout)
+    found = stored["performance"]
+    assert found["figure"]["value"] == pytest.approx(180 * GB)
+    assert found["baseline"]["objective"] == pytest.approx(8.61e-3, rel=0.01)
+    assert found["baseline"]["gain"] == pytest.approx(8.61 / 11.02, rel=0.01)
+    assert (found["baseline"]["method"], found["baseline"]["is_advised"]) == ("ecmp_tuned", True)
+    assert [each["code"] for each in stored["warnings"]].count("baseline-advised") == 1
+    result = pl.solve(file)
+    assert "warning: Prefer tuned ECMP to this plan" in str(result)
+    twice = with_performance(with_performance(result))
+    assert [each.code for each in twice.warnings].count("baseline-advised") == 1
+    assert pl.verify(twice).ok
+    assert not pl.verify(twice).warnings_differ
+    assert not pl.solve(fabric()).performance.baseline.is_advised
+
+
+def test_time_to_average_on_a_path():
+    """The error decays at half of lambda_2, which is 2 - 2 cos(pi / n) at unit rates."""
+    result = pl.solve(gossip("path", 6, objective="fastest_mixing"))
+    found = result.performance
+    assert found.figure.value == pytest.approx(2 * math.log(1e6) / result.value)
+    uniform = (2 - 2 * math.cos(math.pi / 6)) / 5
+    assert found.baseline.objective == pytest.approx(uniform)
+    assert found.baseline.value == pytest.approx(2 * math.log(1e6) / uniform)
+    assert found.gain == pytest.approx(result.value / uniform)
+    assert (found.plan, found.skipped) == ("5 of 5 edges", None)
+
+
+def test_weights_are_compared_in_rounds_or_in_time():
+    """On a star of 9, Metropolis weights are 1/9, and seven eigenvalues are 8/9."""
+    rounds = math.ceil(math.log(8 / 7 * 1e-6) / math.log((8 / 9) ** 2))
+    found = pl.solve(gossip("star", 9, algorithm="dsgd")).performance
+    assert (found.figure.name, found.baseline.value) == ("rounds_to_1e-6", rounds)
+    assert not found.baseline.is_advised
+    timed = gossip("star", 9, {"bandwidth": "1 GB/s"}, algorithm="dsgd", message_size="1 GB")
+    in_time = pl.solve(timed).performance
+    assert in_time.figure.value == pytest.approx(8 * found.figure.value)  # The hub's exchanges.
+    assert in_time.baseline.value == pytest.approx(8 * rounds)
+    tracking = pl.solve(gossip("star", 9, algorithm="gradient_tracking")).performance
+    assert tracking.baseline.is_advised
+
+
+def test_balance_of_experts_ranks_only_equal_widths():
+    two, four = (figures_of(pl.solve(experts(gpus))) for gpus in (2, 4))
+    assert (two.figure.name, two.figure.value) == ("max_to_mean", pytest.approx(7 / 6))
+    assert four.figure.value == pytest.approx(6 / 3)
+    assert [[(x.name, x.value) for x in each.conditions] for each in (two, four)] == [
+        [("gpus", 2)],
+        [("gpus", 4)],
+    ]
+    assert "KV cache" in two.conditions[0].reason
+
+
+def test_layer_time_of_experts_on_one_gpu():
+    """It reads four experts of 3 x 1,000 x 1,000 weights, and computes 12 tokens."""
+    model = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1, "gated": True}
+    rates = {"gpu_compute": 1e12, "gpu_memory_bandwidth": "100 GB/s"}
+    found = figures_of(pl.solve(experts(1, model, rates, tokens_per_pass=12)))
+    seconds = 22e-6 + math.hypot(4 * 6e6 / 100e9, 2 * 12 * 3e6 / 1e12)
+    assert (found.figure.name, found.figure.value) == ("layer_time", pytest.approx(seconds))
+    assert [each.name for each in found.conditions] == ["gpus", "tokens_per_pass"]
+
+
+def test_smaller_problems_use_their_objective():
+    result = pl.solve(yaml.safe_load(pl.new("job_scheduling")), "fifo")
+    found = result.performance
+    assert (found.figure.name, found.figure.value) == (result.objective.name, result.value)
+    assert (found.others, found.baseline, found.gain) == ((), None, None)
+
+
+def test_only_the_comparison_runs_baselines_and_only_once(path_file, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(gain, "reached", no_baseline)
+        result = pl.solve(path_file)
+        assert figures_of(result).skipped == "not_requested"
+        assert "performance" not in result.data()
+    found = result.performance
+    monkeypatch.setattr(gain, "reached", no_baseline)
+    for other in (result.sealed(), pickle.loads(pickle.dumps(result)), copy.deepcopy(result)):
+        assert (other.performance, other.headline) == (found, result.headline)
+    assert with_performance(result) == result
+    assert result.model_copy(update={"plan": None}).performance is None
+
+
+def test_the_command_stores_the_comparison(path_file, monkeypatch):
+    lead = run("solve", path_file).stdout.split("\n\n")[0]
+    monkeypatch.setattr(gain, "reached", no_baseline)
+    stored = pl.Result.load("path.result.json")
+    assert stored.headline.split() == lead.split()[: len(stored.headline.split())]
+    assert stored.performance.gain > 1
+    assert pl.verify(stored).taken_on_trust == (PERFORMANCE,)
+    assert run("verify", "--strict", "path.result.json").exit_code == 0
+
+
+def test_comparison_that_ran_out_of_time_is_named_and_made_later(path_file, monkeypatch):
+    def expire(*arguments):
+        raise TimeoutError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(gain, "reached", expire)
+        shown = " ".join(run("solve", path_file).stdout.split())
+    assert "the time limit left no time to compare" in shown
+    stored = pl.Result.load("path.result.json")
+    assert stored.stored_performance.skipped == "time_limit"
+    assert (stored.performance.skipped, stored.performance.gain > 1) == (None, True)
+
+
+@pytest.mark.parametrize("presses", [1, 2])
+def test_ctrl_c_during_the_comparison_keeps_the_plan(path_file, monkeypatch, presses):
+    def press(*arguments):
+        for _ in range(presses):
+            signal.raise_signal(signal.SIGINT)
+        return gain.compare(*arguments)
+
+    monkeypatch.setattr(performance, "compare", press)
+    done = run("solve", path_file)
+    assert done.exit_code == 130
+    assert "saved path.result.json" in done.stderr
+    assert "lost" not in done.stderr
+    assert pl.verify("path.result.json").ok
+
+
+def test_large_networks_are_compared_or_the_answer_says_why_not(monkeypatch):
+    result = pl.solve(gossip("random_tree", 420, objective="fewest_messages"))
+    assert performance_of(result.model_copy(update={"method": result.method})).gain > 1
+    monkeypatch.setattr(gossip_headline, "MAX_NODES", 419)
+    assert (result.performance.skipped, result.performance.baseline) == ("too_large", None)
+    assert "; the instance is too large to compare" in result.headline
+
+
+@pytest.mark.exhaustive
+def test_nine_quantum_demands_are_compared():
+    data = yaml.safe_load(pl.new("entanglement_scheduling"))
+    demands = data["workload"]["demands"]
+    demands += [demands[0] | {"from": a, "to": b, "rate": "3 Hz"} for a, b in ("ae", "bd")]
+    found = pl.solve(data, "rcpsp_np_edf").model_copy(update={"method": "given"}).performance
+    assert found.skipped is None
+    assert found.baseline.value >= found.figure.value > 0
+
+
+@pytest.mark.exhaustive
+def test_training_says_when_a_large_batch_is_not_compared():
+    data = yaml.safe_load(pl.new("heterogeneous_training"))
+    result = pl.solve(data, overrides={"job.global_batch": 2080})
+    assert result.performance.skipped == "too_large"
+    assert result.headline.endswith("too large to compare with every baseline.")
+
+
+def test_print_gives_the_answer_and_repr_one_line(path_file):
+    result = pl.solve(path_file)
+    assert " ".join(str(result).split()).startswith(result.headline)
+    assert max(map(len, str(result).splitlines())) <= 80
+    assert "optimal, verified" in str(result)
+    assert "\n" not in repr(result) + result.summary
+
+
+def test_words_of_the_field_for_gossip():
+    ring, cycle = pl.load(gossip("ring", 16)), pl.load(gossip("cycle", [16]))
+    assert ring.data() == cycle.data()
+    ends = pl.load(gossip("exponential", 12)).view.ends
+    expected = {frozenset((i, (i + hop) % 12)) for i in range(12) for hop in (1, 2, 4, 8)}
+    assert set(map(frozenset, np.asarray(ends).tolist())) == expected
+    assert len(ends) == len(expected)
+    with pytest.raises(pl.InputError, match=r"`path`, `cycle`.*`random_regular`"):
+        pl.load(gossip("zzz", 16))
+
+
+def test_hsdp_is_a_method_of_sharding():
+    data = yaml.safe_load(pl.new("hierarchical_sharding"))
+    assert pl.solve(data, "hsdp").plan == pl.solve(data, "mics").plan
