@@ -42,7 +42,7 @@ from planner.solvers.formulation import FORMULATION
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Figures, Headline, Outcome, joined
 
 MAX_TASKS = 30
-MAX_DEMANDS = 30
+MAX_DEMANDS = 12
 MAX_INTERVALS = 20_000
 MAX_SLOTS = 20_000
 """Sizes up to which the baseline is scheduled; each demand needs a search for its protocols."""

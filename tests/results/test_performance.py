@@ -45,7 +45,7 @@ def experts(gpus, model=None, topology=None, **workload):
         "problem": "expert_placement",
         "objective": "load",
         "model": {"layers": 1, "experts": 4, **(model or {})},
-        "topology": {"nodes": 1, "gpus_per_node": gpus, **(topology or {})},
+        "topology": {"gpus": gpus, **(topology or {})},
         "workload": {"loads": [[6, 3, 2, 1]], **workload},
     }
 
@@ -150,8 +150,8 @@ def test_balance_of_experts_ranks_only_equal_widths():
 
 def test_layer_time_of_experts_on_one_gpu():
     """It reads four experts of 3 x 1,000 x 1,000 weights, and computes 12 tokens."""
-    model = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1, "gated": True}
-    rates = {"gpu_compute": 1e12, "gpu_memory_bandwidth": "100 GB/s"}
+    model = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
+    rates = {"gpu_compute": "1 TFLOP/s", "gpu_memory_bandwidth": "100 GB/s"}
     found = figures_of(pl.solve(experts(1, model, rates, tokens_per_pass=12)))
     seconds = 22e-6 + math.hypot(4 * 6e6 / 100e9, 2 * 12 * 3e6 / 1e12)
     assert (found.figure.name, found.figure.value) == ("layer_time", pytest.approx(seconds))
@@ -229,7 +229,7 @@ def test_large_networks_are_compared_or_the_answer_says_why_not(monkeypatch):
 def test_nine_quantum_demands_are_compared():
     data = yaml.safe_load(pl.new("entanglement_scheduling"))
     demands = data["workload"]["demands"]
-    demands += [demands[0] | {"from": a, "to": b, "rate": "3 Hz"} for a, b in ("ae", "bd")]
+    demands += [{"from": a, "to": b, "rate": "3 Hz", "min_fidelity": 0.7} for a, b in ("ae", "bd")]
     found = pl.solve(data, "rcpsp_np_edf").model_copy(update={"method": "given"}).performance
     assert found.skipped is None
     assert found.baseline.value >= found.figure.value > 0
