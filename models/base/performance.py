@@ -22,6 +22,8 @@ class Figure(Objective):
     """What people call it: `bus bandwidth`."""
     is_share: bool = False
     """Whether it is shown as a percentage."""
+    decimals: int | None = None
+    """The decimals of a ratio, if it is always shown with as many."""
 
 
 class Condition(Record):

@@ -138,6 +138,8 @@ def brief(
 
 def figure_text(problem: str, figure: Figure, value: float | None) -> str:
     """Return a value of a figure with its unit, in about three digits."""
+    if value is not None and figure.decimals is not None:
+        return f"{value:.{figure.decimals}f}"
     if value is not None and value >= 1000 and figure.unit.endswith("/s") and figure.unit != "B/s":
         value = float(f"{value:.{DIGITS}g}")
     return brief(value, problem, figure, {}, is_share=figure.is_share)

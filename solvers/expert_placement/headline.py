@@ -69,7 +69,8 @@ def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Fig
     view, found = instance.view, []
     for name in _figure_names(outcome) if instance.balances else ():
         (label, unit, _), value = _FIGURES[name], _score(name, *_scored(view, plan))
-        found.append(Figure(name=name, label=label, value=value, unit=unit))
+        decimals = 2 if unit == "1" else None
+        found.append(Figure(name=name, label=label, value=value, unit=unit, decimals=decimals))
     conditions = [Condition(name="gpus", value=view.gpus, reason=_WIDTH)]
     if instance.balances and "layer_time" in outcome.metrics:
         tokens = instance.workload.tokens_per_pass or 0
@@ -148,11 +149,12 @@ def _summary(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
             decision += f" ({readable(size, SIZE)}{pause_text})"
         baseline = Baseline(name=_CURRENT, method="in_force")
     summary = Headline(decision=decision, outcome="", overview=list(_overview(view, plan, outcome)))
+    if view.price and metrics["moves"]:
+        price = f"{view.price * metrics['moves']:,.6g} of the objective are the price of moves"
+        summary = replace(summary, details=[("price", price)])
     if instance.balances:
         return _compare_per_step(summary, view, plan, outcome)
     outcome_text, trace = _OUTCOMES[outcome.objective], view.profile.trace
-    if view.price and metrics["moves"]:
-        outcome_text += f", of which {view.price * metrics['moves']:,.6g} are the price of moves"
     ratio = None if outcome.method == "contiguous" else metrics.get("evaluation_to_contiguous")
     remark = "" if ratio is None else f"On held-out tokens it is {_versus(ratio, 1)} {_CONTIGUOUS}."
     is_primary = outcome.objective in ("affinity", "max_link") and instance.workload.pairs != "all"
@@ -176,15 +178,23 @@ def _compare_per_step(summary: Headline, view: View, plan: Placement, outcome: O
     routing, figure = earlier.evaluation or view.profile, _figure_names(outcome)[0]
     peaks = costs.layer_costs if outcome.objective == "activated_experts" else costs.peaks_by_step
     own_peaks, baselines = peaks(view, routing, *own), []
-    for baseline, *other in _rivals(view, earlier, outcome.method):
-        is_tie = bool(earlier.evaluation) and _is_within_noise(
-            own_peaks, peaks(view, routing, *other)
+    is_held_out = earlier.evaluation is not None
+    is_objective = not (is_held_out or view.price) and (view.sums_steps or routing.step_count == 1)
+    for baseline, placed, shares in _rivals(view, earlier, outcome.method):
+        other = peaks(view, routing, placed, shares)
+        scored = replace(
+            baseline,
+            value=float(other.sum()) if is_objective else None,
+            figure=_score(figure, earlier, placed, shares),
+            is_tie=is_held_out and _is_within_noise(own_peaks, other),
         )
-        baselines.append(replace(baseline, figure=_score(figure, earlier, *other), is_tie=is_tie))
+        baselines.append(scored)
     words, remark = _FIGURES[figure][2], _NO_TRIAL if view.trial else _UNTESTED
-    if earlier.evaluation is not None:
+    if figure == "max_to_mean" and view.profile.step_count > 1:
+        words += " per step"
+    if is_held_out:
         words, remark = f"{words} on {counted(routing.step_count, 'held-out step')}", ""
-    if earlier.evaluation is not None and view.trial and routing.step_count == 1:
+    if is_held_out and view.trial and routing.step_count == 1:
         # The trial lacks what may be a whole kind of traffic, and the plan does not.
         _, eplb_placed, shares = _engine_eplb(view)
         versus = _versus(outcome.metrics["step_balance"], step_balance(view, eplb_placed, shares))

@@ -76,7 +76,10 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         ]
         remark = "" if name else _simpler_remark(instance, shardings, outcome.value)
         unrestricted = _unrestricted_remark(view, _time_without_margin(instance, plan))
-        details = [("any plan", Aside(unrestricted))]
+        if isinstance(unrestricted, Aside):
+            details = [("any plan", unrestricted)]
+        else:
+            remark += unrestricted
     elif has_no_framework(view, shares):
         remark = _runnable_remark(view)
     return Headline(
@@ -161,12 +164,12 @@ def _unrestricted_remark(view: View, time: float) -> str:
     """Return what the optimum gains without the restriction to frameworks."""
     unrestricted = replace(view, frameworks=("any",))
     if view.mixed or uniform_plan_count(unrestricted) > MAX_COMPARED:
-        return "`policy.frameworks: [any]` gives the unrestricted optimum."
+        return Aside("`policy.frameworks: [any]` gives the unrestricted optimum.")
     optimum = find_optimum(unrestricted)
     if optimum is None or optimum.best is None or optimum.time >= time * (1 - TIE):
-        return "No other data-parallel sharding is faster."
+        return Aside("No other data-parallel sharding is faster.")
     if optimum.time >= time * (1 - NEGLIGIBLE):
-        return f"It is within {100 * NEGLIGIBLE:g} % of the best data-parallel sharding."
+        return Aside(f"It is within {100 * NEGLIGIBLE:g} % of the best data-parallel sharding.")
     gain = f"{readable(optimum.time, DURATION)}, {100 * (1 - optimum.time / time):.2g} % less"
     return f"The unrestricted optimum (`policy.frameworks: [any]`) takes {gain}."
 

@@ -49,7 +49,8 @@ def test_step_balance_divides_the_sums_over_steps_and_layers(make):
 
 def test_balanced_total_of_unbalanced_steps_gets_a_warning(make):
     result = judged(make(2, TWO_WINDOWS), [[0, 1, 2, 3]])
-    assert "(max/mean 1.00). It has max/mean 1.80 per step, level with EPLB" in result.headline
+    assert "max/mean load 1.80 per step, the same as EPLB" in result.headline
+    assert result.metrics["peak_to_average"] == 1
     (message,) = messages(result, "placement-unbalanced")
     assert "1.80 per step" in message
     assert "--set objective=step_load" in message
@@ -61,10 +62,11 @@ def test_trial_plan_is_compared_with_eplb_planned_on_the_same_steps(make):
     """In the second window the trial plan's peak is 180, and that of EPLB 10 + 120."""
     result = judged(make(2, TWO_WINDOWS, "step_load"), [[0, 3, 1, 2]], trial=[[0, 1, 2, 3]])
     assert result.headline == (
-        "Place 4 experts per layer on 2 GPUs: peak GPU load 240 tokens summed over 2 steps "
-        "(max/mean 1.20). On 1 held-out step a trial plan has max/mean 1.80 per step, 38 % higher "
-        "than EPLB (1.30). One step is a noisy test; on all steps the plan is 33 % lower than EPLB."
+        "Place 4 experts per layer on 2 GPUs: max/mean load 1.80 per step on 1 held-out step, "
+        "38 % higher than EPLB (1.30). One step is a noisy test; on all steps the plan is 33 % "
+        "lower than EPLB."
     )
+    assert (result.value, result.performance.baseline.objective) == (240, None)
     assert result.metrics["evaluation_objective"] == 180
     assert result.metrics["evaluation_step_peak_to_average"] == pytest.approx(1.8)
     assert any("trial plan" in note for note in result.provenance.notes)
@@ -82,16 +84,19 @@ def test_one_window_gives_the_sum_over_layers_with_its_half(make):
     """Each GPU gets half of expert 0: 50.5 + 13 and 50.5 + 0.5."""
     loads = {"loads": [[101, 13, 2], [101, 0.5, 0.5]]}
     result = judged(make(2, loads, limits={"redundant_experts": 1}), [[0, 1, 0, 2]] * 2)
-    assert "peak GPU load 114.5 tokens summed over 2 layers" in result.headline
+    assert "peak GPU load 114.5 tokens" in result.summary
+    assert result.performance.figure.value == pytest.approx(114.5 / 109)
     assert result.headline.endswith(UNTESTED)
 
 
 SKEWED = np.random.default_rng(0).integers(1, 30, (2, 16)) ** 2
 
 
-def stated_eplb(headline):
-    name, value = re.search(r"than ([\w ]*EPLB[\w ]*) \(([\d,.]+) tokens", headline).groups()
-    return name, pytest.approx(float(value.replace(",", "")), abs=0.5)
+def stated_eplb(result):
+    found = result.performance
+    (eplb,) = (x for x in (found.baseline, *found.other_baselines) if x.method == "eplb")
+    assert f"than {eplb.description} ({eplb.value:.2f})" in result.headline
+    return eplb.description, pytest.approx(eplb.objective, abs=0.5)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +112,7 @@ def test_baseline_is_the_eplb_of_sglang_and_vllm(make, split, groups, name, hier
     fields = {"split": split, "model": {"groups": groups}, "limits": {"redundant_experts": 16}}
     instance = make({"gpus": 8, "nodes": 2}, {"loads": SKEWED.tolist()}, **fields)
     expected = even_peak(eplb(SKEWED.astype(float), 8, 4, *hierarchy), SKEWED, 8)
-    assert (name, expected) == stated_eplb(judged(instance, [list(range(16)) * 2] * 2).headline)
+    assert (name, expected) == stated_eplb(judged(instance, [list(range(16)) * 2] * 2))
 
 
 def test_vllm_ascend_dispatches_its_own_global_eplb_by_rank(make):
@@ -120,7 +125,7 @@ def test_vllm_ascend_dispatches_its_own_global_eplb_by_rank(make):
             holders = np.nonzero(slots == expert)[0]
             received[holders[rank % len(holders)]] += loads[expert] / 8
         expected += received.max()
-    assert ("EPLB", expected) == stated_eplb(judged(instance, [list(range(16)) * 2] * 2).headline)
+    assert ("EPLB", expected) == stated_eplb(judged(instance, [list(range(16)) * 2] * 2))
 
 
 def test_current_placement_and_eplb_are_both_named_with_their_moves(make):
@@ -132,7 +137,7 @@ def test_current_placement_and_eplb_are_both_named_with_their_moves(make):
     result = judged(make(2, {"loads": [[100, 80, 20, 10]]}, **fields), [[0, 2, 1, 3]])
     assert "with 2 moves (12 MB)" in result.headline
     assert (
-        "1.14 per step, 9.1 % higher than EPLB with 2 moves (1.05) and 33 % lower than the current "
+        "1.14, 9.1 % higher than EPLB with 2 moves (1.05) and 33 % lower than the current "
         "placement (1.71)."
     ) in result.headline
 

@@ -94,7 +94,8 @@ def test_spare_slots_slow_decoding_and_speed_up_a_skewed_prefill(tokens, skew, h
     none, two = (pl.solve(deepseek(loads, tokens, spare), "quick") for spare in (0, 2))
     assert (two.metrics["layer_time"] < none.metrics["layer_time"]) == helps
     assert ("Without spare slots" in two.headline) != helps
-    assert "(EPLB: " in two.headline
+    assert "per MoE layer" in two.headline
+    assert two.performance.baseline.name == "EPLB"
     assert two.metrics["replica_memory"] == 2 * 2 * 3 * 7168 * 2048
     assert pl.verify(two).ok
 
@@ -124,4 +125,7 @@ def test_the_headline_gives_the_time_of_eplb():
     data = deepseek([np.arange(256) + 0.5], 65536)
     own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
     times = (1e3 * result.metrics["layer_time"] for result in (own, eplb))
-    assert "about {:.1f} ms (EPLB: {:.1f} ms)".format(*times) in own.headline
+    assert (
+        "about {:.1f} ms per MoE layer, 1.9x slower than EPLB ({:.1f} ms)".format(*times)
+        in own.headline
+    )

@@ -63,7 +63,7 @@ def three_replicas(make):
 def test_two_of_four_ranks_share_one_of_three_replicas(three_replicas, split):
     result = pl.solve(three_replicas(split=split), "balance")
     assert (result.status, result.value, result.bound) == ("optimal", 45, 45)
-    assert ("higher than EPLB split evenly (30 tokens)" in result.headline) == (split == "nearest")
+    assert ("higher than EPLB split evenly (1.00)" in result.headline) == (split == "nearest")
 
 
 @pytest.mark.parametrize(

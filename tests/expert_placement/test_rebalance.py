@@ -290,10 +290,12 @@ def test_no_slot_changes_under_a_limit_of_zero():
     assert pl.rebalance([[3, 1]], [[0, 1, 0, 1]], 2, 2, 2, 0).tolist() == [[0, 1, 0, 1]]
 
 
-def test_the_headline_names_the_price_of_moves(make):
+def test_the_answer_names_the_price_of_moves(make):
     migration = {"placement": [[0, 1, 2, 3]], "price": 5}
     instance = make(2, {"loads": [[90, 90, 10, 10]]}, migration=migration)
-    assert "110 tokens (max/mean 1.00), of which 10 are the price" in pl.solve(instance).headline
+    result = pl.solve(instance)
+    assert result.value == 110
+    assert "10 of the objective are the price of moves" in str(result)
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -231,7 +231,8 @@ def test_an_all_to_all_of_4096_nics_is_sampled_without_listing_it():
 def test_too_many_flows_are_named(tmp_path, monkeypatch):
     monkeypatch.setattr(queue_pairs, "MAX_WORK", 1)
     result = pl.solve(load(FABRIC, collective=STRIPED))
-    assert result.headline.endswith("too large to sample ECMP for comparison.")
+    assert result.headline.endswith("too large to compare with every baseline.")
+    assert result.performance.skipped == "too_large"
     with pytest.raises(CapabilityError, match="cannot be sampled"):
         exported(result, tmp_path)
 

@@ -46,7 +46,9 @@ def test_the_startup_of_each_algorithm_is_independent_of_routing(collective, exp
 
 def test_the_gain_on_a_small_message_counts_the_startup():
     result = pl.solve(template(operation="all_gather", size="64 MiB"))
-    assert "185 us plus 432 us of start-up under any routing, 1.2x faster" in result.headline
+    assert "185 us plus 432 us of start-up under any routing" in result.headline
+    assert "bus bandwidth 108 GB/s, 1.2x faster" in result.headline
+    assert " us plus start-up, 91.8 GB/s)" in result.headline
     assert not result.warnings
     assert "Routes gain under 5 %" in pl.solve(template(size="1 MB")).headline
     assert "start-up" not in pl.solve(template()).headline

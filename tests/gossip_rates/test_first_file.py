@@ -54,7 +54,7 @@ def test_weights_ignore_a_budget_and_say_so(budget):
 def test_the_recommended_method_gives_metropolis_weights():
     result = pl.solve(PATH | {"algorithm": "gradient_tracking"}, method="metropolis_hastings")
     assert result.plan.rate == pytest.approx([1 / 3, 1 / 3])
-    assert result.headline.endswith("the same as Metropolis weights.")
+    assert "Metropolis" not in result.headline  # It is not compared with itself.
 
 
 def test_the_time_is_that_of_the_named_algorithm():

@@ -82,17 +82,19 @@ def test_one_fabric_needs_no_entry_point(tmp_path):
     result = pl.evaluate(instance, stages())
     assert len(pl.export(result, "megatron", tmp_path / "arguments.txt")) == 1
     assert not result.violations
-    assert "sockets" not in result.headline
+    assert "sockets" not in str(result)
     instance["links"].append({"a": "east", "b": "west", "fabric": "ib_east", "down": True})
     assert "Socket" in entry_point(pl.evaluate(instance, stages()), tmp_path)
 
 
 @pytest.mark.exhaustive
-def test_the_headline_names_what_takes_sockets():
+def test_the_answer_names_what_takes_sockets():
     by_stage = pl.evaluate(narrow_sites(), stages())
-    assert "puts pipeline sends between fabrics on TCP sockets." in by_stage.headline
+    assert "puts pipeline sends between fabrics on TCP sockets." in " ".join(str(by_stage).split())
     by_replica = pl.evaluate(narrow_sites(), across_sites(pipeline([16, 16], data=16), True))
-    assert "puts data-parallel groups between fabrics on TCP sockets." in by_replica.headline
+    assert "puts data-parallel groups between fabrics on TCP sockets." in " ".join(
+        str(by_replica).split()
+    )
     assert FORK not in [each.code for each in (*by_stage.warnings, *by_replica.warnings)]
 
 
@@ -120,7 +122,7 @@ def test_what_nccl_cannot_do_is_the_first_warning_and_is_refused(east, west, cau
     assert result.warnings[0].code == FORK
     assert cause in result.warnings[0].message
     assert not result.violations
-    assert "sockets" not in result.headline
+    assert "sockets" not in str(result)
     for format in ("megatron", "sbatch", "torchtitan", "nccl-groups"):
         with pytest.raises(pl.CapabilityError, match=cause):
             pl.export(result, format, tmp_path / "file.py")

@@ -22,7 +22,7 @@ def test_the_answer_names_the_job_and_claims_no_precision():
 
 def test_the_question_has_the_padded_batch():
     question = dict(changed({"cluster.nodes": 48, "job.pad": True})._question())
-    assert "768 sequences" in question["job"]
+    assert "768 x 4,096 tokens" in question["job"]
     assert "48 x node at 100 GB/s and 134 us" in question["cluster"]
 
 

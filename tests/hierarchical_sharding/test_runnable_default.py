@@ -168,9 +168,9 @@ def test_headline_names_framework_recomputation_and_alternatives():
         "with micro-batch size 4 and full recomputation",
         "faster than the best plain FSDP or HSDP",
         "ZeRO-2 is simpler and within 1 %: `--method zero2`",
-        "within 1 % of the best data-parallel sharding",
     ):
         assert words in result.headline
+    assert "within 1 % of the best data-parallel sharding" in str(pl.explain(result))
     assert [each.code for each in free.warnings] == ["estimate-uncertain", "no-framework"]
 
 

@@ -10,7 +10,6 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.models.base.evaluation import Objective
 from planner.results import gain, shown
 from planner.results.instance import instance_of
 from planner.results.performance import parts_of
@@ -68,6 +67,8 @@ def test_gain_is_that_over_the_baseline_method(name, method):
         assert f"; {baseline.name} " in headline
         return
     theirs = other.baselines[method].objective.value if other.baselines else other.value
+    found = result.performance
+    assert found.baseline.objective == pytest.approx(theirs)
     own = result.value if parts.compared is None else parts.compared
     if theirs == pytest.approx(own, rel=1e-6):
         assert f"the same as {baseline.name}" in headline
@@ -79,10 +80,22 @@ def test_gain_is_that_over_the_baseline_method(name, method):
     half_digit = 0.5 * 10 ** -len(number.partition(".")[2])
     expected = ratio if kind == "x" else percent
     assert float(number.replace(",", "")) == pytest.approx(expected, abs=half_digit)
-    assert (word == parts.comparative[0]) == ((own < theirs) == (result.objective.sense == "min"))
-    assert value == shown.brief(
-        theirs, result.problem, result.objective, result.metrics, is_share=parts.is_share
-    )
+    is_better = (own < theirs) == (result.objective.sense == "min")
+    assert (word == parts.comparative[0]) == is_better
+    assert found.gain == pytest.approx(ratio if is_better else 1 / ratio)
+    texts = {
+        "{}": shown.brief(
+            theirs, result.problem, result.objective, result.metrics, is_share=parts.is_share
+        ),
+        "{figure}": shown.figure_text(result.problem, found.figure, found.baseline.value),
+    }
+    assert value == ", ".join(text for mark, text in texts.items() if mark in parts.outcome)
+
+
+def gain_words(parts, own, sense):
+    figure = pl.Figure(name="cost", label="cost", value=own, unit="1", sense=sense)
+    compared = gain.compare(pl.Performance(figure=figure, plan=""), None, parts, "own")
+    return gain.gain_words(compared, parts, lambda other: shown.number(other.value))
 
 
 @pytest.mark.parametrize(
@@ -101,8 +114,7 @@ def test_gain_is_that_over_the_baseline_method(name, method):
 def test_gains_ties_and_losses(monkeypatch, own, sense, words, expected):
     monkeypatch.setattr(gain, "reached", lambda *_: gain.Reached(10.0, None))
     parts = Headline(decision="", outcome="", baselines=[Baseline(name="X")], comparative=words)
-    objective = Objective(name="cost", value=own, unit="1", sense=sense)
-    assert gain.gain_words(None, parts, objective, "own", shown.number) == expected
+    assert gain_words(parts, own, sense) == expected
 
 
 def test_baseline_is_not_compared_with_itself():
@@ -125,10 +137,7 @@ def test_gain_is_over_the_best_feasible_baseline(monkeypatch, sense, best):
     found = {"A": 10.0, "B": 8.0, "C": 12.0}
     monkeypatch.setattr(gain, "reached", lambda _, each: gain.Reached(found[each.name], None))
     parts = Headline(decision="", outcome="", baselines=[Baseline(name=name) for name in found])
-    objective = Objective(name="cost", value=9.0, unit="1", sense=sense)
-    assert gain.gain_words(None, parts, objective, "own", shown.number).endswith(
-        f" slower than {best}"
-    )
+    assert gain_words(parts, 9.0, sense).endswith(f" slower than {best}")
 
 
 @pytest.mark.slow
@@ -138,10 +147,9 @@ def test_mixed_gpus_are_compared_with_the_faster_pool_alone():
     assert str(summary).split().count("alone") == 1
     mixed = summary.result
     alone = pl.train("llama-3-70b", gpus="H100:64", **job).result
-    assert mixed.headline.endswith(
-        f"{alone.value / mixed.value:.1f}x faster than the best pool alone ({alone.value:.0f} s)."
-    )
-    assert alone.headline.endswith(" per step.")
+    assert f"{alone.value / mixed.value:.1f}x faster than the best pool alone (" in mixed.headline
+    assert mixed.performance.baseline.value == pytest.approx(alone.performance.figure.value)
+    assert "than" not in alone.headline
 
 
 def test_project_is_compared_with_unlimited_resources():

@@ -205,3 +205,15 @@ def test_unequal_steps_are_ranked_and_plotted_by_speed(tmp_path, problem, values
 
 def test_a_repeated_value_starts_no_study():
     assert request(FLOWS, {"Spines": ["4", " 4"]}) == request(FLOWS, {"Spines": "4"})
+
+
+@pytest.mark.parametrize("problem", [TRAINING, SHARDING])
+def test_a_sequence_length_of_8k_has_8192_tokens(problem):
+    assert asked(problem, {"Sequence length": "8k"}) == asked(problem, {"Sequence length": "8192"})
+
+
+def test_rails_follow_the_nics():
+    values = {"NICs per server": "4", "NIC rate": "200 Gbit/s", "Rails": "One per NIC"}
+    instance = load(request(FLOWS, values))[0]
+    assert instance.topology.rails.count == 4
+    assert instance.view.fabric.nic == pytest.approx(0.9 * 25e9)

@@ -136,6 +136,8 @@ def test_an_uploaded_instance_refers_to_no_file_of_the_server(client, tmp_path):
 def test_a_job_has_the_headline_and_the_exports_of_its_result(client):
     job = client.start(instance=CHAIN)
     assert client.ended(job)["headline"] == pl.solve(CHAIN).headline
+    stored = client.get(f"{job}/result").json()["performance"]
+    assert pl.Performance.model_validate(stored) == pl.solve(CHAIN).performance
     names = [each["name"] for each in client.get(f"{job}/exports").json()]
     assert "table" in names
     assert all(client.get(f"{job}/exports/{name}").is_success for name in names)

@@ -37,6 +37,7 @@ from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.messages import lacks_memory, reasons_of, warnings_of
 from planner.results.outline import Outline, Row, Section, under
+from planner.results.performance import headline_parts
 from planner.results.proof import algorithm_line
 from planner.results.wording import plans_with
 from planner.solvers.heterogeneous_training.layouts.alternatives import (
@@ -79,6 +80,8 @@ def plan_outline(summary: TrainingSummary) -> Outline:
     instance = cast("HeterogeneousTraining", instance_of(result))
     iteration = shown_iteration(result, instance.view)
     rows = [] if iteration is None or result.value is None else list(layout_rows(iteration))
+    parts = headline_parts(result)
+    rows += parts.details if parts else ()
     # The export's refusal has the same cause as that warning.
     repeated = summary.launch_refusal and "needs-modified-software"
     warnings = [str(each) for each in warnings_of(result) if each.code != repeated]
