@@ -85,8 +85,6 @@ class Headline:
 
     decision: str
     """What to do, without a full stop."""
-    short: str = ""
-    """The plan in a few words, for a problem without the hook `figures`."""
     outcome: str
     """The objective in words; the first `{}` stands for its value.
 

@@ -66,7 +66,7 @@ class Performance(Record):
     others: tuple[Figure, ...] = ()
     """Further figures, the most useful first: per GPU, memory, the objective."""
     plan: str
-    """The plan in a few words, fit for a column."""
+    """The plan in a few words; for a problem without figures of its own, the decision."""
     conditions: tuple[Condition, ...] = ()
     """The figure ranks only results that agree in the value of each of these."""
     baseline: Practice | None = None

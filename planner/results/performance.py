@@ -108,7 +108,7 @@ def _figures(result: ResultRecord) -> Figures:
     instance = known_instance(result)
     figures: Figures | None = _from_hook("figures", result, instance)
     if figures is None and (parts := _from_hook("headline", result, instance)):
-        return Figures(plan=parts.short or parts.decision, is_share=parts.is_share)
+        return Figures(plan=parts.decision, is_share=parts.is_share)
     return figures or Figures(plan=f"plan of `{result.method}`")
 
 
