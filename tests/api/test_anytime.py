@@ -219,7 +219,8 @@ def test_a_headline_is_computed_once_and_gives_up_on_slow_baselines(monkeypatch)
             time.process_time()
 
     result = pl.solve(INSTANCES / "gradient_compression/three_layers.yaml")
-    full, copy = result.headline, result.model_copy()
+    copy = result.model_copy(deep=True)
+    full = result.headline
     monkeypatch.setattr(gain, "reached", endless)
     assert result.headline == full
     assert "no time to compare" in headline(copy, 0.01)

@@ -118,7 +118,7 @@ def test_solve_and_evaluate_show_the_same_key_metrics(planner):
     trained = planner("train", *SMALL, *words, "--fastest", "-o", "plan.json").stdout
     for done in (planner("solve", "job.yaml"), planner("evaluate", "job.yaml", "plan.json")):
         assert "batch 16 x 1,024" in line(done.stdout, "job")
-        for label in ("throughput", "duration", "cost", "memory"):
+        for label in ("step", "duration", "cost", "memory"):
             assert line(done.stdout, label) == line(trained, label)
 
 

@@ -162,7 +162,7 @@ def test_a_file_and_train_give_one_answer_in_the_same_units():
     memory, mfu = displayed["peak memory"], displayed["MFU"]
     assert f"{memory} allocated" in str(trained)
     assert mfu.endswith(" %")
-    assert f"{float(mfu.removesuffix(' %')):.0f} % of bf16 peak" in str(trained)
+    assert f"MFU {float(mfu.removesuffix(' %')):.0f} %" in str(trained)
 
 
 @pytest.mark.exhaustive

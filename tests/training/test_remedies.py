@@ -43,7 +43,7 @@ def test_each_command_gives_the_listed_plan_and_a_launch_file(mistral, tmp_path,
         result = pl.Result.load("plan.json")
         assert (result.plan, result.value) == (remedy.result.plan, remedy.result.value)
         assert pl.verify(remedy.result).ok
-        export = shlex.split(trained.stderr.split("next: planner ")[-2])
+        export = shlex.split(trained.stderr.split("next: planner ")[-3])
         assert export[0] == "export"
         assert CliRunner().invoke(main, export).exit_code == 0
         (tmp_path / export[-1]).unlink()

@@ -71,11 +71,12 @@ def test_mfu_counts_masked_attention_and_flop_per_second_do_not(summary):
     tokens_per_gpu = 16 * 8192 / summary.result.value / 8
     executed = 51.47e9 * tokens_per_gpu / 989e12
     masked = 32 * 3 * 2 * 4096 * 8192 * tokens_per_gpu / 989e12
-    text = str(summary)
+    text = str(pl.explain(summary.result))
     teraflops = int(re.search(r"(\d+) TFLOP/s per GPU", text)[1])
     assert teraflops == pytest.approx(989 * executed, abs=5.5)
     (mfu,) = map(int, re.findall(r"(\d+) % of bf16", text))
     assert mfu == pytest.approx(100 * (executed + masked), abs=0.55)
+    assert f"MFU {mfu} %" in str(summary)
 
 
 def test_runners_up_differ_in_kind_and_have_the_stated_time(summary):
@@ -192,7 +193,8 @@ def test_a_stored_recommendation_has_the_same_metrics_and_ranking(tmp_path):
     summary = pl.train("llama-2-7b", "H100:4", **job, price=2, simplest=True)
     assert summary.fastest is not None
     first, again = outline(summary), outline(summary_of(stored(summary.result, tmp_path)))
-    assert [each.label for each in first.metrics] == ["throughput", "duration", "cost", "memory"]
+    labels = [each.label for each in first.metrics]
+    assert labels == ["throughput", "step", "duration", "cost", "memory"]
     assert again.metrics == first.metrics
     assert [each.rows for each in again.answer] == [each.rows for each in first.answer]
 
@@ -212,7 +214,8 @@ def test_a_given_slower_plan_is_not_called_recommended(summary):
 
 @pytest.mark.exhaustive
 def test_every_view_gives_the_answer_before_the_proof(summary):
-    parts = ["16 x 8,192", *(x.value for x in outline(summary).metrics), "runner-up", "verified"]
+    throughput, *others = (x.value for x in outline(summary).metrics)
+    parts = [throughput, "16 x 8,192", *others, "runner-up", "verified"]
     for view in (str(summary), summary._repr_html_(), pl.report(summary.result)):
         positions = [view.index(part) for part in parts]
         assert positions == sorted(positions)
