@@ -27,6 +27,9 @@ from planner.models.costs.widths import Widths, widths_of
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.transformer import Transformer
 
+OUTSIDE_ALLOCATOR = 1.5 * 2**30
+"""Bytes of a GPU that PyTorch cannot reserve: the driver's, the CUDA context and NCCL's buffers."""
+
 
 def layer_kinds(model: Transformer) -> tuple[int, ...]:
     """Return the kind of each layer, numbered from 0; layers of one kind cost the same."""
@@ -64,6 +67,13 @@ def reserved_bytes(allocated: Values, fit: Calibration) -> Values:
     """Return the bytes that PyTorch's allocator reserves for a peak of `allocated` bytes."""
     constants = constants_of(fit)
     return allocated * (1 + constants.reserved_share) + constants.reserved_size
+
+
+def allocatable_bytes(capacity: float, fit: Calibration) -> float:
+    """Return the largest peak whose `reserved_bytes` fit into a GPU; negative for a tiny one."""
+    constants = constants_of(fit)
+    reservable = capacity - OUTSIDE_ALLOCATOR
+    return float((reservable - constants.reserved_size) / (1 + constants.reserved_share))
 
 
 def model_costs(

@@ -4,6 +4,7 @@ Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao
 2304.11277). Frozen parameters have no gradient and no optimizer state.
 """
 
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import numpy as np
@@ -179,13 +180,10 @@ def _per_byte(setting: Setting, ring: Ring) -> Values:
     return ring.per_byte * (1 + ring.uses_nics * (1 / setting.fit.network_efficiency - 1))
 
 
-def _buckets(setting: Setting, gradients: Values, shards: Values) -> Values:
-    """Return the collectives for so many bytes of gradients; without overlap a stage has one."""
-    layout = setting.layout
-    if not layout.recipe.overlap_gradients:
-        return 0.0
-    longest = MEGATRON_BUCKET_RING if layout.framework == "megatron" else BUCKET_RING
-    return setting.fit.buckets_per_gb * gradients / 1e9 * np.minimum(1, longest / shards)
+def bucket_count(fit: SimpleNamespace, framework: str, gradients: Values, shards: Values) -> Values:
+    """Return the collectives that overlap with the backward pass for so many bytes of gradients."""
+    longest = MEGATRON_BUCKET_RING if framework == "megatron" else BUCKET_RING
+    return fit.buckets_per_gb * gradients / 1e9 * np.minimum(1, longest / shards)
 
 
 def _transfers(
@@ -198,7 +196,8 @@ def _transfers(
     weights = part.gathered(layout)
     outer = [0.0, 0.0]
     if not layout.uses_fsdp:
-        latency = latency * _buckets(setting, gradients, shards)
+        buckets = bucket_count(setting.fit, layout.framework, gradients, shards)
+        latency = latency * layout.recipe.overlap_gradients * buckets  # Otherwise a stage has one.
     else:
         latency = latency * setting.links.fsdp_latency_factor
         outer_latency = copies.latency * setting.links.fsdp_latency_factor

@@ -123,6 +123,11 @@ class PlanBatch:
         return len(self.parameters)
 
     @property
+    def zero_stages(self) -> IntArray:
+        """How many of optimizer state, gradients and parameters each plan shards."""
+        return np.sign(self.optimizer) + np.sign(self.gradients) + np.sign(self.parameters)
+
+    @property
     def states(self) -> tuple[IntArray, IntArray, IntArray, IntArray]:
         """The columns s_p, s_q, s_g and s_o."""
         return self.parameters, self.secondary, self.gradients, self.optimizer

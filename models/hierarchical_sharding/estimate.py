@@ -9,12 +9,15 @@ from dataclasses import replace
 from typing import Any
 
 from planner.models.base.quantities import DURATION, SIZE
+from planner.models.costs.activations import backward_bytes, kept_bytes, logit_bytes, whole_layer
 from planner.models.costs.compute import Device, Seconds
 from planner.models.costs.layout import Layout, Recompute
 from planner.models.costs.memory import model_activation_bytes, unfused_activation_bytes
 from planner.models.costs.parts import Links
 from planner.models.costs.pricing import layer_kinds, model_costs
-from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.costs.setting import Setting
+from planner.models.costs.state import state_of
+from planner.models.costs.widths import widths_of
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.expansion import gpu_value, quantity
 from planner.models.descriptions.job import Job
@@ -27,16 +30,22 @@ from planner.models.descriptions.shipped import (
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import FeatureName
 
+LIBRARIES: dict[str | None, list[str]] = {
+    "megatron": ["megatron_fsdp"],
+    "torchtitan": ["fsdp2"],
+    "deepspeed": ["deepspeed"],
+}
+"""The sharding library of each `job.framework`."""
 _DENSE_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
 """Features that leave the kernels of a dense layer as they are."""
 _NO_LINKS = Links(inside=1.0, is_mesh=False, domain=1)
 """Placeholder for a single GPU; its bandwidth is never used."""
 
 
-def estimated_batch(
+def estimated_step(
     model: Transformer, pool: Pool, job: Job, sequence: int, sequences: int
 ) -> tuple[dict[str, Any], list[str]]:
-    """Return the fields of `training.batch`, and notes on what they approximate.
+    """Return fields of `training`, and notes on what they approximate.
 
     Parameters
     ----------
@@ -46,27 +55,33 @@ def estimated_batch(
         Sequences of one GPU per optimizer step.
     """
     layout = Layout().with_recipe(flash_attention=job.flash_attention, framework=job.framework)
+    if job.framework in LIBRARIES:
+        exported = dict.fromkeys(("as_exported", "native_loss", "family_activations"), True)
+        layout = layout.with_recipe(**exported, loss=job.loss, loss_chunks=job.loss_chunks)
     calibration = completed(pool.calibration, pool.gpu, layout.framework)
     device = Device(gpu_value(pool, "peak"), gpu_value(pool, "memory_bandwidth"), calibration)
     single = _pass_times(model, layout, sequence, device)
-    activations = _activation_bytes(model, layout, sequence)
+    activations = _activation_bytes(model, layout, sequence, device)
     modes: tuple[Recompute, ...] = ("none", "selective", "full")
     recomputation = []
     for mode in modes:
         if mode == "selective" and job.flash_attention:
             continue  # FlashAttention stores no attention scores to recompute.
         recomputing = replace(layout, recompute=mode)
-        kept = _activation_bytes(model, recomputing, sequence) / activations
+        kept = _activation_bytes(model, recomputing, sequence, device) / activations
         repeated = (
             _pass_times(model, recomputing, sequence, device).total - single.total
         ) / single.forward
         recomputation.append({"name": mode, "activations": kept, "forward": float(repeated)})
 
-    caveats, speedups = [], []
+    caveats, speedups, optimizer = [], [], 0.0
     if job.step_time is not None:
         scale = job.step_time / (sequences * single.total)
     else:
         scale = 1 / pool.speed
+        widths = job.model_dump(include=set(job.implied_bytes))
+        alone = Setting.of(sequence, layout.with_recipe(**widths), device, _NO_LINKS)
+        optimizer = scale * state_of(alone, model.parameters).update
         caveats = validation_notes(pool.gpu) if pool.calibration is None else []
         for size in (size for size in range(2, sequences + 1) if sequences % size == 0):
             batched = _pass_times(model, replace(layout, micro_batch=size), sequence, device)
@@ -76,6 +91,7 @@ def estimated_batch(
         "activations": quantity(activations, SIZE),
         "forward": quantity(scale * single.forward, DURATION),
         "backward": quantity(scale * single.backward, DURATION),
+        "optimizer": quantity(optimizer, DURATION),
         "recomputation": recomputation,
         "speedups": speedups,
         "caveats": caveats,
@@ -85,17 +101,31 @@ def estimated_batch(
     fitted = constants["gpus"].get(family_of(pool.gpu, constants), {}).get("frameworks", ())
     if not (layout.framework in fitted or job.uses_trainer or job.step_time or pool.calibration):
         batch["unvalidated"] = f"`{layout.framework}` kernels on the GPU `{pool.gpu.name}`"
-    return batch, _model_notes(model)
+    step = {"batch": batch, "coverable": 1 - model.vocabulary * model.hidden / model.parameters}
+    if model.tied:
+        output = model_costs(model, sequence, layout, device, _NO_LINKS).output
+        step["covering"] = float(1 - (output.forward + output.backward) / single.total)
+    return step, _model_notes(model)
 
 
-def _activation_bytes(model: Transformer, layout: Layout, sequence: int) -> float:
+def _activation_bytes(model: Transformer, layout: Layout, sequence: int, device: Device) -> float:
     """Return the peak activations of a sequence; PyTorch's own kernels are unfused."""
-    size = model_activation_bytes(model, layout, sequence)
-    if layout.recipe.framework in (None, "deepspeed"):
-        size += unfused_activation_bytes(model, layout, sequence)
-    elif layout.recipe.framework == "megatron":  # Its loss also holds the 16-bit logits.
-        size += ACTIVATION_BYTES * sequence * model.vocabulary
-    return float(size)
+    if layout.recipe.framework not in LIBRARIES:
+        size = model_activation_bytes(model, layout, sequence)
+        if layout.recipe.framework is None:
+            size += unfused_activation_bytes(model, layout, sequence)
+        return float(size)
+    setting, widths = Setting.of(sequence, layout, device, _NO_LINKS), widths_of(model)
+    kept, in_progress = [], []
+    for kind in widths.kinds:
+        whole = whole_layer(setting, kind)
+        kept.append(kept_bytes(setting, kind, whole))
+        peak = backward_bytes(setting, kind, whole) if layout.has_moving_peak else sum(whole)
+        in_progress.append(peak - kept[-1])
+    logits = logit_bytes(setting, model.vocabulary)
+    # As in `model_costs`, Trainer's memory is the larger of two moments, and others' is their sum.
+    transient = max(*in_progress, logits) if layout.has_moving_peak else max(in_progress) + logits
+    return float(sum(kept[kind] for kind in widths.layers) + transient)
 
 
 def _pass_times(model: Transformer, layout: Layout, sequence: int, device: Device) -> Seconds:

@@ -17,6 +17,7 @@ from planner.models.hierarchical_sharding.evaluation.violations import (
     structural_violations,
 )
 from planner.models.hierarchical_sharding.frameworks.overhead import beyond_reserve, overheads
+from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
@@ -136,24 +137,27 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> di
     communication = sum(repeated.values()) + sum(once.values())
     step = compute + communication
     if (exposed := view.exposed) is not None:
+        if view.buckets and (stage := zero_stage(share.sharding)) < view.bucket_stages:
+            exposed = view.buckets.exposed[stage]
         # Parameters that are gathered layer by layer can always be updated during the next pass.
         update = seconds["update"] if seconds["forward"] or overlaps_update.item() else 0.0
         reduction = seconds["backward"] + seconds["gradients"]
         # The first forward pass also hides `update`, and the last backward pass `sync`.
-        hidden_at_ends = min(schedule.forward, seconds["forward"] + update)
-        hidden_at_ends += min(schedule.backward, reduction + seconds["sync"])
-        hidden_between = min(schedule.forward, seconds["forward"]) + min(
-            schedule.backward, reduction
-        )
-        step -= (1 - exposed) * (hidden_at_ends + (microbatches - 1) * hidden_between)
+        hidden_at_ends = view.hidden(schedule.forward, seconds["forward"] + update)
+        hidden_at_ends += view.hidden(schedule.backward, reduction + seconds["sync"])
+        hidden_between = view.hidden(schedule.forward, seconds["forward"])
+        hidden_between += view.hidden(schedule.backward, reduction)
+        step -= (1 - exposed) * float(hidden_at_ends + (microbatches - 1) * hidden_between)
     elif view.overlap:
         forward = max(schedule.forward, seconds["forward"])
         backward = max(schedule.backward, seconds["backward"] + seconds["gradients"])
         step = microbatches * (forward + backward) + sum(once.values())
+    optimizer = view.optimizer_time * costs.updated
     return {
         "communication_time": communication,
         "compute_time": compute,
-        "step_time": step * (1 + margin.item()),
+        **({"optimizer_time": optimizer} if optimizer else {}),
+        "step_time": (step + optimizer) * (1 + margin.item()),
         **{f"{name}_time": value for name, value in (repeated | once).items()},
     }
 
@@ -197,6 +201,7 @@ def _memory(meaning: str, *, is_main: bool = False) -> Measure:
 METRICS = {
     "communication_time": _time("Total time of all collectives, without overlap.", is_main=True),
     "compute_time": _time("Forward and backward passes.", is_main=True),
+    "optimizer_time": _time("The optimizer's update of its shard, if `training.batch` times it."),
     "step_time": _time("Duration of one optimizer step, with overlap."),
     "forward_time": _time("Parameter all-gathers for the forward pass."),
     "backward_time": _time("Parameter all-gathers for the backward pass."),

@@ -11,6 +11,9 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from planner.models.base.quantities import DURATION, RATE, SIZE
+from planner.models.costs.pricing import allocatable_bytes
+from planner.models.costs.setting import constants_of
+from planner.models.costs.state import bucket_count
 from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
 from planner.models.descriptions.expansion import (
     Expansion,
@@ -25,7 +28,7 @@ from planner.models.descriptions.shipped import completed, validation_notes
 from planner.models.descriptions.tables import table
 from planner.models.descriptions.tiers import Tiers, tiers_of
 from planner.models.descriptions.transformer import Transformer
-from planner.models.hierarchical_sharding.estimate import estimated_batch
+from planner.models.hierarchical_sharding.estimate import LIBRARIES, estimated_step
 from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
 from planner.models.hierarchical_sharding.model import layer_classes
 from planner.models.topologies.hierarchy import Machine, NamedCluster
@@ -33,12 +36,6 @@ from planner.models.topologies.hierarchy import Machine, NamedCluster
 _BYTES = ("parameter_bytes", "gradient_bytes", "optimizer_bytes")
 _EXPLICIT_STEP_FIELDS = ("schedules", "microbatches", "activations", "forward", "backward")
 """Fields of `training` that describe the step in place of `batch`."""
-_FRAMEWORKS: dict[str | None, list[str]] = {
-    "megatron": ["megatron_fsdp"],
-    "torchtitan": ["fsdp2"],
-    "deepspeed": ["deepspeed"],
-}
-"""The sharding library of each `job.framework`."""
 
 
 def expand(
@@ -71,6 +68,8 @@ def expand(
             )
             recipe = recipe.model_copy(update={"pad": True})  # This form takes any batch.
         _add_batch(expansion, pool, model, recipe, given)
+        if tiers is not None and has_rings:
+            _add_buckets(expansion, tiers, model, recipe)
     elif model is not None and given_at(given, "training.batch.forward") is not None:
         expansion.notes.append(
             "Compute times and activations come from `training.batch` and do not change with "
@@ -87,13 +86,13 @@ def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Non
     if (margin := job.megatron_fsdp_margin) is None:
         margin = 0.0 if given.get("schema_version") == 1 else MEGATRON_FSDP_MARGIN
     expansion.uses.add("job.megatron_fsdp_margin")
-    policy = {"frameworks": _FRAMEWORKS.get(job.framework, list(EXPORTED)), "as_exported": True}
+    policy = {"frameworks": LIBRARIES.get(job.framework, list(EXPORTED)), "as_exported": True}
     policy |= {"by_framework": True, "megatron_fsdp_margin": margin}
     unset = {
         key: value for key, value in policy.items() if given_at(given, f"policy.{key}") is None
     }
     expansion.fields["policy"] = unset
-    if job.framework in _FRAMEWORKS and "frameworks" in unset:
+    if job.framework in LIBRARIES and "frameworks" in unset:
         expansion.uses.add("job.framework")
 
 
@@ -124,6 +123,22 @@ def _add_overlap(
         expansion.notes.append("With `policy.mixed`, no collective overlaps with compute.")
 
 
+def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job) -> None:
+    """Describe the stages that Megatron-LM or DeepSpeed run without FSDP; TorchTitan has none."""
+    pool, framework = tiers.pool, job.effective_framework
+    if framework == "torchtitan":
+        return
+    fit = constants_of(completed(pool.calibration, pool.gpu, framework))
+    exposed = [fit.gradients_exposed, fit.optimizer_exposed]
+    if framework == "deepspeed":  # What it sends once per step, it sends between the passes.
+        exposed = [1.0, 1.0, fit.optimizer_exposed]
+    gradients = job.gradient_bytes * model.parameters
+    buckets = {"count": 1 + bucket_count(fit, framework, gradients, pool.gpus), "exposed": exposed}
+    if tiers.network and (nic := tiers.network.nic).fsdp_latency_factor > 1:
+        buckets["latency"] = quantity(nic.one_way_latency, DURATION)
+    expansion.fields["training"]["buckets"] = buckets
+
+
 def _has_explicit_step(given: Mapping[str, Any]) -> bool:
     """Return whether the user describes the optimizer step, so that nothing is estimated."""
     has_other_form = any(
@@ -136,7 +151,8 @@ def _has_explicit_step(given: Mapping[str, Any]) -> bool:
 
 def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
     pool, fit = tiers.pool, tiers.pool.fit
-    if job.sequence and not validation_notes(pool.gpu):  # Frontier's ring step is fitted to `fit`.
+    # Frontier's ring step is fitted to `fit`, without a framework.
+    if job.sequence and (job.framework or not validation_notes(pool.gpu)):
         fit = completed(pool.calibration, pool.gpu, job.effective_framework)
     levels: list[dict[str, Any]] = [
         {
@@ -183,7 +199,13 @@ def _mesh_curves(tiers: Tiers, link_efficiency: float) -> Iterator[dict[str, Any
 
 
 def _add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
-    expansion.fields["limits"] = {"memory": quantity(pool.gpu.memory * job.memory_share, SIZE)}
+    limit = pool.gpu.memory * job.memory_share
+    # Whoever raises the share has chosen a smaller safety margin.
+    if job.sequence and job.memory_share <= Job().memory_share:
+        fit = completed(pool.calibration, pool.gpu, job.effective_framework)
+        if (allocatable := allocatable_bytes(pool.gpu.memory, fit)) > 0:
+            limit = min(limit, allocatable)
+    expansion.fields["limits"] = {"memory": quantity(limit, SIZE)}
     expansion.uses.add("job.memory_share")
 
 
@@ -198,9 +220,9 @@ def _named_pool(job: Job, given: Mapping[str, Any]) -> Pool | None:
 def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> None:
     fields = job.model_dump(include=set(_BYTES))
     if model is not None:
-        fields["classes"] = [
-            layer.model_dump(mode="json", exclude_defaults=True) for layer in layer_classes(model)
-        ]
+        classes = layer_classes(model, separate_output=True)
+        fields["classes"] = [x.model_dump(mode="json", exclude_defaults=True) for x in classes]
+        fields["separate_output"] = True
         if model.moe_layers:
             expansion.notes.append(
                 "Experts are sharded like all other weights, without expert parallelism. To use "
@@ -218,12 +240,12 @@ def _add_batch(
     sequences = given_at(given, "training.batch.sequences")
     if not isinstance(sequences, int) or not 0 < sequences < 2**31:
         sequences = _sequences(expansion, job, _given_devices(given) or pool.gpus)
-    batch, notes = estimated_batch(model, pool, job, sequence, sequences)
+    step, notes = estimated_step(model, pool, job, sequence, sequences)
     if given_at(given, "training.batch.forward") is not None:
         # These belong to the estimate, not to a measured time.
-        for name in ("speedups", "caveats", "expected_error", "unvalidated"):
-            batch.pop(name, None)
-    expansion.fields["training"]["batch"] = batch
+        for name in ("optimizer", "speedups", "caveats", "expected_error", "unvalidated"):
+            step["batch"].pop(name, None)
+    expansion.fields["training"] |= step
     if "objective" not in given:
         # Communication alone would not see what recomputation costs.
         expansion.fields["objective"] = "step_time"

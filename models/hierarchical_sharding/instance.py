@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Self
 
 from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.fields import Fields
@@ -23,6 +23,13 @@ class HierarchicalSharding(Fields):
     def view(self) -> View:
         """The instance compiled for the cost model."""
         return compile_view(self)
+
+    def corrected(self) -> Self:
+        """Gather the output layer of a named architecture apart from its embedding."""
+        if self.model.architecture is None or self.model.separate_output is not None:
+            return self
+        model = self.model.model_copy(update={"separate_output": True})
+        return self.model_copy(update={"model": model})
 
     def _named_figures(self) -> dict[str, Any]:
         fields: dict[str, Any] = {}

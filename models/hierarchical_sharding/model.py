@@ -59,6 +59,9 @@ class Model(NamedRecord):
     """Bytes per gradient; 4 for fp32 accumulation."""
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter; 12 for fp32 parameters and the moments of Adam."""
+    separate_output: bool | None = None
+    """Whether the class `embedding` is two units, embedding and output layer, unless they are tied.
+    True for an `architecture` or a shared `model`; unset in older results."""
 
     @field_validator("architecture")
     @classmethod
@@ -71,7 +74,7 @@ class Model(NamedRecord):
             return self.classes
         if self.architecture is not None:
             fields = model_fields_of(self.architecture, self.edition)
-            return layer_classes(Transformer.model_validate(fields))
+            return layer_classes(Transformer.model_validate(fields), bool(self.separate_output))
         assert self.parameters is not None
         return (
             LayerClass(
@@ -83,7 +86,7 @@ class Model(NamedRecord):
         )
 
 
-def layer_classes(model: Transformer) -> tuple[LayerClass, ...]:
+def layer_classes(model: Transformer, separate_output: bool) -> tuple[LayerClass, ...]:
     """Return the classes of a model: its layers by size, their routed experts, its embeddings.
 
     If all layers are identical, their class is `layer`. Otherwise it names the blocks that differ,
@@ -110,4 +113,7 @@ def layer_classes(model: Transformer) -> tuple[LayerClass, ...]:
         experts = sum(tensor.size for tensor in tensors if tensor.kind == "experts")
         classes.append(LayerClass(name="experts", count=len(model.moe_layers), parameters=experts))
     embeddings = sum(tensor.size for tensor in tensors if not tensor.layers)
-    return (*classes, LayerClass(name="embedding", parameters=embeddings))
+    units = {}
+    if separate_output and not model.tied:
+        units = {"unit_parameters": embeddings - model.vocabulary * model.hidden, "buckets": 2}
+    return (*classes, LayerClass(name="embedding", parameters=embeddings, **units))

@@ -64,6 +64,8 @@ class Batch(Record):
     """Compute time of one sequence."""
     backward: Duration
     """Compute time of one sequence, without recomputation."""
+    optimizer: Duration = 0.0
+    """Time of the optimizer for the whole model on one device; its shards divide that time."""
     recomputation: tuple[Recomputation, ...] = Field(
         default=(NO_RECOMPUTATION,), min_length=1, max_length=16
     )
@@ -100,6 +102,17 @@ class Batch(Record):
         )
 
 
+class Buckets(Record):
+    """How the ZeRO stages that run without FSDP communicate: in buckets, not layer by layer."""
+
+    count: Annotated[float, Field(ge=0, le=1e9), NUMBER]
+    """Calls of a collective over the whole model; affects latency only."""
+    exposed: tuple[Share, ...] = Field(min_length=1, max_length=3)
+    """In place of `training.exposed`, for each stage from 0 to the last one that uses buckets."""
+    latency: Duration | None = None
+    """The longest ring step, where the `topology` has a longer one that is fitted to FSDP."""
+
+
 class Training(Record):
     """The optimizer step: fixed values, or `schedules` or `batch` to let the planner choose."""
 
@@ -121,6 +134,14 @@ class Training(Record):
     `update` of sharded parameters with the first forward pass, as the frameworks do."""
     exposed: Share = 0.0
     """Under `overlap: all`, the fraction of overlapped time that still lengthens the step."""
+    covering: Share = 1.0
+    """Under `overlap: all`, the fraction of a pass that computes with weights other than those of
+    the embedding. Only this part hides collectives."""
+    coverable: Share = 1.0
+    """Likewise, the fraction of the collectives that are not the embedding's, and can be hidden."""
+    buckets: Buckets | None = None
+    """The collectives of the lowest ZeRO stages. A shared `cluster`, `model` and `job` supply them;
+    otherwise all stages communicate alike."""
     collectives: Literal["sequential", "pipelined", "flat_ring"] = "sequential"
     """How a collective crosses the levels: sequentially, pipelined, or as one flat ring."""
 

@@ -1,11 +1,14 @@
 """The compiled instance: names resolved, defaults applied, and quantities in bytes and seconds."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+import numpy as np
+
+from planner.models.costs.layout import Values
 from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.machine import MachineArrays, compile_machine
-from planner.models.hierarchical_sharding.training import Precision, Schedule
+from planner.models.hierarchical_sharding.training import Buckets, Precision, Schedule
 from planner.models.topologies.hierarchy import NamedCluster
 
 COLLECTIVES = ("forward", "backward", "gradients", "sync", "update")
@@ -44,6 +47,14 @@ class View:
     overlap: bool
     exposed: float | None
     """`training.exposed` under `overlap: all`, else `None`."""
+    covering: float
+    coverable: float
+    buckets: Buckets | None
+    calls: int
+    """Calls of a collective over all layers; narrowing the view to one layer keeps it."""
+    optimizer_time: float
+    """Seconds to update one parameter."""
+    separate_output: bool
     is_step: bool
     """Whether the objective is the whole step."""
     mixed: bool
@@ -76,6 +87,24 @@ class View:
         """Name of the first objective."""
         return "step_time" if self.is_step else "communication_time"
 
+    @property
+    def bucket_stages(self) -> int:
+        """How many ZeRO stages, counted from 0, communicate in buckets."""
+        return len(self.buckets.exposed) if self.buckets else 0
+
+    def hidden(self, compute: float, collectives: Values) -> Values:
+        """Return the seconds of collectives that a pass of `compute` seconds hides."""
+        return np.minimum(self.covering * compute, self.coverable * collectives)
+
+    def in_buckets(self) -> "View":
+        """Return the view in which the calls of all layers have the latency of the `buckets`."""
+        assert self.buckets is not None
+        step = self.machine.latency
+        if self.buckets.latency is not None:
+            step = np.minimum(step, self.buckets.latency)
+        machine = replace(self.machine, latency=step * self.buckets.count / max(self.calls, 1))
+        return replace(self, machine=machine, buckets=None)
+
     def bits(self, collective: str) -> tuple[int, ...]:
         """Return the allowed bit widths of a collective."""
         choice = getattr(self.precision, collective)
@@ -99,6 +128,7 @@ def compile_view(instance: Fields) -> View:
         unit = share if layer.unit_parameters is None else layer.unit_parameters
         fanout = tuple(n // e for n, e in zip(machine.fanout, experts, strict=True))
         layers.append(Layers(layer.name, layer.count, share, unit, layer.buckets, experts, fanout))
+    batch, parameters = instance.training.batch, sum(x.count * x.parameters for x in layers)
     return View(
         machine=machine,
         layers=tuple(layers),
@@ -109,6 +139,12 @@ def compile_view(instance: Fields) -> View:
         optimizer_bytes=model.optimizer_bytes,
         overlap=instance.training.overlap != "none",
         exposed=instance.training.exposed if instance.training.overlap == "all" else None,
+        covering=instance.training.covering,
+        coverable=instance.training.coverable,
+        buckets=instance.training.buckets,
+        calls=sum(layer.count * layer.buckets for layer in layers),
+        optimizer_time=batch.optimizer / parameters if batch else 0.0,
+        separate_output=bool(model.separate_output),
         is_step=instance.objective == "step_time",
         mixed=policy.mixed,
         secondary=policy.secondary,

@@ -39,6 +39,10 @@ class Durations:
     gradients: FloatArray
     sync: FloatArray
     update: FloatArray
+    optimizer: FloatArray
+    """Seconds of the optimizer itself; 0 if only communication counts."""
+    stage: IntArray
+    """The ZeRO stage."""
     overlaps_update: BoolArray
     margin: FloatArray
 
@@ -61,6 +65,7 @@ class CostTables:
         replicas = vectors.indices(np.array(vectors.fanout) // vectors.table)
         all_reduce = self._tabulate("sync", "all_reduce", sharded)
         self.all_reduce = all_reduce[:, self._row, replicas]
+        self._in_buckets = CostTables(view.in_buckets()) if view.buckets else None
 
     def durations(self, plans: PlanBatch, keep: bool, bits: Precisions | None = None) -> Durations:
         """Return the time of each collective at `bits`, or else at its fastest allowed width."""
@@ -72,13 +77,14 @@ class CostTables:
         }
         if keep:
             chosen["backward"] = np.zeros(len(plans))
-        overlaps_update, margin = megatron_terms(self.view, self.vectors, plans, keep)
-        return Durations(**chosen, overlaps_update=overlaps_update, margin=margin)
+        chosen["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
+        overlaps, margin = megatron_terms(self.view, self.vectors, plans, keep)
+        return Durations(**chosen, stage=plans.zero_stages, overlaps_update=overlaps, margin=margin)
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
         (p, q, g, o), row = plans.states, self._row
-        return {
+        seconds = {
             "forward": [table[p] for table in self.forward],
             "backward": [table[q] for table in self.backward],
             "gradients": [table[g] for table in self.gradients],
@@ -87,6 +93,13 @@ class CostTables:
                 for reduce_scatter, all_reduce in zip(self.sync, self.all_reduce, strict=True)
             ],
             "update": [table[row[p], plans.optimizer_parameters] for table in self.update],
+        }
+        if self._in_buckets is None:
+            return seconds
+        uses_buckets = plans.zero_stages < self.view.bucket_stages
+        return {
+            name: list(np.where(uses_buckets, in_buckets, seconds[name]))
+            for name, in_buckets in self._in_buckets.by_bit_width(plans).items()
         }
 
     def _tabulate(self, collective: str, operation: str, shards: IntArray) -> FloatArray:
@@ -129,6 +142,11 @@ def buffer_bytes(view: View, shard_counts: Sequence[FloatArray], keep: bool) -> 
     return scatter if keep else scatter + np.where(p > 1, 2 * view.parameter_bytes * unit, 0.0)
 
 
+def optimizer_seconds(view: View, shard_counts: FloatArray) -> FloatArray:
+    """Return what the optimizer adds to the objective, given the shard counts S_o."""
+    return view.is_step * view.optimizer_time * view.parameters / shard_counts
+
+
 def objective_time(view: View, schedule: Schedule, durations: Durations) -> FloatArray:
     """Return the objective of each plan: seconds of communication, or of the whole step."""
     d, microbatches = durations, schedule.microbatches
@@ -136,19 +154,21 @@ def objective_time(view: View, schedule: Schedule, durations: Durations) -> Floa
     if not view.is_step:
         return communication
     scale = 1 + d.margin
-    serial = microbatches * (schedule.forward + schedule.backward) + communication
+    serial = microbatches * (schedule.forward + schedule.backward) + communication + d.optimizer
     if not view.overlap:
         return scale * serial
     during_backward = d.backward + d.gradients
     if view.exposed is None:
         forward: FloatArray = np.maximum(schedule.forward, d.forward)
         backward: FloatArray = np.maximum(schedule.backward, during_backward)
-        return scale * (microbatches * (forward + backward) + d.sync + d.update)
+        return scale * (microbatches * (forward + backward) + d.sync + d.update + d.optimizer)
     # `overlap: all` also hides `sync` in the last backward pass, and the `update` of sharded
     # parameters in the first forward pass.
     update = np.where((d.forward > 0) | d.overlaps_update, d.update, 0.0)
-    hidden = np.minimum(schedule.forward, d.forward + update)
-    hidden += np.minimum(schedule.backward, during_backward + d.sync)
-    hidden += (microbatches - 1) * np.minimum(schedule.forward, d.forward)
-    hidden += (microbatches - 1) * np.minimum(schedule.backward, during_backward)
-    return np.asarray(scale * (serial - (1 - view.exposed) * hidden))
+    hidden = view.hidden(schedule.forward, d.forward + update)
+    hidden += view.hidden(schedule.backward, during_backward + d.sync)
+    hidden += (microbatches - 1) * view.hidden(schedule.forward, d.forward)
+    hidden += (microbatches - 1) * view.hidden(schedule.backward, during_backward)
+    in_buckets = view.buckets.exposed if view.buckets else ()
+    exposed = np.array([*in_buckets, view.exposed])[np.minimum(d.stage, len(in_buckets))]
+    return np.asarray(scale * (serial - (1 - exposed) * hidden))

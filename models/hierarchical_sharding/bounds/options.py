@@ -87,7 +87,8 @@ def option_batches(
             plans = batch.take(family.allowed_rows(batch, keep))
             time = family.costs.durations(plans, keep)
             shards = [family.costs.vectors.product[state] for state in plans.states]
-            seconds = (time.forward, time.backward + time.gradients, time.sync + time.update)
+            once = time.sync + time.update + time.optimizer
+            seconds = (time.forward, time.backward + time.gradients, once)
             gather = 0 if keep else np.where(plans.parameters > 0, GATHER, 0)
             yield LayerOptions(
                 layer=layer,

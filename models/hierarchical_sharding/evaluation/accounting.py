@@ -17,6 +17,7 @@ from planner.models.hierarchical_sharding.evaluation.groups import (
     group_labels,
     rank_coordinates,
 )
+from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 from planner.models.hierarchical_sharding.plan import Sharding
 from planner.models.hierarchical_sharding.view import COLLECTIVES, Layers, View
 
@@ -56,6 +57,8 @@ class PlanCosts:
             ("parameters", "secondary", "gradients", "optimizer", "kept"), 0.0
         )
     )
+    updated: float = 0.0
+    """Parameters that the optimizer of one device updates."""
     gather_buffer: float = 0.0
     scatter_buffer: float = 0.0
     padding: float = 0.0
@@ -129,6 +132,8 @@ class CostAccumulator:
         if int(label.max()) + 1 == len(label):
             return  # Every group is a single device.
         view, bits = self.view, int(getattr(sharding.bits, collective))
+        if zero_stage(sharding) < view.bucket_stages:
+            view = view.in_buckets()
         sent = view.wire_share(bits) * payload
         traffic = count_traffic(view.machine, label, sent, layer.buckets, operation)
         kernel = getattr(view.precision.kernel, collective) if bits < 16 else 0.0
@@ -154,6 +159,7 @@ class CostAccumulator:
         memory["gradients"] += view.gradient_bytes * total / gradient_shards
         optimizer_shards = self._shard_count(layer, sharding.optimizer)
         memory["optimizer"] += view.optimizer_bytes * total / optimizer_shards
+        self.total.updated += total / optimizer_shards
         if sharding.keep:
             memory["kept"] += weights
         elif self._shard_count(layer, sharding.parameters) > 1:

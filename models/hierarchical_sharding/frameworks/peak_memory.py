@@ -123,8 +123,10 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     stage = zero_stage(sharding)
     # A unit is a layer with its experts. Embeddings are in no unit, so they are never freed.
     unit = sum(layer.unit for layer in view.layers if layer.name != "embedding")
-    embedding = sum(layer.unit for layer in view.layers if layer.name == "embedding")
-    backward = terms["activations"] + view.parameter_bytes * max(unit, embedding)  # Autograd's.
+    tables = [layer for layer in view.layers if layer.name == "embedding"]
+    table = sum(each.unit for each in tables)
+    embedding = sum(each.parameters for each in tables) if view.separate_output else table
+    backward = terms["activations"] + view.parameter_bytes * max(unit, table)  # Autograd's.
     if stage >= 2:
         queued = min(REDUCTION_QUEUE, 2 * unit if stage == 3 else view.parameters)
         # Beside the queue, one gradient bucket is being reduced and the next filled.
@@ -137,9 +139,11 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
 
 
 def _largest_units(view: View) -> list[float]:
-    """Return the parameters of the two largest units; the second is 0 if there is only one."""
+    """Return the parameters of the largest unit and of its neighbour; that is 0 without one."""
     units = [0.0]
     for layer in view.layers:
         has_several = layer.count * layer.parameters > layer.unit
+        # The embedding and the output layer are at opposite ends of a pass.
+        has_several &= not (view.separate_output and layer.name == "embedding")
         units += [layer.unit] * (2 if has_several else 1)
     return sorted(units, reverse=True)[:2]

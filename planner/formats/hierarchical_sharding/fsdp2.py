@@ -158,20 +158,34 @@ def build_mesh(setting):
     return DeviceMesh(DEVICE, ranks, mesh_dim_names=("expert", *NAMES))[NAMES]
 
 
+def separate_tables(model, given):
+    """Return the embedding and the output layer; none if they are tied, and so stay together."""
+    if given is None and hasattr(model, "get_output_embeddings"):
+        given = [model.get_input_embeddings(), model.get_output_embeddings()]
+    tables = [table for table in given or () if table is not None]
+    weights = {id(getattr(table, "weight", table)) for table in tables}
+    return tables if len(weights) == len(tables) else []
+
+
 def shard(model, classes):
     """Shard a model in place; `classes` maps a class of layers to its modules, in order.
 
-    With one setting for all layers, the classes need not be those of the plan. What is left outside
-    them is sharded like the first setting. Build the optimizer afterwards.
+    "embedding" lists the embedding and the output layer, unless the model is of `transformers`.
+    With one setting for all layers, the other classes need not be those of the plan. What is left
+    outside them is sharded like the embedding or the first setting. Build the optimizer afterwards.
     """
+    classes = {**classes, "embedding": separate_tables(model, classes.get("embedding"))}
     if REDUCED == torch.float32:
         model.float()  # FSDP2 holds weights and gradients in the format of the model.
     checkpoint_layers(model, classes)
     policy = MixedPrecisionPolicy(param_dtype=GATHERED, reduce_dtype=REDUCED)
+    rest = SETTINGS[0]
     for setting in SETTINGS:
         mesh = build_mesh(setting)
         if setting["layers"] is None:
             modules = [module for members in classes.values() for module in members]
+        elif setting["layers"] == ("embedding", 0, 0):
+            modules, rest = classes["embedding"], setting
         else:
             name, first, last = setting["layers"]
             modules = list(classes[name])[first : last + 1]
@@ -179,7 +193,6 @@ def shard(model, classes):
             fully_shard(
                 module, mesh=mesh, reshard_after_forward=setting["reshard"], mp_policy=policy
             )
-    rest = SETTINGS[0]
     fully_shard(
         model, mesh=build_mesh(rest), reshard_after_forward=rest["reshard"], mp_policy=policy
     )

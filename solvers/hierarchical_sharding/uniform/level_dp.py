@@ -49,6 +49,8 @@ def why_no_levels(view: View) -> str | None:
         return "efficiency curves make times depend on sizes (topology efficiency)"
     if view.overlap and view.is_step:
         return "with overlap the step time is not a sum over levels (training.overlap)"
+    if view.buckets is not None:
+        return "latencies depend on the ZeRO stage (training.buckets)"
     if "any" not in view.frameworks:
         return "frameworks restrict vectors, not totals (policy.frameworks)"
     if view.communicators is not None:

@@ -10,7 +10,11 @@ from collections.abc import Callable
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.hierarchical_sharding.bounds.costs import buffer_bytes, state_bytes
+from planner.models.hierarchical_sharding.bounds.costs import (
+    buffer_bytes,
+    optimizer_seconds,
+    state_bytes,
+)
 from planner.models.hierarchical_sharding.bounds.families import PlanFamily
 from planner.models.hierarchical_sharding.bounds.pareto import NO_POINTS, Points, merge_front
 from planner.models.hierarchical_sharding.bounds.uniform import Variant, variants
@@ -44,6 +48,7 @@ class LevelSpace:
         view, keep = self.view, program.keep
         p, q, g, o = program.shard_counts.T.astype(np.float64)
         memory = state_bytes(view, (p, q, g, o), keep) + buffer_bytes(view, (p, q, g, o), keep)
+        time = time + optimizer_seconds(view, o)
         # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
         allowed = np.where(p > 1, keep in view.keeps, not keep)
         for index, variant in enumerate(self.variants):
