@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, MEMORY, SIZE
-from planner.models.costs.uncertainty import RANGE_METRICS, TimeRange
+from planner.models.costs.uncertainty import RANGE_METRICS, SLOWEST_UNTUNED, TimeRange
 from planner.models.hierarchical_sharding.divisors import as_batch, vectors_of
 from planner.models.hierarchical_sharding.evaluation.accounting import CostAccumulator, PlanCosts
 from planner.models.hierarchical_sharding.evaluation.violations import (
@@ -80,7 +80,7 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
             metrics["samples_per_second"] = batch.sequences * view.machine.devices / time
         error = metrics["expected_error"] = batch.expected_error if view.is_step else None
         if error is not None:
-            metrics |= TimeRange.untried(error).metrics()
+            metrics |= TimeRange.of(error).including(batch.slow_end or SLOWEST_UNTUNED).metrics()
     return Evaluation(
         objectives=_objectives(view, time, used),
         metrics=metrics,

@@ -243,12 +243,14 @@ def _add_batch(
     step, notes = estimated_step(model, pool, job, sequence, sequences)
     if given_at(given, "training.batch.forward") is not None:
         # These belong to the estimate, not to a measured time.
-        for name in ("optimizer", "speedups", "caveats", "expected_error", "unvalidated"):
+        for name in ("optimizer", "speedups", "caveats", "expected_error", "slow_end"):
             step["batch"].pop(name, None)
     expansion.fields["training"] |= step
     if "objective" not in given:
         # Communication alone would not see what recomputation costs.
         expansion.fields["objective"] = "step_time"
+    if job.framework in LIBRARIES:
+        expansion.uses |= {"job.loss", "job.loss_chunks"}
     expansion.sources |= {"training": "job", "training.batch.sequences": "job.global_batch"}
     expansion.uses |= {"job.sequence", "job.flash_attention", "job.step_time", "job.framework"}
     expansion.notes += notes

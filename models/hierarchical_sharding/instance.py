@@ -25,11 +25,13 @@ class HierarchicalSharding(Fields):
         return compile_view(self)
 
     def corrected(self) -> Self:
-        """Gather the output layer of a named architecture apart from its embedding."""
-        if self.model.architecture is None or self.model.separate_output is not None:
-            return self
-        model = self.model.model_copy(update={"separate_output": True})
-        return self.model_copy(update={"model": model})
+        """Turn on `model.separate_output` and `policy.exported_causes` where they can matter."""
+        changes: dict[str, Any] = {}
+        if self.model.architecture is not None and self.model.separate_output is None:
+            changes["model"] = self.model.model_copy(update={"separate_output": True})
+        if self.policy.as_exported and self.policy.exported_causes is None:
+            changes["policy"] = self.policy.model_copy(update={"exported_causes": True})
+        return self.model_copy(update=changes) if changes else self
 
     def _named_figures(self) -> dict[str, Any]:
         fields: dict[str, Any] = {}

@@ -15,17 +15,15 @@ _OVERLAPS = {
     "prefetch": "each micro-batch's collectives overlap with compute",
     "all": "collectives overlap with compute",
 }
-_UNLIKE_TRAIN = (
-    "from `heterogeneous_training`: no time for the optimizer; one collective per layer, hidden "
-    "behind the whole pass (not with `job.framework: deepspeed`); embeddings gathered like a "
-    "layer; the loss and buffers of its own exports"
-)
+_LOSSES = {
+    "torchtitan": "TorchTitan's activations, and its chunked loss with recomputation",
+    "deepspeed": "the activations and the fused loss of TRL",
+}
 _UNUSED = {
     "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (
         "job.precision",
         "job.cuda_graphs",
         "job.recompute_modules",
-        "job.loss_chunks",
     ),
     "only data parallelism is planned here, unlike in `heterogeneous_training`": (
         "job.sequence_parallel",
@@ -54,10 +52,6 @@ def question(given: Fields, view: View) -> Iterator[tuple[str, str]]:
     allowed = "any, even if no framework runs it" if "any" in view.frameworks else f"for {names}"
     yield "plans", given._marked(allowed, "policy.frameworks", "job.framework")
     yield "assumed", "; ".join(_assumptions(given, view, written))
-    if view.is_step and view.priced_frameworks:
-        yield "differs", _UNLIKE_TRAIN
-    if view.is_step and (batch := given.training.batch) and batch.unvalidated:
-        yield "range", f"wide, because the time is not validated for {batch.unvalidated}"
 
 
 def unused() -> Iterator[tuple[str, str]]:
@@ -107,8 +101,12 @@ def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Itera
     if view.machine.uplinks:
         yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
     is_estimated = given.training.batch and not given._is_written("training.batch.activations")
-    if is_estimated and given_at(written, "job.framework") is None:
+    framework = given_at(written, "job.framework")
+    has_default_loss = not any(map(given._is_written, ("job.loss", "job.loss_chunks")))
+    if is_estimated and framework is None:
         yield "activations of unfused layers (default; see `job.framework`)"
+    elif is_estimated and has_default_loss and view.separate_output and framework in _LOSSES:
+        yield _LOSSES[framework]
     yield (
         f"bytes per parameter: {view.parameter_bytes:g} weight, {view.gradient_bytes:g} gradient, "
         f"{view.optimizer_bytes:g} optimizer"

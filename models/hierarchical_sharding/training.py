@@ -76,8 +76,10 @@ class Batch(Record):
     """How far estimated values are validated on the GPU; results repeat them as warnings."""
     expected_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
     """Mean relative error of estimated times, from which their likely range follows."""
+    slow_end: Annotated[float, Field(ge=1, le=100), NUMBER] | None = None
+    """That range reaches at least this multiple of the time; by default 1.45."""
     unvalidated: Text | None = None
-    """What no run behind the estimate had; it widens that range."""
+    """Without effect; results of 0.2.0 hold it."""
 
     def schedules(self) -> tuple[Schedule, ...]:
         """Return every division into equal micro-batches, with every recomputation."""
@@ -222,6 +224,9 @@ class Policy(Record):
     megatron_fsdp_margin: Share = 0.0
     """With `by_framework`, the share added to the step time of plans that shard gradients and that
     only Megatron-FSDP runs. A shared `job` supplies it: 5 % in version 2."""
+    exported_causes: bool | None = None
+    """Whether an infeasible answer blames `frameworks` only if another exported framework fits.
+    True with `as_exported`; unset in older results."""
 
 
 class Limits(Record):

@@ -65,6 +65,7 @@ class View:
     """The allowed values of `Sharding.keep`."""
     frameworks: tuple[str, ...]
     as_exported: bool
+    exported_causes: bool
     priced_frameworks: tuple[str, ...]
     """The policy's frameworks under `policy.by_framework`; narrowing the view keeps them."""
     margin: float
@@ -151,6 +152,7 @@ def compile_view(instance: Fields) -> View:
         keeps=tuple(sorted(set(policy.keep))),
         frameworks=policy.frameworks,
         as_exported=policy.as_exported,
+        exported_causes=bool(policy.exported_causes),
         priced_frameworks=policy.frameworks if policy.by_framework and not policy.mixed else (),
         margin=policy.megatron_fsdp_margin,
         memory=_memory(instance),

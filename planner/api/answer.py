@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from html import escape
 from pathlib import Path
 
+from planner.api.fixes import Fix, fixes_of
 from planner.formats.applicable import MainExport, main_export
 from planner.models.base.errors import PlannerError
 from planner.models.base.table import Table
@@ -42,6 +43,8 @@ class Answer:
     metrics: Sequence[Row]
     proof: Sequence[Row]
     notes: Sequence[str]
+    fixes: Sequence[Fix] = ()
+    """Without a plan, the nearest changes that have one."""
 
 
 def answer_of(result: Result, comparing: float = 0.0) -> Answer:
@@ -61,6 +64,7 @@ def answer_of(result: Result, comparing: float = 0.0) -> Answer:
             ("method", _method(result, comparing)),
         ],
         notes=[note for note in result.provenance.notes if not note.startswith("auto picked")],
+        fixes=fixes_of(result),
     )
 
 
@@ -90,6 +94,7 @@ def answer_html(result: Result) -> str:
         html.lead(answer.headline, answer.warnings),
         html.facts(answer.question),
         html.failure_tables(result),
+        html.facts([(f"fits {fix.label}", fix.usage) for fix in answer.fixes]),
         html.table(plan.head, plan.rows) if plan.head else html.facts(plan.rows),
         f"<p>{escape(plan.note)}</p>" if plan.note else "",
         html.facts([*answer.metrics, *answer.proof, *under("notes", answer.notes)]),

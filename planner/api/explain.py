@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from html import escape
 from pathlib import Path
 
+from planner.api.fixes import Fix, fixes_of
 from planner.api.solve import solve
 from planner.api.sources import InstanceSource, ResultSource, problem_of, stored_result
 from planner.models.base.errors import InputError
@@ -44,11 +45,14 @@ class Explanation(Record):
     """Bottlenecks, violations, or causes of infeasibility; the most important first."""
     warnings: tuple[PlanWarning, ...] = ()
     """Why the headline may not hold in the real system."""
+    fixes: tuple[Fix, ...] = ()
+    """For an infeasible sharding, the nearest changes with which it fits; each has been solved."""
 
     def __str__(self) -> str:
         lines = [
             f"{reason.constraint} ({reason.where}): {reason.message}" for reason in self.reasons
         ]
+        lines += [f"It fits {fix.label}: {fix.usage}" for fix in self.fixes]
         warnings = [f"Warning: {each}" for each in self.warnings]
         return "\n".join((self.headline, *warnings, *lines, self.proof))
 
@@ -100,6 +104,7 @@ def explain(
         proof=proof,
         reasons=tuple(reasons),
         warnings=warnings,
+        fixes=fixes_of(result),
     )
 
 

@@ -40,6 +40,7 @@ def result_report(result: Result) -> Report:
     ]
     written = unabridged(result.instance.written, result.instance.data)
     answer = answer_of(result)
+    reasons += [(f"It fits {fix.label}", fix.usage) for fix in answer.fixes]
     summary = _training_outline(result)
     is_summarised = bool(summary or (answer.plan.note and not answer.plan.head))
     return page(

@@ -17,6 +17,7 @@ from planner.results.instance import known_instance
 from planner.results.outline import Row, Section, under
 
 if TYPE_CHECKING:
+    from planner.api.fixes import Fix
     from planner.models.base.evaluation import Reason, Violation
     from planner.results.result import Result
 
@@ -41,6 +42,7 @@ def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) 
     _facts(answer.question)
     violations(found.problem, found.violations)
     reasons(found.why)
+    fixes(answer.fixes)
     if not all_metrics:
         _plan(answer.plan)
     others = metric_rows(found, every=True) if all_metrics else []
@@ -82,6 +84,14 @@ def reasons(found: "Sequence[Reason]") -> None:
     """Write why there is no plan, one line each, after an empty line."""
     rows = [f"[{one.code}] {one.constraint}, {one.where}: {one.message}" for one in found]
     _rows("Why:", rows)
+
+
+def fixes(found: "Sequence[Fix]") -> None:
+    """Write the changes that have a plan; options stay unwrapped, to be copied."""
+    for fix in found:
+        show.line()
+        show.wrapped(f"It fits {fix.label}:")
+        click.echo(f"  {show.plain(fix.usage)}")
 
 
 def binding(found: "Sequence[Reason]") -> None:

@@ -477,6 +477,7 @@ else:
             global_batch: int,
             embedding_exchange: bool | None = ...,
             uneven_domains: bool | None = ...,
+            attention_by_gpu: bool | None = ...,
             tokens: float | str | None = ...,
         ) -> None: ...
 

@@ -31,6 +31,7 @@ else:
     from planner.models.hierarchical_sharding.plan import Share as _Share
     from planner.models.hierarchical_sharding.plan import UniformPlan as _UniformPlan
     from planner.models.hierarchical_sharding.training import Batch as _Batch
+    from planner.models.hierarchical_sharding.training import Buckets as _Buckets
     from planner.models.hierarchical_sharding.training import KernelCost as _KernelCost
     from planner.models.hierarchical_sharding.training import Limits as _Limits
     from planner.models.hierarchical_sharding.training import Policy as _Policy
@@ -184,6 +185,7 @@ else:
             parameter_bytes: float = ...,
             gradient_bytes: float = ...,
             optimizer_bytes: float = ...,
+            separate_output: bool | None = ...,
         ) -> None: ...
 
     class LayerClass(_LayerClass):
@@ -205,6 +207,7 @@ else:
 
         schedules: tuple[Schedule, ...]
         batch: Batch | None
+        buckets: Buckets | None
 
         def __init__(
             self,
@@ -217,6 +220,9 @@ else:
             batch: _Batch | _input.Fields | None = ...,
             overlap: _typing.Literal["none", "prefetch", "all"] = ...,
             exposed: float | str = ...,
+            covering: float | str = ...,
+            coverable: float | str = ...,
+            buckets: _Buckets | _input.Fields | None = ...,
             collectives: _typing.Literal["sequential", "pipelined", "flat_ring"] = ...,
         ) -> None: ...
 
@@ -246,10 +252,12 @@ else:
             activations: _input.Quantity,
             forward: _input.Quantity,
             backward: _input.Quantity,
+            optimizer: _input.Quantity = ...,
             recomputation: _abc.Sequence[_Recomputation | _input.Fields] | _input.Array = ...,
             speedups: _abc.Sequence[_Speedup | _input.Fields] | _input.Array = ...,
             caveats: _abc.Sequence[str] | _input.Array = ...,
             expected_error: float | None = ...,
+            slow_end: float | None = ...,
             unvalidated: str | None = ...,
         ) -> None: ...
 
@@ -272,6 +280,17 @@ else:
             *,
             size: int,
             factor: float,
+        ) -> None: ...
+
+    class Buckets(_Buckets):
+        """How the ZeRO stages that run without FSDP communicate: in buckets, not layer by layer."""
+
+        def __init__(
+            self,
+            *,
+            count: float,
+            exposed: _abc.Sequence[float | str] | _input.Array,
+            latency: _input.Quantity | None = ...,
         ) -> None: ...
 
     class Precision(_Precision):
@@ -318,6 +337,7 @@ else:
             as_exported: bool = ...,
             by_framework: bool = ...,
             megatron_fsdp_margin: float | str = ...,
+            exported_causes: bool | None = ...,
         ) -> None: ...
 
     class Limits(_Limits):

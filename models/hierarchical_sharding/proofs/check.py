@@ -40,7 +40,6 @@ from planner.models.hierarchical_sharding.proofs.infeasible import (
     memory_reason,
     policy_reasons,
     smallest_memory,
-    suggest_model_parallelism,
 )
 from planner.models.hierarchical_sharding.view import View
 
@@ -115,7 +114,7 @@ def _check_memory(instance: HierarchicalSharding, certificate: MemoryCertificate
     return CheckedBound(
         bounds={},
         infeasible=True,
-        reasons=suggest_model_parallelism(instance, (memory_reason(view),)),
+        reasons=(memory_reason(view),),
         violations=tuple(
             compare_values("smallest", certificate.smallest, smallest_memory(view).total)
         ),
@@ -135,7 +134,7 @@ def _check_policy(instance: HierarchicalSharding, certificate: PolicyCertificate
     elif smallest is not certificate.smallest:
         where = f"smallest: claimed {certificate.smallest!r}, recomputed {smallest!r}"
         violations = (certificate_violation("certificate-value", where),)
-    reasons = suggest_model_parallelism(instance, policy_reasons(view, smallest))
+    reasons = policy_reasons(view, smallest)
     return CheckedBound(bounds={}, infeasible=True, reasons=reasons, violations=violations)
 
 

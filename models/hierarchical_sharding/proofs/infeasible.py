@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from planner.models.base.evaluation import Reason
-from planner.models.base.instance import Instance
 from planner.models.hierarchical_sharding.bounds.lagrangian import min_allowed_memory
 from planner.models.hierarchical_sharding.bounds.uniform import why_not_verifiable
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fsdp2_saving
+from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
 from planner.models.hierarchical_sharding.view import TIE, Layers, View
 
 REASONS = {
@@ -154,24 +154,9 @@ def memory_reason(view: View) -> Reason:
         message=(
             f"the smallest achievable memory is {minimum.total / 2**30:.6g} GiB per device "
             f"({listed}), and the limit is {limit / 2**30:.6g} GiB; the largest part is "
-            f"{binding.replace('_', ' ')} ({FIELDS[binding]}). Raise limits.memory by "
-            f"{(minimum.total - limit) / 2**30:.4g} GiB, add devices, or reduce that part"
+            f"{binding.replace('_', ' ')} ({FIELDS[binding]})"
         ),
     )
-
-
-def suggest_model_parallelism(instance: Instance, why: tuple[Reason, ...]) -> tuple[Reason, ...]:
-    """Name `heterogeneous_training` in the last reason, if it can read the user's descriptions."""
-    written, shared = instance._written or {}, {"cluster", "model", "job"}
-    model = written.get("model")
-    has_own_model = isinstance(model, Mapping) and not model.keys() & {"kind", "file", "base"}
-    if has_own_model or not shared <= written.keys():
-        return why
-    fix = "solve again with `--set problem=heterogeneous_training`"
-    if own_fields := sorted(written.keys() - shared - Instance.model_fields.keys()):
-        fix = f"remove {', '.join(f'`{name}`' for name in own_fields)} and {fix}"
-    message = f"{why[-1].message}. Tensor or pipeline parallelism may fit on these GPUs: {fix}"
-    return (*why[:-1], why[-1].model_copy(update={"message": message}))
 
 
 RELAXATIONS: dict[str, dict[str, Any]] = {
@@ -196,6 +181,15 @@ def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
     single = tuple(_single_relaxations(view, smallest))
     if single:
         return single
+    if _tries_exports(view) and smallest is not None and view.memory is not None:
+        message = (
+            f"with the framework's own buffers, the smallest plan takes {smallest / 2**30:.6g} GiB "
+            f"per device, and the limit is {view.memory / 2**30:.6g} GiB"
+        )
+        where, constraint = "every device", "limits.memory"
+        return (
+            Reason(code="memory-too-small", constraint=constraint, where=where, message=message),
+        )
     restrictions = [field for field, change in RELAXATIONS.items() if _is_restricted(view, change)]
     return (
         _reason(
@@ -208,9 +202,15 @@ def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
     )
 
 
+def _tries_exports(view: View) -> bool:
+    """Return whether only exports may replace the frameworks: `any` just leaves out buffers."""
+    return view.exported_causes and view.counts_frameworks
+
+
 def _single_relaxations(view: View, smallest: float | None) -> Iterator[Reason]:
     """Yield each restriction whose removal alone lets a plan fit."""
-    for field, change in RELAXATIONS.items():
+    exports = {"policy.frameworks": {"frameworks": tuple(EXPORTED)}} if _tries_exports(view) else {}
+    for field, change in (RELAXATIONS | exports).items():
         if not _is_restricted(view, change):
             continue
         wider = dataclasses.replace(view, **change)
@@ -238,14 +238,14 @@ def _reason(
         if view.counts_frameworks:
             message += " with the framework's own buffers"
     if relaxed_minimum is not None:
-        relaxed = "with `[any]`" if field == "policy.frameworks" else "without that limit"
+        others = ", ".join(EXPORTED) if _tries_exports(view) else "any"
+        relaxed = f"with `[{others}]`" if field == "policy.frameworks" else "without that limit"
         message += f"; {relaxed} there are plans from {relaxed_minimum / 2**30:.6g} GiB"
     setting = getattr(view, {"policy.keep": "keeps"}.get(field, field.split(".")[-1]), None)
-    alternative = ", or raise limits.memory" if view.memory else ""
     listed = setting if isinstance(setting, tuple) else (setting,)
     return Reason(
         code="policy-excludes",
         constraint=field,
         where=", ".join(str(value).lower() for value in listed),
-        message=f"{message}. Relax {restrictions}{alternative}",
+        message=f"{message}. Relax {restrictions}",
     )

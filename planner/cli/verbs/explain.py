@@ -54,6 +54,7 @@ def command(
         result_view.warnings(found.warnings)
         has_plan = found.status in ("optimal", "feasible")
         (result_view.binding if has_plan else result_view.reasons)(found.reasons)
+        result_view.fixes(found.fixes)
         show.line()
         show.wrapped(found.proof)
         if has_plan and isinstance(source, Path):

@@ -63,6 +63,7 @@ export function Look({ job, path, request, draft, points, view: { data, error },
       ${view && before.data && earlier.data && html`<${Comparison} jobs=${[earlier.data, job]} view=${view} before=${before.data} outline=${outline} />`}
       ${view && html`<${Pictures} id=${job.id} against=${against} isLead />`}
       ${view && !outline && html`<${Facts} rows=${view.answer.question} />`}
+      ${view?.answer.fixes.map((fix) => html`<p>It fits ${words(fix.label)}: <code>${fix.command ?? JSON.stringify(fix.overrides)}</code></p>`)}
       ${!outline && view?.answer.notes.map((note) => html`<p class="faint note">${words(note)}</p>`)}
     </section>
     ${

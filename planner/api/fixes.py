@@ -1,0 +1,153 @@
+"""The nearest questions that have a plan, for a sharding that does not fit in memory.
+
+Each candidate is loaded and solved as the user would ask for it, so that every fix succeeds.
+"""
+
+import bisect
+import json
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, cast
+
+from planner.api.request import AUTO, Request
+from planner.api.solve import solve_loaded
+from planner.loading.changes.written import for_change
+from planner.loading.documents.tree import inside
+from planner.loading.load import load_instance
+from planner.models.base.errors import InputError, StoppedError
+from planner.models.base.quantities import MEMORY
+from planner.models.base.readable import counted, limit
+from planner.models.base.record import Record
+from planner.models.descriptions.expansion import given_at
+from planner.results.instance import known_instance
+from planner.results.result import Result
+from planner.solvers.contract import Budget, Run
+
+if TYPE_CHECKING:
+    from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+
+MOST_GROWTH = 64
+"""Clusters are tried up to this multiple of the given one."""
+TIME_SHARE = 0.5
+"""Of what is left of a time limit; the rest is for starting, loading and printing."""
+TRAINING_FRAMEWORKS = ("megatron", "torchtitan", "transformers")
+"""Tried in `heterogeneous_training`, in this order, for a job that names none."""
+
+
+class Fix(Record):
+    """A change with which an infeasible instance has a plan."""
+
+    label: str
+    """The change in a few words."""
+    overrides: dict[str, Any]
+    """The new values by path, for `overrides=` or `--set`; `None` removes a field."""
+    command: str | None = None
+    """The same question as a `planner train` command, where it has that form."""
+
+    @property
+    def usage(self) -> str:
+        """The command, or else the options to add to `planner solve`."""
+        texts = {at: x if isinstance(x, str) else json.dumps(x) for at, x in self.overrides.items()}
+        return self.command or shlex.join(
+            w for at, x in texts.items() for w in ("--set", f"{at}={x}")
+        )
+
+
+def fixes_of(result: Result) -> tuple[Fix, ...]:
+    """Return the fixes of an infeasible sharding that are found within the result's time limit."""
+    is_wanted = result.is_infeasible and result.problem == "hierarchical_sharding"
+    if not is_wanted or (instance := known_instance(result)) is None:
+        return ()
+    from planner.api.training.question import without_notes
+
+    budget = Budget(time_limit=result.provenance.options.get("time_limit"))
+    run = Run(budget, elapsed=result.provenance.timing.solve or 0.0).part(TIME_SHARE)
+    fixes: list[Fix] = []
+    with without_notes(), suppress(StoppedError):
+        for search in (_other_settings, _more_nodes, _model_parallelism):
+            fixes += search(cast("HierarchicalSharding", instance), run)
+    return tuple(fixes)
+
+
+def _has_plan(instance: "HierarchicalSharding", overrides: Mapping[str, Any], run: Run) -> bool:
+    """Solve a changed instance; raises `InputError` or `StoppedError`."""
+    run.check()
+    request = Request(budget=Budget(time_limit=run.remaining()))
+    result = solve_loaded(load_instance(instance, overrides=overrides), AUTO, request)
+    run.check()
+    return result.has_plan and not result.violations
+
+
+def _other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
+    """Yield each limit that the user wrote and whose change is enough."""
+    from planner.solvers.hierarchical_sharding.answers import smallest_allowed, why_no_exact_search
+
+    view, written, candidates = instance.view, for_change(instance), []
+    if given_at(written, path := "training.batch.recomputation"):
+        candidates.append(Fix(label="with recomputation", overrides={path: None}))
+    has_own_limit = given_at(written, "limits.memory") and why_no_exact_search(view) is None
+    if has_own_limit and (smallest := smallest_allowed(view)):
+        overrides = {"limits.memory": limit(smallest, MEMORY, upper=False)}
+        candidates.append(Fix(label="with a higher memory limit", overrides=overrides))
+    for fix in candidates:
+        with suppress(InputError):
+            if _has_plan(instance, fix.overrides, run):
+                yield fix
+
+
+def _more_nodes(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
+    """Yield the smallest cluster that fits, by bisection over the sizes that divide the batch."""
+    from planner.models.hierarchical_sharding.scenarios import node_counts
+
+    written, devices = for_change(instance), instance.view.machine.devices
+    cluster = written.get("cluster")
+
+    def resized(nodes: int) -> dict[str, Any]:
+        if cluster is None:
+            return next(node_counts(instance, counts=(nodes,)))[1]
+        lists_pools = inside(cluster, "pools") and "nodes" not in cluster
+        return {"cluster.pools[*].nodes" if lists_pools else "cluster.nodes": nodes}
+
+    def is_enough(nodes: int) -> bool:
+        try:
+            return _has_plan(instance, resized(nodes), run)
+        except InputError:  # The description has no more nodes, so all larger sizes fail too.
+            return True
+
+    with suppress(InputError, IndexError):
+        node = load_instance(instance, overrides=resized(1)).view.machine.devices
+        batch = None if given_at(written, "job.pad") else given_at(written, "job.global_batch")
+        larger = range(devices // node + 1, MOST_GROWTH * devices // node + 1)
+        sizes = [nodes for nodes in larger if int(batch or 0) % (nodes * node) == 0]
+        nodes = sizes[bisect.bisect_left(sizes, True, key=is_enough)]
+        if _has_plan(instance, resized(nodes), run):
+            yield Fix(label=f"on {counted(nodes * node, 'device')}", overrides=resized(nodes))
+
+
+def _model_parallelism(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
+    """Yield the first framework in which `heterogeneous_training` fits the job on the same GPUs."""
+    from planner.api.training.command import command
+    from planner.api.training.question import Question
+    from planner.solvers.heterogeneous_training.layouts.method import quick_search
+
+    written = for_change(instance)
+    # That problem would ignore what the user says of the machine or of the step.
+    if "job" not in written or written.keys() & {"topology", "limits", "training"}:
+        return
+    cluster, model, job = (written.get(name) for name in ("cluster", "model", "job"))
+    if inside(cluster, "base") and cluster.keys() == {"base", "nodes"}:
+        cluster = f"{cluster['base']}:{cluster['nodes']}"
+    changes = dict.fromkeys(sorted(written.keys() & {"policy", "precision", "objective"}))
+    changes["problem"] = "heterogeneous_training"
+    for framework in [job["framework"]] if job.get("framework") else TRAINING_FRAMEWORKS:
+        overrides = changes | ({} if job.get("framework") else {"job.framework": framework})
+        run.check()
+        with suppress(InputError):
+            if quick_search(load_instance(instance, overrides=overrides), run, steps=0).solution:
+                names = [each if isinstance(each, str) else None for each in (model, cluster)]
+                data = {"job": job | {"framework": framework}}
+                posed = Question(data, (), (), model_argument=names[0], cluster_argument=names[1])
+                label = f"on the same devices, as a training plan for `{framework}`"
+                yield Fix(label=label, overrides=overrides, command=command(posed))
+                return
