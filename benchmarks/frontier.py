@@ -15,7 +15,8 @@ is assumed: GPT-NeoX-20B on `cluster: frontier`, micro-batches of one sequence o
 recomputation, 16-bit gradients and no memory limit. ZeRO++ is `hpz` with 8-bit weights in the
 forward pass and 4-bit gradients, at no cost for quantising; the paper's plan is `frontier_3level`
 with the same bits. Scaling is weak, from 64 GCDs. The number of micro-batches per step is unknown,
-so three are shown. The ring step, 134 us, is fitted to "three levels over ZeRO-3" at 4 per step.
+so three are shown. The ring step, 134 us, is fitted to "three levels over ZeRO-3" at 4 per step,
+with embedding and output layer in one call; as two calls they raise that ratio by 1 %.
 The other ratios come from the same experiment, so they are a weak test. The last column has the
 NICs' latency of 4 us instead: it is the prediction without any fit to this paper, and it misses.
 The fitted step may in part be DeepSpeed's cost of gathering tensor by tensor; other frameworks get

@@ -107,7 +107,7 @@ def _add_overlap(
     if job is None or not is_default:
         return
     if pool is not None and given_at(given, "policy.mixed") is not True:
-        if job.overlap_gradients or "overlap_gradients" not in job.model_fields_set:
+        if _overlaps(job):
             calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
             expansion.fields["training"] |= {
                 "overlap": "all",
@@ -123,6 +123,10 @@ def _add_overlap(
         expansion.notes.append("With `policy.mixed`, no collective overlaps with compute.")
 
 
+def _overlaps(job: Job) -> bool:
+    return job.overlap_gradients or "overlap_gradients" not in job.model_fields_set
+
+
 def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job) -> None:
     """Describe the stages that Megatron-LM or DeepSpeed run without FSDP; TorchTitan has none."""
     pool, framework = tiers.pool, job.effective_framework
@@ -132,8 +136,8 @@ def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Jo
     exposed = [fit.gradients_exposed, fit.optimizer_exposed]
     if framework == "deepspeed":  # What it sends once per step, it sends between the passes.
         exposed = [1.0, 1.0, fit.optimizer_exposed]
-    gradients = job.gradient_bytes * model.parameters
-    buckets = {"count": 1 + bucket_count(fit, framework, gradients, pool.gpus), "exposed": exposed}
+    overlapped = bucket_count(fit, framework, job.gradient_bytes * model.parameters, pool.gpus)
+    buckets = {"count": 1 + _overlaps(job) * overlapped, "exposed": exposed}
     if tiers.network and (nic := tiers.network.nic).fsdp_latency_factor > 1:
         buckets["latency"] = quantity(nic.one_way_latency, DURATION)
     expansion.fields["training"]["buckets"] = buckets

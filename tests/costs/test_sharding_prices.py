@@ -1,5 +1,6 @@
-"""A ZeRO layout has one price in both problems, but for the differences that the answer names."""
+"""A ZeRO layout has one price in both problems, but for the buffers of FSDP."""
 
+import math
 import random
 
 import pytest
@@ -44,13 +45,39 @@ def test_llama_13b_with_the_defaults(framework, stage):
     if stage == 1:
         assert own.metrics["memory"] == pytest.approx(other.metrics["peak_memory"], rel=0.01)
         assert time_range(own.metrics) == time_range(other.metrics)
-        assert "no time for the optimizer" in own._repr_html_()
+        assert "differs" not in own._repr_html_()
 
 
-def test_megatron_on_a100_has_the_wide_range_in_both():
-    job = {"sequence": 2048, "global_batch": 8}
-    results = both("qwen3-0.6b", {"nodes": 1, "gpu": "A100-80G"}, job, 1)
-    assert {time_range(each.metrics) for each in results} == {(0.98, 1.77)}
+TCP = {"nodes": 2, "nics": [{"fabric": "net", "profile": "TCP-100"}]}
+
+
+@pytest.mark.parametrize(
+    ("pool", "framework", "slow_end"),
+    [
+        ({}, "megatron", 1.45),
+        ({}, "torchtitan", 1.45),
+        ({"gpu": "L40S"}, "deepspeed", 1.77),
+        ({"gpu": "V100-32G"}, "megatron", 1.77),
+        (TCP, "megatron", 1.77),
+        (TCP | {"nodes": 1}, "megatron", 1.45),
+        ({"calibration": {"dense_error": 0.1}}, "megatron", math.exp(0.148)),
+    ],
+)
+def test_both_state_the_same_range(pool, framework, slow_end):
+    job = {"sequence": 2048, "global_batch": 16, "framework": framework}
+    own, other = both("qwen3-0.6b", {"nodes": 1, "gpu": "H100-80G"} | pool, job, 3)
+    assert time_range(own.metrics) == time_range(other.metrics)
+    assert time_range(own.metrics).high == pytest.approx(slow_end)
+
+
+@pytest.mark.parametrize(
+    ("gpu", "share"), [("H100-80G", {}), ("H100-80G", {"memory_share": 0.95}), ("L40S", {})]
+)
+def test_both_have_the_same_memory_limit(gpu, share):
+    job = {"sequence": 2048, "global_batch": 8, "framework": "torchtitan"} | share
+    shared = {"cluster": f"{gpu}:8", "model": "qwen3-0.6b", "job": job}
+    limit = pl.instance("heterogeneous_training", **shared).view.memory[0]
+    assert pl.instance("hierarchical_sharding", **shared).view.memory == pytest.approx(limit)
 
 
 @repeated(
@@ -59,7 +86,7 @@ def test_megatron_on_a100_has_the_wide_range_in_both():
     quick=[1, 2],
     in_ci=ALL,
 )
-def test_nothing_differs_but_what_is_named(seed):
+def test_time_and_state_without_overlap(seed):
     draw, (framework, stage) = random.Random(seed), LAYOUTS[seed % len(LAYOUTS)]
     gpu, nodes = draw.choice(["A100-80G", "H100-80G", "L40S", "B200"]), draw.choice([1, 2, 3, 8])
     # Without overlap and latency, neither the cover nor the number of collectives matters.
@@ -69,8 +96,8 @@ def test_nothing_differs_but_what_is_named(seed):
     job = {"sequence": draw.choice([2048, 8192]), "global_batch": 8 * nodes * draw.choice([1, 4])}
     job |= {"framework": framework, "overlap_gradients": False}
     model = draw.choice(["llama-3-8b", "qwen3-0.6b", "gemma-3-27b", "mixtral-8x7b"])
-    own, other = both(model, pool, job, stage, as_exported=False)
-    assert own.value == pytest.approx(other.value - other.metrics["update_time"], rel=0.01)
+    own, other = both(model, pool, job, stage, as_exported=framework == "deepspeed")
+    assert own.value == pytest.approx(other.value, rel=0.01)
     state = sum(own.metrics[f"memory_{x}"] for x in ("parameters", "gradients", "optimizer"))
     expected = sum(other.metrics[f"memory_{x}"] for x in ("weights", "gradients", "optimizer"))
     if (framework, stage) == ("megatron", 2):  # The layout also counts a shard of the weights.

@@ -87,7 +87,6 @@ def test_data_parallelism_with_the_shipped_constants(name):
     training = {"batch": {"recomputation": [{"name": "none", "activations": 1, "forward": 0}]}}
     zero1 = pl.solve(question("hierarchical_sharding", name, **job, training=training), "zero1")
     assert zero1.metrics["compute_time"] == pytest.approx(pipeline.metrics["compute_time"])
-    # Only the pipeline has Megatron's buffers, the update and the losses of collectives.
     assert zero1.metrics["memory"] == pytest.approx(pipeline.metrics["peak_memory"], rel=0.03)
     assert zero1.value == pytest.approx(pipeline.value, rel=0.05)
 
@@ -95,9 +94,8 @@ def test_data_parallelism_with_the_shipped_constants(name):
 @repeated("name", named(is_dense, REPRESENTATIVE), quick=["llama-3-8b"], in_ci=ALL)
 def test_data_parallel_layouts(name):
     model = models()[name]
-    # Only `hierarchical_sharding` prices windows, and rings round each layer by itself.
+    # Cost model 1 does not price windows.
     model = model.model_copy(update={"window": None, "full_attention_every": None})
-    ring_steps = model.layers * 2 * 63 * IB_LATENCY
     for method, recompute, recipe in (
         ("zero1", "none", {}),
         ("zero1", "full", {"gradient_bytes": 2}),
@@ -111,11 +109,16 @@ def test_data_parallel_layouts(name):
         instance = question("hierarchical_sharding", model, recipe=recipe, **fields)
         own = pl.solve(instance, method).metrics
         other = pipeline_metrics(model, 1, 64, recompute, method == "zero1", recipe=recipe)
-        narrow_logits = 2 * 4096 * model.vocabulary  # Cost model 1 has only their 32-bit copy.
-        assert own["memory"] - narrow_logits == pytest.approx(other["peak_memory"], rel=0.01)
+        layouts = question("heterogeneous_training", model, recipe=recipe)
+        sharding = "optimizer" if method == "zero1" else "none"
+        stage = {"hosts": [{"cluster": "hopper"}], "layers": model.layers, "recompute": recompute}
+        plan = {"kind": "pipeline", "data": 64, "micro_batch": 1, "sharding": sharding}
+        peak = pl.evaluate(layouts, plan | {"stages": [stage]}).metrics["peak_memory"]
+        # Only the layout has Megatron's buffers for the gradients of a layer and of the output.
+        buffers = 2 * sum(layer.unit for layer in instance.view.layers)
+        assert own["memory"] + buffers == pytest.approx(peak, rel=0.01)
         assert own["compute_time"] == pytest.approx(other["compute_time"], rel=1e-9)
-        without_update = other["step_time"] - other["update_time"]
-        assert own["step_time"] - ring_steps == pytest.approx(without_update, rel=0.002)
+        assert own["step_time"] == pytest.approx(other["step_time"], rel=0.002)
 
 
 @pytest.mark.exhaustive
@@ -182,9 +185,11 @@ def test_zero_stages_and_rings_equal_the_library(stage):
     parameters = models()["llama-3-8b"].parameters
     state = sum(metrics[f"memory_{kind}"] for kind in ("parameters", "gradients", "optimizer"))
     assert state == parameters * state_bytes(Layout(data=64, sharding=ZERO_STAGES[stage]))
-    # One ring per layer and one for the embeddings, at 90 % of eight NICs of 50 GB/s.
+    # FSDP has a ring for each layer and table, and these constants have a single bucket. They run
+    # at 90 % of eight NICs of 50 GB/s.
+    latency = (34 if stage >= 2 else 1) * IB_LATENCY
     passes = {0: (4, 4), 1: (4, 2), 2: (4, 2), 3: (2, 4)}[stage]
-    rings = sum(ring_seconds(parameters * width, 64, 360e9, 33 * IB_LATENCY) for width in passes)
+    rings = sum(ring_seconds(parameters * width, 64, 360e9, latency) for width in passes)
     assert metrics["communication_time"] - metrics["backward_time"] == pytest.approx(rings)
 
 

@@ -142,12 +142,19 @@ def test_memory_of_the_framework_counts(build):
     assert [each.code for each in zero2(memory="7 GB").violations] == ["memory-over-limit"]
 
 
-def test_only_the_unrestricted_plan_fits(build):
+@pytest.mark.parametrize(
+    ("is_corrected", "words"),
+    [
+        (None, "with `[fsdp2, deepspeed, megatron_fsdp]` there are plans"),
+        (False, "own buffers; with `[any]` there are plans from 3.72529 GiB"),
+    ],
+)
+def test_another_framework_fits(build, is_corrected, words):
     """ZeRO-3 holds 4 GB of state, and DeepSpeed's buffers do not fit beside it."""
-    policy = {"frameworks": ["deepspeed"], "as_exported": True}
+    policy = {"frameworks": ["deepspeed"], "as_exported": True, "exported_causes": is_corrected}
     result = pl.solve(build(policy=policy, limits={"memory": "5 GB"}))
     assert (result.status, result.verified) == ("infeasible", True)
-    assert "own buffers; with `[any]` there are plans from 3.72529 GiB" in result.headline
+    assert words in result.headline
 
 
 @pytest.mark.exhaustive
@@ -161,6 +168,7 @@ def test_zero1_with_float32_gradients_is_not_given_to_deepspeed():
 @pytest.mark.exhaustive
 def test_headline_names_framework_recomputation_and_alternatives():
     serial = NEOX | {"job": NEOX["job"] | {"overlap_gradients": False, "framework": "other"}}
+    serial["job"]["memory_share"] = 0.93  # Too much for the allocator's reserve to count.
     result, free = solve(serial), solve(serial, policy={"frameworks": ["any"]})
     assert free.value < result.value < solve(serial, "zero2").value < 1.01 * result.value
     for words in (

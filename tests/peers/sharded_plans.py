@@ -22,6 +22,7 @@ class Plan(NamedTuple):
     keep: bool = False
     recomputes: bool = False
     parameter_bytes: int = 2
+    is_tied: bool = True
 
 
 def evaluated(plan):
@@ -32,9 +33,11 @@ def evaluated(plan):
         "backward": "2 s",
         "recomputation": [{"name": x, "activations": y, "forward": z} for x, y, z in ways],
     }
+    tables = 1 if plan.is_tied else 2
+    embedding = {"parameters": tables * EMBEDDING, "unit_parameters": EMBEDDING, "buckets": tables}
     classes = [
         {"name": "layer", "count": 4, "parameters": LAYER},
-        {"name": "embedding", "parameters": EMBEDDING},
+        {"name": "embedding", **embedding},
     ]
     levels = [{"name": name, "fanout": 2, "unit_bandwidth": "1 GB/s"} for name in ("gpu", "node")]
     widths = {"parameter_bytes": plan.parameter_bytes, "gradient_bytes": 4}
@@ -75,7 +78,8 @@ def carried_out(format, plans, run_worker, folder):
     paths, prices = [], []
     for number, plan in enumerate(plans.values()):
         instance, result = evaluated(plan)
-        paths += pl.export(result, format, folder / f"{number}.py", options=options)
+        path = folder / f"{number}_{'tied' if plan.is_tied else 'untied'}.py"
+        paths += pl.export(result, format, path, options=options)
         prices.append(priced(instance, result))
     run_worker("sharded_training.py", format, *paths)
     for (name, plan), path, price in zip(plans.items(), paths, prices, strict=True):

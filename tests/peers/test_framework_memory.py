@@ -75,3 +75,19 @@ def test_peak_memory_and_traffic(run_worker, monkeypatch, tmp_path, framework):
     }
     # One percent is for the activations, which the instance leaves out.
     assert {key: ratio for key, ratio in ratios.items() if not 0.8 <= ratio <= 1.01} == {}
+
+
+def test_fsdp2_holds_one_table_at_a_time(run_worker, monkeypatch, tmp_path):
+    """An embedding and an output layer of four layers' size each; as one unit they need more."""
+    pytest.importorskip("torch")
+    monkeypatch.setenv("TORCHDYNAMO_DISABLE", "1")
+    tables = {"parameters": 8 * LAYER, "unit_parameters": 4 * LAYER, "buckets": 2}
+    classes = [{"name": "block", "count": 16, "parameters": LAYER}, {"name": "embedding", **tables}]
+    changes = {"model": {"classes": classes, "gradient_bytes": 4, "separate_output": True}}
+    changes |= {"policy.as_exported": True, "policy.by_framework": True}
+    result = pl.solve(load("fsdp2", 2, 4), "zero3", overrides=changes)
+    (path,) = pl.export(result, "fsdp2", tmp_path / "zero3_untied", options={"device": "cpu"})
+    run_worker("memory.py", "fsdp2", path)
+    measured = json.loads(Path(f"{path}.measured").read_text())
+    assert 0.9 <= measured["peak"] / result.metrics["memory"] <= 1.01
+    assert measured["sent"] == pytest.approx(result.value * 1e9)

@@ -17,6 +17,10 @@ PLANS = {
     "HSDP": Plan(NODE, NODE, NODE),
     "HSDP, recomputed": Plan(NODE, NODE, NODE, recomputes=True),
     "HSDP, float32": Plan(NODE, NODE, NODE, parameter_bytes=4),
+    "ZeRO-3, untied": Plan(ALL, ALL, ALL, is_tied=False),
+    "SHARD_GRAD_OP, untied": Plan(ALL, ALL, ALL, keep=True, is_tied=False),
+    "hpZ, untied": Plan(ALL, ALL, ALL, secondary=NODE, is_tied=False),
+    "HSDP, untied": Plan(NODE, NODE, NODE, recomputes=True, is_tied=False),
 }
 
 

@@ -255,6 +255,26 @@ def test_mixed_plans_shard_layer_by_layer(export, machine, uniform, run):
     assert found == [("a", (2, 2)), ("b", (4,)), ("c", (4,)), ("model", (2, 2))]
 
 
+@pytest.mark.parametrize("is_tied", [False, True])
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_tables_are_wrapped_apart_unless_tied(export, machine, uniform, run, is_tied, is_listed):
+    """They come from `classes` or from the model. Tied ones stay in the root, with their mesh."""
+    classes = [{"name": name, "parameters": 1e8} for name in ("block", "embedding")]
+    instance = machine(model={"classes": classes}, policy={"mixed": True})
+    shares = tuple(
+        Share(layer=name, count=1, sharding=uniform(*[v] * 4).sharding)
+        for name, v in (("block", NODE), ("embedding", N))
+    )
+    script, calls = run(export("fsdp2", instance, MixedPlan(shares=shares)))
+    first = SimpleNamespace(weight=["first"])
+    last = SimpleNamespace(weight=first.weight if is_tied else ["last"])
+    model = SimpleNamespace(get_input_embeddings=lambda: first, get_output_embeddings=lambda: last)
+    listed = {"embedding": [first, last]} if is_listed else {}
+    root = script.shard("model" if is_listed else model, {"block": ["a"], **listed})
+    wrapped = [root] if is_tied else [first, last, root]
+    assert [(x, mesh.ranks.shape) for x, mesh, _ in calls[1:]] == [(x, (4,)) for x in wrapped]
+
+
 @pytest.mark.parametrize(
     ("experts", "vector"), [(2, (2, 3)), (2, (1, 3)), (4, (1, 3)), (4, (1, 1)), (12, (1, 1))]
 )

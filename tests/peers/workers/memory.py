@@ -1,6 +1,7 @@
 """Measures the memory and the traffic of a rank that trains with an exported file.
 
 Arguments: a framework of the policy, then the files. The figures go to FILE.measured as JSON.
+If the name of a file ends in `_untied`, the model also has an embedding and an output layer.
 """
 
 import json
@@ -20,6 +21,7 @@ from torch.utils._pytree import tree_leaves
 RANKS = 4
 LAYERS = 16
 WIDTH = 128
+VOCABULARY = 4 * WIDTH
 
 
 class Meter(TorchDispatchMode):
@@ -77,13 +79,19 @@ def deepspeed_steps(path):
 def script_steps(framework, path):
     script = runpy.run_path(path)
     model, given = make_model(script["GATHERED"])
+    classes = {"block": list(model)}
+    if path.endswith("_untied"):
+        embedding = nn.Embedding(VOCABULARY, WIDTH, dtype=given.dtype)
+        output = nn.Linear(WIDTH, VOCABULARY, bias=False, dtype=given.dtype)
+        classes["embedding"] = [embedding, output]
+        model, given = nn.Sequential(embedding, *model, output), torch.zeros(1, dtype=torch.long)
     if framework == "fsdp2":
-        model = script["shard"](model, {"block": list(model)})
+        model = script["shard"](model, classes)
         optimizer = make_optimizer(model)
     else:
         # Megatron-FSDP frees a layer when the gradient of its input is there.
-        given.requires_grad_()
-        model, optimizer = script["shard"](model, {"block": list(model)}, make_optimizer)
+        given.requires_grad_(given.is_floating_point())
+        model, optimizer = script["shard"](model, classes, make_optimizer)
     while True:
         for left in reversed(range(script["MICROBATCHES"])):
             script["set_last_microbatch"](model, left == 0)

@@ -1,6 +1,7 @@
 """Trains a small language model on two nodes of two CPU ranks with each exported file.
 
 Arguments: `fsdp2` or `megatron-fsdp`, then the files. FILE.report gets what rank 0 saw as JSON.
+The output layer is tied to the embedding, unless the name of the file ends in `_untied`.
 """
 
 import json
@@ -36,16 +37,23 @@ class Layer(nn.Module):
 
 
 class Model(nn.Module):
-    """The same on every rank; the output layer is tied to the embedding."""
+    """The same on every rank."""
 
-    def __init__(self):
+    def __init__(self, is_tied):
         super().__init__()
         torch.manual_seed(0)
         self.embedding = nn.Embedding(VOCABULARY, WIDTH)
         # Megatron-FSDP needs a mesh of its own for parameters under the name `experts`.
         self.layers = nn.Sequential(*map(Layer, ["dense", "dense", "experts", "experts"]))
         self.output = nn.Linear(WIDTH, VOCABULARY, bias=False)
-        self.embedding.weight = self.output.weight
+        if is_tied:
+            self.embedding.weight = self.output.weight
+
+    def get_input_embeddings(self):
+        return self.embedding
+
+    def get_output_embeddings(self):
+        return self.output
 
     def forward(self, tokens):
         return self.output(self.layers(self.embedding(tokens)))
@@ -97,8 +105,8 @@ def weights_of(wrapped, model):
     return torch.cat(seen).float()
 
 
-def single_device(batches):
-    model = Model()
+def single_device(batches, is_tied):
+    model = Model(is_tied)
     optimizer = make_optimizer(model)
     for tokens in batches:
         loss_of(model, tokens).backward()
@@ -109,7 +117,8 @@ def single_device(batches):
 
 def train(framework, path):
     script = SimpleNamespace(**runpy.run_path(path))
-    model = Model()
+    is_tied = not Path(path).stem.endswith("_untied")
+    model = Model(is_tied)
     classes = {"layer": list(model.layers)}
     if framework == "fsdp2":
         wrapped = script.shard(model, classes)
@@ -127,10 +136,10 @@ def train(framework, path):
             optimizer.zero_grad()
     layer = model.layers[0]
     report = traffic.found | {"passes": len(layer.passes) / STEPS, "dtype": str(layer.dtype)}
-    expected = single_device(batches)
+    expected = single_device(batches, is_tied)
     error = (weights_of(wrapped, model) - expected).norm()
     distributed.all_reduce(error, distributed.ReduceOp.MAX)
-    report["error"] = float(error / (expected - single_device([])).norm())
+    report["error"] = float(error / (expected - single_device([], is_tied)).norm())
     if distributed.get_rank() == 0:
         Path(f"{path}.report").write_text(json.dumps(report), encoding="utf-8")
 

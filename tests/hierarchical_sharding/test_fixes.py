@@ -1,0 +1,117 @@
+"""An infeasible answer names its true cause, and changes that succeed when they are asked for."""
+
+import json
+import shlex
+
+import pytest
+from click.testing import CliRunner
+
+import planner as pl
+from planner.api.fixes import fixes_of
+from planner.cli.main import main
+
+NICS = [{"fabric": "eth", "profile": "RoCE-100"}]
+POOL = {"name": "a", "nodes": 1, "gpus_per_node": 4, "gpu": "L40S", "nics": NICS}
+JOB = {
+    "problem": "hierarchical_sharding",
+    "name": "job",
+    "cluster": "H100:8",
+    "model": "qwen3-8b",
+    "job": {"sequence": 65536, "global_batch": 8, "framework": "torchtitan"},
+}
+LONGER = JOB | {"job": JOB["job"] | {"sequence": 131072}}
+LARGE = JOB | {"model": "qwen2.5-72b", "job": {"sequence": 2048, "global_batch": 1024}}
+NO_RECOMPUTATION = {"batch": {"recomputation": [{"name": "none", "activations": 1, "forward": 0}]}}
+LEVELS = [{"name": name, "fanout": 2, "unit_bandwidth": "1 GB/s"} for name in ("gpu", "node")]
+OWN = {
+    "problem": "hierarchical_sharding",
+    "name": "own",
+    "topology": {"kind": "hierarchy", "levels": LEVELS},
+    "model": {"parameters": 1e9, "unit_parameters": 0},
+    "limits": {"memory": "1.7 GB"},
+}
+TRAIN = {"problem": "heterogeneous_training"}
+CASES = {
+    # 16 GB of state need 9.4 devices, and take 4 GB on four.
+    "own topology": (OWN, [{"limits.memory": "3.73 GiB"}, {"topology.levels[1].fanout": 5}]),
+    "no recomputation": (
+        JOB | {"training": NO_RECOMPUTATION},
+        [{"training.batch.recomputation": None}],
+    ),
+    "long sequence": (LONGER, [TRAIN]),
+    "named nodes": (LONGER | {"cluster": {"base": "dgx_h100", "nodes": 1}}, [TRAIN]),
+    "own pool and policy": (
+        LONGER
+        | {"cluster": {"pools": [POOL | {"gpu": "H100", "gpus_per_node": 8}]}}
+        | {"policy": {"secondary": False}},
+        [{"policy": None} | TRAIN],
+    ),
+    "own limit": (LONGER | {"limits": {"memory": "60 GiB"}}, [{"limits.memory": "92.3 GiB"}]),
+    "few GPUs": (LARGE | {"cluster": "A100-40G:16"}, [{"cluster.nodes": 16}]),
+    "buffers": (
+        LARGE | {"cluster": "A100-40G:64"},
+        [{"cluster.nodes": 16}, TRAIN | {"job.framework": "megatron"}],
+    ),
+    # Two nodes are too few, and three do not divide the batch.
+    "own pool": (
+        LARGE | {"cluster": {"pools": [POOL]}, "model": "gpt-neox-20b"},
+        [{"cluster.pools[*].nodes": 4}],
+    ),
+    "all nodes of the pool": (
+        LARGE | {"cluster": {"pools": [POOL | {"nodes": 2}], "nodes": 1}},
+        [],
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(x, marks=() if x == "own topology" else pytest.mark.exhaustive) for x in CASES],
+)
+def test_every_printed_fix_succeeds(name, tmp_path, monkeypatch):
+    data, expected = CASES[name]
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "job.json").write_text(json.dumps(data))
+    answer = CliRunner().invoke(main, ["solve", "job.json"], catch_exceptions=False)
+    assert answer.exit_code == 3
+    fixes = pl.explain(tmp_path / "job.result.json").fixes
+    assert [fix.overrides for fix in fixes] == expected
+    assert any(fix.command for fix in fixes) == (
+        name in ("long sequence", "named nodes", "buffers")
+    )
+    for fix in fixes:
+        assert f"\n  {fix.usage}\n" in answer.stdout
+        words = shlex.split(fix.usage)
+        arguments = words[1:] if fix.command else ["solve", "job.json", *words]
+        assert CliRunner().invoke(main, arguments, catch_exceptions=False).exit_code == 0
+
+
+def test_every_view_shows_the_fixes():
+    result = pl.solve(OWN)
+    for text in (str(pl.explain(result)), result._repr_html_(), pl.report(result)._repr_html_()):
+        assert "topology.levels[1].fanout=5" in text
+
+
+def test_no_fix_is_sought_after_the_time_limit_or_for_a_plan():
+    result = pl.solve(OWN)
+    late = result.provenance.model_copy(update={"options": {"time_limit": 1e-9}})
+    assert fixes_of(result.model_copy(update={"provenance": late})) == ()
+    assert fixes_of(pl.solve(OWN | {"limits": {"memory": "4 GB"}})) == ()
+
+
+@pytest.mark.exhaustive
+def test_buffers_that_no_framework_avoids_are_a_lack_of_memory():
+    """The state fits, so `[any]` has a plan, but only because it counts no buffers."""
+    data = LARGE | {"cluster": "A100-40G:64"}
+    result = pl.solve(data)
+    assert [(x.code, x.constraint) for x in result.why] == [("memory-too-small", "limits.memory")]
+    assert result.verified
+    assert "own buffers" in result.headline
+    former = pl.solve(data | {"policy": {"exported_causes": False}})
+    assert [each.constraint for each in former.why] == ["policy.frameworks"]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("data", [JOB, LARGE | {"cluster": "A100-40G:128"}])
+def test_long_sequences_and_large_vocabularies_have_plans(data):
+    assert pl.solve(data).status == "optimal"
