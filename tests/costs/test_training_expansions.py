@@ -62,12 +62,12 @@ def test_hierarchical_sharding_equals_the_instance_by_hand():
     gpu = {"name": "gpu", "fanout": 2, "unit_bandwidth": "400 B/s", "efficiency": 0.5}
     classes = [
         {"name": "layer", "count": 2, "parameters": 496},
-        {"name": "embedding", "parameters": 328},
+        {"name": "embedding", "parameters": 328, "unit_parameters": 168, "buckets": 2},
     ]
     by_hand = pl.instance(
         HIERARCHICAL,
         topology={"kind": "hierarchy", "levels": [gpu, node | {"latency": "2 us"}]},
-        model={"classes": classes, "gradient_bytes": 4},
+        model={"classes": classes, "gradient_bytes": 4, "separate_output": True},
         training={"batch": batch, "collectives": "flat_ring", "overlap": "all"},
         policy={"frameworks": ["fsdp2", "deepspeed", "megatron_fsdp"], "as_exported": True}
         | {"by_framework": True},
@@ -79,6 +79,10 @@ def test_hierarchical_sharding_equals_the_instance_by_hand():
         assert shared.data()[field] == by_hand.data()[field]
     for own, other in zip(shared.training.options(), by_hand.training.options(), strict=True):
         assert dict(own) == pytest.approx(dict(other))
+    # Those terms are checked by hand in `hierarchical_sharding/test_shared_costs.py`.
+    plain = ["training.batch.optimizer=0 s", "training.coverable=1", "training.buckets.exposed=[0]"]
+    plain += ["training.buckets.count=4", "training.exposed=0"]
+    shared = load(HIERARCHICAL, *plain, job=FUSED)
     assert pl.solve(shared).value == pytest.approx(pl.solve(by_hand).value)
 
 
