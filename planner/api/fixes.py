@@ -16,7 +16,7 @@ from planner.loading.changes.written import for_change
 from planner.loading.documents.tree import inside
 from planner.loading.load import load_instance
 from planner.models.base.errors import InputError, StoppedError
-from planner.models.base.quantities import MEMORY
+from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, limit
 from planner.models.base.record import Record
 from planner.models.descriptions.expansion import given_at
@@ -41,7 +41,7 @@ class Fix(Record):
     label: str
     """The change in a few words."""
     overrides: dict[str, Any]
-    """The new values by path, for `overrides=` or `--set`; `None` removes a field."""
+    """The new values by path, for `overrides=` or `--set`; none if only `command` applies."""
     command: str | None = None
     """The same question as a `planner train` command, where it has that form."""
 
@@ -84,11 +84,12 @@ def _other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]
     from planner.solvers.hierarchical_sharding.answers import smallest_allowed, why_no_exact_search
 
     view, written, candidates = instance.view, for_change(instance), []
-    if given_at(written, path := "training.batch.recomputation"):
-        candidates.append(Fix(label="with recomputation", overrides={path: None}))
+    batch = dict(given_at(written, "training.batch") or {})
+    if batch.pop("recomputation", None):  # Without it, the estimate offers every kind.
+        candidates.append(Fix(label="with recomputation", overrides={"training.batch": batch}))
     has_own_limit = given_at(written, "limits.memory") and why_no_exact_search(view) is None
     if has_own_limit and (smallest := smallest_allowed(view)):
-        overrides = {"limits.memory": limit(smallest, MEMORY, upper=False)}
+        overrides = {"limits.memory": limit(smallest, SIZE, upper=False)}
         candidates.append(Fix(label="with a higher memory limit", overrides=overrides))
     for fix in candidates:
         with suppress(InputError):
@@ -135,19 +136,25 @@ def _model_parallelism(instance: "HierarchicalSharding", run: Run) -> Iterator[F
     # That problem would ignore what the user says of the machine or of the step.
     if "job" not in written or written.keys() & {"topology", "limits", "training"}:
         return
+    own_fields = written.keys() & {"policy", "precision", "objective"}
+    shared = {name: value for name, value in written.items() if name not in own_fields}
     cluster, model, job = (written.get(name) for name in ("cluster", "model", "job"))
     if inside(cluster, "base") and cluster.keys() == {"base", "nodes"}:
         cluster = f"{cluster['base']}:{cluster['nodes']}"
-    changes = dict.fromkeys(sorted(written.keys() & {"policy", "precision", "objective"}))
-    changes["problem"] = "heterogeneous_training"
+    model, cluster = (each if isinstance(each, str) else None for each in (model, cluster))
     for framework in [job["framework"]] if job.get("framework") else TRAINING_FRAMEWORKS:
-        overrides = changes | ({} if job.get("framework") else {"job.framework": framework})
         run.check()
+        changes = {"problem": "heterogeneous_training", "job.framework": framework}
+        data = {"job": job | {"framework": framework}}
+        fix = Fix(
+            label=f"on the same devices, as a training plan for `{framework}`",
+            overrides={} if own_fields else changes,  # An override cannot remove those fields.
+            command=command(Question(data, (), (), model_argument=model, cluster_argument=cluster)),
+        )
         with suppress(InputError):
-            if quick_search(load_instance(instance, overrides=overrides), run, steps=0).solution:
-                names = [each if isinstance(each, str) else None for each in (model, cluster)]
-                data = {"job": job | {"framework": framework}}
-                posed = Question(data, (), (), model_argument=names[0], cluster_argument=names[1])
-                label = f"on the same devices, as a training plan for `{framework}`"
-                yield Fix(label=label, overrides=overrides, command=command(posed))
+            if (
+                fix.usage
+                and quick_search(load_instance(shared, overrides=changes), run, 0).solution
+            ):
+                yield fix
                 return

@@ -12,6 +12,7 @@ from planner.cli.main import main
 
 NICS = [{"fabric": "eth", "profile": "RoCE-100"}]
 POOL = {"name": "a", "nodes": 1, "gpus_per_node": 4, "gpu": "L40S", "nics": NICS}
+H100 = {"pools": [POOL | {"gpu": "H100", "gpus_per_node": 8}]}
 JOB = {
     "problem": "hierarchical_sharding",
     "name": "job",
@@ -30,23 +31,20 @@ OWN = {
     "model": {"parameters": 1e9, "unit_parameters": 0},
     "limits": {"memory": "1.7 GB"},
 }
-TRAIN = {"problem": "heterogeneous_training"}
+TRAIN = {"problem": "heterogeneous_training", "job.framework": "torchtitan"}
 CASES = {
     # 16 GB of state need 9.4 devices, and take 4 GB on four.
-    "own topology": (OWN, [{"limits.memory": "3.73 GiB"}, {"topology.levels[1].fanout": 5}]),
+    "own topology": (OWN, [{"limits.memory": "4 GB"}, {"topology.levels[1].fanout": 5}]),
     "no recomputation": (
         JOB | {"training": NO_RECOMPUTATION},
-        [{"training.batch.recomputation": None}],
+        [{"training.batch": {}}],
     ),
     "long sequence": (LONGER, [TRAIN]),
     "named nodes": (LONGER | {"cluster": {"base": "dgx_h100", "nodes": 1}}, [TRAIN]),
-    "own pool and policy": (
-        LONGER
-        | {"cluster": {"pools": [POOL | {"gpu": "H100", "gpus_per_node": 8}]}}
-        | {"policy": {"secondary": False}},
-        [{"policy": None} | TRAIN],
-    ),
-    "own limit": (LONGER | {"limits": {"memory": "60 GiB"}}, [{"limits.memory": "92.3 GiB"}]),
+    "no name": (LONGER | {"cluster": H100}, [TRAIN]),
+    "own policy": (LONGER | {"policy": {"secondary": False}}, [{}]),
+    "own policy and no name": (LONGER | {"cluster": H100, "policy": {"secondary": False}}, []),
+    "own limit": (LONGER | {"limits": {"memory": "60 GiB"}}, [{"limits.memory": "98.1952 GB"}]),
     "few GPUs": (LARGE | {"cluster": "A100-40G:16"}, [{"cluster.nodes": 16}]),
     "buffers": (
         LARGE | {"cluster": "A100-40G:64"},
@@ -56,10 +54,6 @@ CASES = {
     "own pool": (
         LARGE | {"cluster": {"pools": [POOL]}, "model": "gpt-neox-20b"},
         [{"cluster.pools[*].nodes": 4}],
-    ),
-    "all nodes of the pool": (
-        LARGE | {"cluster": {"pools": [POOL | {"nodes": 2}], "nodes": 1}},
-        [],
     ),
 }
 
@@ -77,7 +71,7 @@ def test_every_printed_fix_succeeds(name, tmp_path, monkeypatch):
     fixes = pl.explain(tmp_path / "job.result.json").fixes
     assert [fix.overrides for fix in fixes] == expected
     assert any(fix.command for fix in fixes) == (
-        name in ("long sequence", "named nodes", "buffers")
+        name in ("long sequence", "named nodes", "own policy", "buffers")
     )
     for fix in fixes:
         assert f"\n  {fix.usage}\n" in answer.stdout

@@ -97,9 +97,14 @@ def loss_of(model, tokens):
 def weights_of(wrapped, model):
     """Return the weights that a forward pass uses, as one vector."""
     seen = []
+
+    def record(module, *_):
+        seen.append(module.weight.flatten().clone())
+
     for module in model.modules():
         if isinstance(module, nn.Linear | nn.Embedding):
-            module.register_forward_hook(lambda x, *_: seen.append(x.weight.flatten().clone()))
+            # A module that is a unit of its own is sharded again by a later hook.
+            module.register_forward_hook(record, prepend=True)
     with torch.no_grad():
         wrapped(torch.zeros(1, 1, dtype=torch.long))
     return torch.cat(seen).float()
