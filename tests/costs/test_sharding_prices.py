@@ -106,8 +106,8 @@ def test_time_and_state_without_overlap(seed):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(("gib", "status"), [(45.5, "infeasible"), (45.6, "optimal")])
-def test_fsdp2_fits_below_the_general_count_of_47_gib(gib, status):
+@pytest.mark.parametrize(("gib", "status"), [(39.7, "infeasible"), (39.8, "optimal")])
+def test_fsdp2_fits_below_the_general_count_of_42_gib(gib, status):
     instance = pl.instance(
         "hierarchical_sharding",
         cluster={"pools": [{"name": "a", "nodes": 1, "gpu": "L40S"}]},

@@ -100,7 +100,7 @@ def test_published_runs_with_fsdp():
         runs = [run for run in csv.DictReader(file) if run.items() >= wanted.items()]
     runs = [run for run in runs if run["recompute"] != "selective"]
     errors = [abs(predicted(run) / float(run["iteration_time_s"]) - 1) for run in runs]
-    assert (len(errors), statistics.mean(errors)) == (127, pytest.approx(0.042, abs=0.002))
+    assert (len(errors), statistics.mean(errors)) == (127, pytest.approx(0.039, abs=0.002))
 
 
 @pytest.mark.parametrize(

@@ -108,4 +108,6 @@ def test_buffers_that_no_framework_avoids_are_a_lack_of_memory():
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("data", [JOB, LARGE | {"cluster": "A100-40G:128"}])
 def test_long_sequences_and_large_vocabularies_have_plans(data):
-    assert pl.solve(data).status == "optimal"
+    result = pl.solve(data)
+    assert result.status == "optimal"
+    assert "ZeRO-3 (FSDP) is simpler and within 1 %: `--method zero3`" in result.headline

@@ -51,4 +51,4 @@ def test_the_planned_export_is_that_of_the_policy():
     instance = changed({"policy.frameworks": ["deepspeed"]})
     result = pl.solve(instance)
     assert headline_parts(result).exports == ["deepspeed"]
-    assert "(`policy.frameworks: [any]`) takes 16.5 s" in result.headline
+    assert "(`policy.frameworks: [any]`) takes 16.6 s" in result.headline

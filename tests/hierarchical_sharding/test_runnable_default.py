@@ -170,12 +170,11 @@ def test_headline_names_framework_recomputation_and_alternatives():
     serial = NEOX | {"job": NEOX["job"] | {"overlap_gradients": False, "framework": "other"}}
     serial["job"]["memory_share"] = 0.93  # Too much for the allocator's reserve to count.
     result, free = solve(serial), solve(serial, policy={"frameworks": ["any"]})
-    assert free.value < result.value < solve(serial, "zero2").value < 1.01 * result.value
+    assert free.value < result.value < 1.01 * free.value
     for words in (
-        "In FSDP2 on 384 GPUs",
+        "Use ZeRO-2 in DeepSpeed on 384 GPUs",
         "with micro-batch size 4 and full recomputation",
         "faster than the best plain FSDP or HSDP",
-        "ZeRO-2 is simpler and within 1 %: `--method zero2`",
         "within 1 % of the best data-parallel sharding",
     ):
         assert words in result.headline
@@ -226,8 +225,8 @@ def test_hpz_is_not_called_simpler_than_hpz():
     pool = {"name": "a", "nodes": 4, "gpu": "A100-40G"}
     cluster = {"pools": [pool | {"nics": [{"fabric": "eth", "profile": "TCP-25"}]}]}
     job = {"sequence": 2048, "global_batch": 256, "framework": "deepspeed"}
-    result = solve(HEAD, schema_version=2, cluster=cluster, model="llama-3-8b", job=job)
-    assert "(hpZ) 2-way" in result.headline
+    result = solve(HEAD, schema_version=2, cluster=cluster, model="llama-2-13b", job=job)
+    assert "(hpZ) 4-way" in result.headline
     assert "Standard hpZ, 8-way, is within 1 %: `--method hpz`" in result.headline
     assert main_export(result).format == "deepspeed"
 

@@ -67,7 +67,7 @@ def priced(instance, result):
     calls = sent = 0
     for run in counter.total.calls:
         times = run.layers * (1 if run.collective in ("sync", "update") else MICROBATCHES)
-        calls += times
+        calls += times * run.layer.buckets
         sent += times * float(run.traffic.received.max())
     return {"calls": calls, "bytes": sent, "node_bytes": result.metrics["unit_egress_bytes"][1]}
 
