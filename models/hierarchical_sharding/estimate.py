@@ -94,6 +94,7 @@ def estimated_step(
     }
     dense_error = calibration.fsdp_error if layout.follows_torchtitan else calibration.dense_error
     batch["expected_error"] = calibration.moe_error if model.moe_layers else dense_error
+    batch["fsdp_error"] = None if model.moe_layers else calibration.fsdp_error
     if calibration.name != SHIPPED:
         batch["slow_end"] = 1.0
     elif _is_slow(pool):

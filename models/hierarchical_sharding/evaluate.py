@@ -78,8 +78,11 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
     if (batch := instance.training.batch) is not None:
         if view.is_step and time:
             metrics["samples_per_second"] = batch.sequences * view.machine.devices / time
-        error = metrics["expected_error"] = batch.expected_error if view.is_step else None
-        if error is not None:
+        error = batch.expected_error
+        if batch.fsdp_error is not None and zero_stage(shares[0].sharding) >= 2:
+            error = batch.fsdp_error
+        metrics["expected_error"] = error if view.is_step else None
+        if view.is_step and error is not None:
             metrics |= TimeRange.of(error).including(batch.slow_end or SLOWEST_UNTUNED).metrics()
     return Evaluation(
         objectives=_objectives(view, time, used),

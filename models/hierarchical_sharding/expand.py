@@ -247,7 +247,14 @@ def _add_batch(
     step, notes = estimated_step(model, pool, job, sequence, sequences)
     if given_at(given, "training.batch.forward") is not None:
         # These belong to the estimate, not to a measured time.
-        for name in ("optimizer", "speedups", "caveats", "expected_error", "slow_end"):
+        for name in (
+            "optimizer",
+            "speedups",
+            "caveats",
+            "expected_error",
+            "fsdp_error",
+            "slow_end",
+        ):
             step["batch"].pop(name, None)
     expansion.fields["training"] |= step
     if "objective" not in given:

@@ -76,6 +76,8 @@ class Batch(Record):
     """How far estimated values are validated on the GPU; results repeat them as warnings."""
     expected_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
     """Mean relative error of estimated times, from which their likely range follows."""
+    fsdp_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
+    """If given, the same for plans that shard their gradients."""
     slow_end: Annotated[float, Field(ge=1, le=100), NUMBER] | None = None
     """That range reaches at least this multiple of the time; by default 1.45."""
     unvalidated: Text | None = None

@@ -257,6 +257,7 @@ else:
             speedups: _abc.Sequence[_Speedup | _input.Fields] | _input.Array = ...,
             caveats: _abc.Sequence[str] | _input.Array = ...,
             expected_error: float | None = ...,
+            fsdp_error: float | None = ...,
             slow_end: float | None = ...,
             unvalidated: str | None = ...,
         ) -> None: ...

@@ -113,12 +113,16 @@ def test_data_parallel_layouts(name):
         sharding = "optimizer" if method == "zero1" else "none"
         stage = {"hosts": [{"cluster": "hopper"}], "layers": model.layers, "recompute": recompute}
         plan = {"kind": "pipeline", "data": 64, "micro_batch": 1, "sharding": sharding}
-        peak = pl.evaluate(layouts, plan | {"stages": [stage]}).metrics["peak_memory"]
-        # Only the layout has Megatron's buffers for the gradients of a layer and of the output.
+        layout = pl.evaluate(layouts, plan | {"stages": [stage]}).metrics
+        # Only the layout has Megatron's buffers: the gradients of a layer and of the output, and a
+        # 32-bit shard of 16-bit gradients.
         buffers = 2 * sum(layer.unit for layer in instance.view.layers)
-        assert own["memory"] + buffers == pytest.approx(peak, rel=0.01)
+        buffers += ("gradient_bytes" in recipe) * 4 * model.parameters / 64
+        assert own["memory"] + buffers == pytest.approx(layout["peak_memory"], rel=0.01)
+        assert own["optimizer_time"] == pytest.approx(layout["update_time"], rel=0.01)
         assert own["compute_time"] == pytest.approx(other["compute_time"], rel=1e-9)
-        assert own["step_time"] == pytest.approx(other["step_time"], rel=0.002)
+        without_update = other["step_time"] - other["update_time"]
+        assert own["step_time"] - own["optimizer_time"] == pytest.approx(without_update, rel=0.002)
 
 
 @pytest.mark.exhaustive
