@@ -125,7 +125,8 @@ class PlanBatch:
     @property
     def zero_stages(self) -> IntArray:
         """How many of optimizer state, gradients and parameters each plan shards."""
-        return np.sign(self.optimizer) + np.sign(self.gradients) + np.sign(self.parameters)
+        stages: IntArray = np.sign([self.optimizer, self.gradients, self.parameters]).sum(axis=0)
+        return stages
 
     @property
     def states(self) -> tuple[IntArray, IntArray, IntArray, IntArray]:
