@@ -81,6 +81,14 @@ def test_the_embedding_neither_hides_nor_is_hidden(build):
     )
 
 
+def test_a_tied_embedding_computes_but_hides_nothing():
+    """At the peak rate and without much attention, time is in proportion to the parameters."""
+    pool = {"name": "a", "nodes": 1, "gpu": "H100", "calibration": "ideal"}
+    fields = {"cluster": {"pools": [pool]}, "model": "llama-3.2-1b", "job": JOB | {"sequence": 16}}
+    covering = pl.instance("hierarchical_sharding", **fields).training.covering
+    assert covering == pytest.approx(1 - 128_256 * 2048 / 1_235_814_400, rel=0.002)
+
+
 @pytest.mark.parametrize(("framework", "stages"), [("megatron", 2), ("deepspeed", 3), (None, 2)])
 def test_which_stages_use_buckets(framework, stages):
     assert llama(framework=framework).view.bucket_stages == stages
