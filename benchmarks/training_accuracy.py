@@ -25,11 +25,10 @@ from benchmarks._training_fit import (
 from benchmarks._training_ranges import MIXED_RUNS, USER_RUNS, range_table
 from benchmarks.driver import DATA, table
 from planner.models.base.arrays import FloatArray
-from planner.models.costs.pricing import reserved_bytes
+from planner.models.costs.pricing import OUTSIDE_ALLOCATOR, reserved_bytes
 from planner.models.descriptions.shipped import shipped_table
 from planner.models.heterogeneous_training.accuracy import KINDS
 from planner.models.heterogeneous_training.iteration import Iteration
-from planner.models.heterogeneous_training.view import OUTSIDE_ALLOCATOR
 from planner.solvers.heterogeneous_training.calibration import (
     FOLDS,
     Regression,

@@ -28,7 +28,8 @@ from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.transformer import Transformer
 
 OUTSIDE_ALLOCATOR = 1.5 * 2**30
-"""Bytes of a GPU that PyTorch cannot reserve: the driver's, the CUDA context and NCCL's buffers."""
+"""Bytes of a GPU that PyTorch cannot reserve: about 0.5 GiB of the driver (it reports 44.5 GiB of
+a 45 GiB L40S), and an assumed 1 GiB of the CUDA context and NCCL."""
 
 
 def layer_kinds(model: Transformer) -> tuple[int, ...]:

@@ -14,8 +14,8 @@ from planner.models.base.arrays import IntArray
 from planner.models.costs.compute import Device
 from planner.models.costs.layout import Layout, Sharding
 from planner.models.costs.memory import state_bytes
+from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
-from planner.models.costs.setting import constants_of
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import Corrections
 from planner.models.heterogeneous_training.costs.network import Network, Part, Place
@@ -37,9 +37,6 @@ IntOrArray = TypeVar("IntOrArray", int, IntArray)
 _DEFAULT_DEGREES = (1, 2, 4, 8)
 TRAINER_TOKENS = 65_536
 """Tokens up to which Trainer is offered micro-batches of more than 8 samples."""
-OUTSIDE_ALLOCATOR = 1.5 * 2**30
-"""Bytes of a GPU that PyTorch cannot reserve: about 0.5 GiB of the driver (it reports 44.5 GiB of
-a 45 GiB L40S), and an assumed 1 GiB of the CUDA context and NCCL."""
 FEW_CLUSTERS = 4
 """In stored results without `search.mixed_stages`, stages mix only up to this many clusters."""
 
@@ -216,9 +213,7 @@ class View:
         capacity = self.clusters[index].gpu.memory
         limits = {"limits.memory_share": capacity * self.given.limits.memory_share}
         if self.costs.limits_reserved_memory:
-            fit = constants_of(self.constants[index])
-            reservable = capacity - OUTSIDE_ALLOCATOR
-            allocated = (reservable - fit.reserved_size) / (1 + fit.reserved_share)
+            allocated = allocatable_bytes(capacity, self.constants[index])
             # The estimate does not apply to a made-up GPU smaller than the fixed parts.
             if allocated > 0:
                 limits["limits.reserved"] = allocated

@@ -24,7 +24,7 @@ from planner.models.descriptions.expansion import (
     switches_of,
 )
 from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN, Job
-from planner.models.descriptions.shipped import completed, validation_notes
+from planner.models.descriptions.shipped import completed, lacks_bf16, validation_notes
 from planner.models.descriptions.tables import table
 from planner.models.descriptions.tiers import Tiers, tiers_of
 from planner.models.descriptions.transformer import Transformer
@@ -67,6 +67,9 @@ def expand(
                 f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
             )
             recipe = recipe.model_copy(update={"pad": True})  # This form takes any batch.
+        if lacks_bf16(pool.gpu.name) and "flash_attention" not in recipe.model_fields_set:
+            recipe = recipe.model_copy(update={"flash_attention": False})
+            expansion.notes.append(f"FlashAttention is off, because {pool.gpu.name} cannot run it.")
         _add_batch(expansion, pool, model, recipe, given)
         if tiers is not None and has_rings:
             _add_buckets(expansion, tiers, model, recipe)

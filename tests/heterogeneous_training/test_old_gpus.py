@@ -106,3 +106,12 @@ def test_the_advice_of_train_is_for_the_variant_that_won():
     mixed, alone = on("A100-80G:2,V100-32G:1"), on("A100-80G:2")
     assert any("On: flash_attention" in each for each in mixed.assumptions)
     assert [x.step_time for x in mixed.runners_up] == [x.step_time for x in alone.runners_up]
+
+
+def test_sharding_follows_the_gpu_too():
+    def batch(**job):
+        data = question("V100-32G:4", sequence=1024, **job) | {"problem": "hierarchical_sharding"}
+        return pl.load({name: data[name] for name in data.keys() - {"search"}}).training.batch
+
+    assert batch() == batch(flash_attention=False)
+    assert batch().activations > batch(flash_attention=True).activations
