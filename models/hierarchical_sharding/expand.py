@@ -67,9 +67,6 @@ def expand(
                 f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
             )
             recipe = recipe.model_copy(update={"pad": True})  # This form takes any batch.
-        if lacks_bf16(pool.gpu.name) and "flash_attention" not in recipe.model_fields_set:
-            recipe = recipe.model_copy(update={"flash_attention": False})
-            expansion.notes.append(f"FlashAttention is off, because {pool.gpu.name} cannot run it.")
         _add_batch(expansion, pool, model, recipe, given)
         if tiers is not None and has_rings:
             _add_buckets(expansion, tiers, model, recipe)
@@ -247,6 +244,9 @@ def _add_batch(
     sequences = given_at(given, "training.batch.sequences")
     if not isinstance(sequences, int) or not 0 < sequences < 2**31:
         sequences = _sequences(expansion, job, _given_devices(given) or pool.gpus)
+    if lacks_bf16(pool.gpu.name) and "flash_attention" not in job.model_fields_set:
+        job = job.model_copy(update={"flash_attention": False})
+        expansion.notes.append(f"FlashAttention is off, because {pool.gpu.name} cannot run it.")
     step, notes = estimated_step(model, pool, job, sequence, sequences)
     if given_at(given, "training.batch.forward") is not None:
         # These belong to the estimate, not to a measured time.
