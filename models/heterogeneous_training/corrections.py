@@ -3,11 +3,12 @@
 Searches see one memory limit per `Kind`, and one time factor per `Kind` and `Scaling`. Plans that
 ran are exceptions: each has its own ratio, never above that factor, and may exceed the limit.
 They are few, so searches and certificate checks evaluate them one by one (`measured_plans`).
+Fitted speeds of pools apply first, and the factors cover only what these leave unexplained.
 """
 
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -15,6 +16,7 @@ from planner.models.base.instance import digest
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.fields import Limits
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
+from planner.models.heterogeneous_training.machines import Cluster
 from planner.models.heterogeneous_training.measurement_fields import MeasuredOn
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
@@ -27,6 +29,8 @@ MEMORY_BACKOFF = 0.95
 """Plans may need this share of the predicted memory of one that ran out of it."""
 LEAST_COMMON_SHARE = 0.75
 """A failure that was predicted to fill less of the GPU is blamed on its kind."""
+SLOW_LINK = 1.25
+"""If the ratio across pools is this many times that within one, the link is suspected."""
 _ROUNDING = 1e-11
 
 Timed = tuple[float, PipelinePlan]
@@ -39,15 +43,32 @@ class Trial(NamedTuple):
     seconds: float
     on: MeasuredOn
     real_routing: bool
+    slowdown: float = 1.0
+    """The factor that the fitted speeds of the pools put on the predicted time."""
 
     @property
     def ratio(self) -> float:
-        """Measured over predicted time."""
-        return self.seconds / self.on.predicted_time
+        """Measured time over that predicted at the fitted speeds."""
+        return self.seconds / (self.slowdown * self.on.predicted_time)
+
+    def under(self, speeds: Mapping[str, float]) -> "Trial":
+        """Return the trial with the slowdown that the speeds of the pools explain."""
+        if self.on.fitted_time and self.on.speeds == speeds:
+            return self._replace(slowdown=self.on.fitted_time / self.on.predicted_time)
+        # The run was not part of this fit, so its slowest pool is taken to have set the pace.
+        return self._replace(slowdown=1 / min(speeds.get(x, 1) for x in self.plan.clusters))
 
     def is_current(self, predicted: float) -> bool:
         """Return whether no change of the instance has affected the plan's predicted time."""
         return math.isclose(predicted, self.on.predicted_time, rel_tol=_ROUNDING)
+
+
+def at_speeds(clusters: Sequence[Cluster], speeds: Mapping[str, float]) -> tuple[Cluster, ...]:
+    """Return the clusters with their `speed` multiplied by the factor under their name."""
+    return tuple(
+        x.model_copy(update={"speed": x.speed * speeds[x.name]}) if x.name in speeds else x
+        for x in clusters
+    )
 
 
 def system_of(view: "View", index: int) -> str:
@@ -115,6 +136,10 @@ class Scaling:
         """Return the successful trials of a plan."""
         return self.ran.get(_key(self.view, plan), []) if self.ran else []
 
+    def has_run(self, degrees: Degrees) -> bool:
+        """Return whether a plan of a configuration's kind has run."""
+        return Kind.of(self.view, degrees) in self._ratios
+
     def factor(self, degrees: Degrees) -> float:
         """Return the factor on the predicted time of a configuration's untried plans."""
         return self._ratios.get(Kind.of(self.view, degrees), self.median)
@@ -128,6 +153,13 @@ class Corrections:
         self.unused: dict[int, str] = {}
         """Why a measurement does not apply, by its index."""
         trials = self._applicable_trials() if view.given.measurements else []
+        across = [x for x in trials if len(x.plan.clusters & view.index.keys()) > 1]
+        fits = [
+            x.on.speeds for x in across if x.on.speeds and x.on.speeds.keys() <= x.plan.clusters
+        ]
+        self.speeds: Mapping[str, float] = fits[-1] if fits else {}
+        """The factors on the `speed` of the pools that trials have measured, by name."""
+        trials = [trial.under(self.speeds) for trial in trials]
         own = [x for x in trials if x.on.parameters == view.transformer.parameters]
         last = {_key(view, trial.plan): trial for trial in own}
         self.failed = {key: x for key, x in last.items() if math.isinf(x.seconds)}
@@ -178,6 +210,11 @@ class Corrections:
             stage["hosts"][0]["cluster"] = self.view.clusters[0].name
         return PipelinePlan.model_validate(data)
 
+    def pool_speeds(self) -> list[float | None]:
+        """Return the measured over the predicted speed of each cluster, in plans across pools."""
+        relative = (self.speeds.get(cluster.name) for cluster in self.view.clusters)
+        return [speed and speed / self._across.median for speed in relative]
+
     def scaling(self, places: Sequence[Place]) -> Scaling:
         """Return the factors for the plans on a stage placement."""
         used = {part.cluster for place in places for part in place.parts}
@@ -193,6 +230,8 @@ class Corrections:
         """Return the fastest plan that ran, unless the one found beats it by the margin or ran."""
         seconds, plan = found
         scaling = self.scaling(self.view.places(plan))
+        if self.speeds and scaling.has_run(Degrees.of(plan)):
+            return found  # The trials were made in order to divide the layers anew.
         close = [x for x in measured if x[0] <= seconds * (1 + scaling.margin)]
         return found if scaling.trials_of(plan) else min(close, key=lambda x: x[0], default=found)
 

@@ -251,6 +251,9 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
     if iteration.evidence:
         metrics["time_source"] = "measured" if iteration.is_measured else "scaled"
         metrics["time_ratio"] = iteration.ratio
+    if view.corrections.speeds:
+        metrics["pool_speeds"] = view.corrections.pool_speeds()
+        metrics["time_ratio"] = iteration.time / Iteration(view.uncorrected, iteration.plan).time
     if passes := busiest.passes:
         end = stages[0].passes[-1].end
         metrics["stall_time"] = math.fsum(b.start - a.end for a, b in pairwise(passes))

@@ -1,11 +1,13 @@
 """Input schema of a trial run: its plan, its outcome, and what it was measured on."""
 
+from collections.abc import Mapping
 from typing import Annotated
 
 from pydantic import Field
 
 from planner.models.base.quantities import Duration
-from planner.models.base.record import Record, Text
+from planner.models.base.record import Name, Record, Text
+from planner.models.descriptions.hardware import Factor
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
 StepTime = Annotated[Duration, Field(ge=1e-6, le=1e6)]
@@ -28,6 +30,11 @@ class MeasuredOn(Record):
     """The step time without any measurement or margin."""
     predicted_memory: float = Field(gt=0)
     """The allocated share of the fullest GPU."""
+    speeds: Mapping[Name, Factor] = {}
+    """Factors on the `speed` of pools, relative to each other, as `planner measured` has fitted
+    them to the runs. Those of the last run across these pools apply to every plan."""
+    fitted_time: StepTime | None = None
+    """`predicted_time` at these `speeds`. The run's ratio then refers to it."""
 
 
 class Measurement(Record):

@@ -73,6 +73,9 @@ METRICS = {
     ),
     "time_source": Measure(meaning="With `measurements`: `measured`, or `scaled` by other runs."),
     "time_ratio": Measure(meaning="Step time over its prediction without `measurements`."),
+    "pool_speeds": Measure(
+        meaning="Measured over predicted speed of each cluster, where trials have shown it."
+    ),
     "stage_layers": Measure(meaning="Layers of each stage."),
     "stage_clusters": Measure(meaning="Clusters of each stage."),
     "stage_memory": Measure(meaning="Memory per GPU in each stage.", unit=MEMORY),

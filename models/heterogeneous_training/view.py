@@ -17,7 +17,7 @@ from planner.models.costs.memory import state_bytes
 from planner.models.costs.samples import mean_length
 from planner.models.costs.setting import constants_of
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.corrections import Corrections
+from planner.models.heterogeneous_training.corrections import Corrections, at_speeds
 from planner.models.heterogeneous_training.costs.network import Network, Part, Place
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
@@ -98,6 +98,7 @@ class View:
         )
         self.constants = [self.costs.constants(cluster) for cluster in self.clusters]
         self.corrections = Corrections(self)
+        self.clusters = at_speeds(given.clusters, self.corrections.speeds)
         self.memory = [
             min(self.memory_limits(index).values()) for index in range(len(self.clusters))
         ]

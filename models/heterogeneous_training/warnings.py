@@ -85,8 +85,9 @@ def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
 
 def _outliers(view: View) -> Iterator[PlanWarning]:
     for run in view.corrections.timed:
-        if not LOWEST_USUAL_RATIO <= run.ratio <= HIGHEST_USUAL_RATIO:
-            message = f"A step of {run.seconds:g} s is {run.ratio:.2f} times its prediction. "
+        ratio = run.seconds / run.on.predicted_time
+        if not LOWEST_USUAL_RATIO <= ratio <= HIGHEST_USUAL_RATIO:
+            message = f"A step of {run.seconds:g} s is {ratio:.2f} times its prediction. "
             message += "It is used as given: check the time and the job of that run, or repeat it."
             yield PlanWarning(code="measurement-outlier", field="measurements", message=message)
 

@@ -21,6 +21,7 @@ from planner.loading import load_instance
 from planner.loading.words import quote
 from planner.models.base.errors import InputError, refuse
 from planner.results.result import Result
+from planner.solvers.heterogeneous_training.pool_speeds import with_fitted_speeds
 
 LATEST = "measured.result.json"
 """The result in a folder of trials that holds their measurements so far."""
@@ -36,7 +37,8 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
     `source` is a folder of `trials`, whose files `trial-N*.log` are read, or a result. A run is a
     log, a step time or `"oom"`: after its trial's number, as in `"2=13.5 s"`, or alone for the plan
     of a result. Runs replace earlier ones of their plan, but logs that the folder's result has seen
-    are not read again. `arguments` are those of `solve`.
+    are not read again. Runs of one layout with different layer partitions give the speed of each
+    pool (the metric `pool_speeds`). `arguments` are those of `solve`.
     Raises `InputError` for the log of another job or layout, or if nothing was measured.
     """
     folder = Path(source) if isinstance(source, str | Path) and Path(source).is_dir() else None
@@ -73,6 +75,7 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
         instance = load_instance(training_instance(results[0]), overrides=changes)
     except InputError as error:  # The user wrote no such file or field.
         raise InputError(replace(each, file=None, path="") for each in error.findings) from None
+    instance = load_instance(instance, overrides={"measurements": with_fitted_speeds(instance)})
     found = solve(instance, **arguments)
     provenance = found.provenance.model_copy(update={"notes": (*found.provenance.notes, *notes)})
     return found.model_copy(update={"provenance": provenance}).sealed()

@@ -4,7 +4,9 @@ import hashlib
 import json
 import logging
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Any, cast
 
@@ -27,8 +29,10 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.baselines import in_one_cluster
 from planner.solvers.heterogeneous_training.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
+from planner.solvers.heterogeneous_training.pool_speeds import loading_plans
 
 TRIALS = 3
+"""The layouts of one round; the trials that measure the pools come on top."""
 
 log = logging.getLogger(__name__)
 
@@ -42,6 +46,7 @@ def trials(
 ) -> dict[Path, Result]:
     """Write short launches of the best three unmeasured layouts; return each script with its plan.
 
+    A plan across pools also gets one trial for each pool whose speed is not yet measured.
     `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
     trials in the folder keep their numbers. Raises as `export` does.
     """
@@ -55,10 +60,12 @@ def trials(
     except OSError as error:
         raise unwritable(folder, error) from None
     numbers = {each.plan: number for number, each in earlier.items()}
-    seen = {layout_words(instance, run.plan) for run in instance.measurements}
+    seen = {trial_words(instance, run.plan) for run in instance.measurements}
     written: dict[Path, Result] = {}
-    for plan in _layouts(found, instance):
-        if (layout := layout_words(instance, plan)) in seen:
+    loading = list(loading_plans(instance, cast("PipelinePlan", found.plan)))
+    layouts = _layouts(found, instance)
+    for plan in chain([next(layouts)], loading, layouts):
+        if (layout := trial_words(instance, plan)) in seen:
             continue
         number = numbers.get(plan, max(numbers.values(), default=0) + 1)
         script, trial = folder / f"trial-{number}.sh", evaluate(instance, plan)
@@ -72,10 +79,19 @@ def trials(
         trial.save(script.with_suffix(".json"))
         seen.add(layout)
         numbers[plan], written[script] = number, trial
-        if len(written) == TRIALS:
+        if sum(x.plan == found.plan or x.plan not in loading for x in written.values()) == TRIALS:
             return written
     log.warning("No further untried layout was found within the instance's `search`.")
     return written
+
+
+def trial_words(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
+    """Return the layout of a plan in one line, and across pools the layers in each."""
+    layers: Counter[str] = Counter()
+    for stage in plan.stages:
+        layers["+".join(host.cluster for host in stage.hosts)] += stage.layers
+    shares = " and ".join(f"{count} on {pool}" for pool, count in sorted(layers.items()))
+    return layout_words(instance, plan) + f", layers {shares}" * (len(layers) > 1)
 
 
 def measurable_instance(result: Result) -> HeterogeneousTraining:
