@@ -1,8 +1,9 @@
 """Corrections of the predicted time and of the memory limit from an instance's `measurements`.
 
 Searches see one memory limit per `Kind`, and one time factor per `Kind` and `Scaling`. Plans that
-ran are exceptions: each has its own ratio, never above that factor, and may exceed the limit.
-They are few, so searches and certificate checks evaluate them one by one (`measured_plans`).
+ran are exceptions: each has its own ratio, and may exceed the limit. They are few, so searches and
+certificate checks evaluate them one by one (`measured_plans`). The factor never prices one of them
+below the fastest, which would leave a gap in the proof.
 Fitted speeds of pools apply first, and the factors cover only what these leave unexplained.
 """
 
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 
 NOISE = 0.03
 """The least spread that is assumed between the ratios of runs."""
+LARGEST_NOISE = 2 * NOISE
+"""A run that is further from the others shows an error of the prediction."""
 MEMORY_BACKOFF = 0.95
 """Plans may need this share of the predicted memory of one that ran out of it."""
 LEAST_COMMON_SHARE = 0.75
@@ -71,6 +74,15 @@ def at_speeds(clusters: Sequence[Cluster], speeds: Mapping[str, float]) -> tuple
     )
 
 
+def _last_speeds(view: "View", trials: list[Trial]) -> Mapping[str, float]:
+    """Return the speeds of the last run that used all the pools that they name."""
+    for trial in reversed(trials):
+        pools = trial.plan.clusters & view.index.keys()
+        if len(pools) > 1 and trial.on.speeds and trial.on.speeds.keys() <= pools:
+            return trial.on.speeds
+    return {}
+
+
 def system_of(view: "View", index: int) -> str:
     """Return the entry of `MeasuredOn.systems` for a cluster."""
     gpu = view.clusters[index].gpu
@@ -100,7 +112,7 @@ def _key(view: "View", plan: PipelinePlan) -> Hashable:
 class Scaling:
     """The time factors from the successful runs inside one cluster, or across several."""
 
-    def __init__(self, view: "View", trials: list[Trial]) -> None:
+    def __init__(self, view: "View", trials: list[Trial], *, is_fitted: bool = False) -> None:
         self.view = view
         by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
@@ -120,7 +132,22 @@ class Scaling:
         ratios = [trial.ratio for trial in self.sample] or [1.0]
         spread = max(max(ratios) / min(ratios) - 1, NOISE)
         self.margin = min(spread, view.search.untried_margin) if rivals else 0.0
+        if is_fitted and rivals:
+            self._remove_noise(rivals)
         self.least_factor = min([self.median, *self._ratios.values()])
+
+    def _remove_noise(self, trials: list[Trial]) -> None:
+        """Give the median to each kind that the speeds explain, or noise would choose among them.
+
+        The factor stays high enough that no plan that ran is priced below the fastest of them.
+        """
+        fastest, least = min(x.seconds for x in trials), defaultdict[Kind, float](float)
+        for trial in trials:
+            kind = Kind.of(self.view, Degrees.of(trial.plan))
+            least[kind] = max(least[kind], trial.ratio * fastest / trial.seconds, self.median)
+        for kind, factor in least.items():
+            if abs(math.log(self._ratios[kind] / self.median)) < LARGEST_NOISE:
+                self._ratios[kind] = factor
 
     def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
         return [trial for trial in trials if trial.on.gpus == self.view.gpus]
@@ -153,11 +180,7 @@ class Corrections:
         self.unused: dict[int, str] = {}
         """Why a measurement does not apply, by its index."""
         trials = self._applicable_trials() if view.given.measurements else []
-        across = [x for x in trials if len(x.plan.clusters & view.index.keys()) > 1]
-        fits = [
-            x.on.speeds for x in across if x.on.speeds and x.on.speeds.keys() <= x.plan.clusters
-        ]
-        self.speeds: Mapping[str, float] = fits[-1] if fits else {}
+        self.speeds = _last_speeds(view, trials)
         """The factors on the `speed` of the pools that trials have measured, by name."""
         trials = [trial.under(self.speeds) for trial in trials]
         own = [x for x in trials if x.on.parameters == view.transformer.parameters]
@@ -172,7 +195,8 @@ class Corrections:
             x for x in trials if math.isfinite(x.seconds) and _key(view, x.plan) not in self.failed
         ]
         inside = [x for x in self.timed if len(x.plan.clusters) == 1]
-        self._across = Scaling(view, [x for x in self.timed if len(x.plan.clusters) > 1] or inside)
+        across = [x for x in self.timed if len(x.plan.clusters) > 1]
+        self._across = Scaling(view, across or inside, is_fitted=bool(self.speeds))
         self._alone = [
             Scaling(view, [x for x in inside if system_of(view, index) in x.on.systems])
             for index in range(len(view.clusters))

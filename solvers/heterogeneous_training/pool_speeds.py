@@ -15,8 +15,8 @@ import numpy as np
 from scipy.optimize import least_squares
 
 from planner.models.base.arrays import FloatArray
-from planner.models.costs.uncertainty import SLOWEST_UNVALIDATED
-from planner.models.heterogeneous_training.corrections import NOISE, SLOW_LINK, at_speeds
+from planner.models.costs.uncertainty import SLOWEST_UNTUNED
+from planner.models.heterogeneous_training.corrections import LARGEST_NOISE, NOISE, SLOW_LINK, at_speeds
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -32,8 +32,6 @@ OVERLOAD = 1.45
 """A pool's trial is the best plan if the other pools were this much slower than predicted."""
 LAYOUT_ERROR, SPEED_SPREAD = 0.05, 0.5
 """Assumed standard deviations of the logarithm of a layout's error, and of a pool's speed."""
-LARGEST_MISFIT = 2 * NOISE
-"""If a run is this far from the others of its layout, the speeds do not explain the times."""
 PROBE, LEAST_RESPONSE = 1.1, 1.04
 """A pool's speed is known if raising it by the first factor speeds up a run by the second."""
 
@@ -111,9 +109,9 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> dict[str, float]:
     fit = least_squares(residuals, start, bounds=(0.1, 10), diff_step=0.01, xtol=2e-3, max_nfev=12)
     speeds = fit.x / fit.x.max()
     ratios = log_ratios(speeds)
-    inside = np.exp(np.median(ratios[~is_across])) if not is_across.all() else SLOWEST_UNVALIDATED
+    inside = np.exp(np.median(ratios[~is_across])) if not is_across.all() else SLOWEST_UNTUNED
     has_slow_link = np.exp(np.median(ratios[is_across])) > SLOW_LINK * inside
-    if has_slow_link or NOISE * np.abs(fit.fun[: len(plans)]).max() > LARGEST_MISFIT:
+    if has_slow_link or NOISE * np.abs(fit.fun[: len(plans)]).max() > LARGEST_NOISE:
         return {}
     probes = np.where(np.eye(len(pools)), PROBE * speeds, speeds)
     is_known = np.exp([(log_ratios(probe) - ratios).max() for probe in probes]) >= LEAST_RESPONSE

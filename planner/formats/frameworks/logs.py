@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import pairwise
-from statistics import median
+from statistics import median, median_low
 
 from planner.formats.source import Source
 from planner.loading.documents.text import TextError, decode
@@ -18,8 +18,11 @@ TORCHTITAN_STEP = re.compile(r"step:\s*(\d+)\s.{,200}?tps:\s*([1-9][\d,]*)\s+\S*
 _TRAINER_STEP = re.compile(
     r"'num_input_tokens_seen': '?(\d+)'?, 'train_runtime': '?(\d+\.?\d*)[',]"
 )
-_BAR = re.compile(r"(?m)(?:^|\r|[\d\]]:) *\d+%\|[^|\n]*\| *(\d+)/(\d+) \[(?:(\d+):)?(\d+):(\d+)<")
-"""Trainer's progress bar; those for loading and tokenising have a title."""
+_BAR = re.compile(
+    r"(?m)(?:^|\r|[\d\]]:) *(?:[Tt]rain(?:ing)?: *)?"
+    r"\d+%\|[^|\n]*\| *(\d+)/(\d+) \[(?:(\d+):)?(\d+):(\d+)<"
+)
+"""Trainer's progress bar; those for loading and tokenising have other titles."""
 _OUT_OF_MEMORY = re.compile(
     r"Error: (CUDA|HIP) out of memory|(CUDA|HIP) out of memory\. Tried|_STATUS_ALLOC_FAILED"
     r"|(CUDA|HIP)(\]|( driver)? [Ee]rror): out of memory|cuda runtime error \(2\)"
@@ -40,6 +43,8 @@ _HEAD_LINES = 10_000
 """Lines of a long log that are all kept, since they may hold its command."""
 _SHORTEST_BAR = 20
 """Seconds that a progress bar must span, since it shows no fractions."""
+_PAUSE_FACTOR, _PAUSE_SECONDS = 1.25, 2
+"""Steps that exceed their usual time by this factor and these seconds include a pause."""
 
 
 class Log(Source):
@@ -111,15 +116,23 @@ def step_times(text: str, batch: int, sequence: int, gpus: int) -> dict[str, flo
 
 
 def _bar_time(text: str) -> float | None:
-    """Return the mean step time over the later half of the progress bar that ran longest."""
+    """Return the mean step time over the later half of the progress bar that ran longest.
+
+    Intervals with a pause, as for a checkpoint or an evaluation, are left out. The median of the
+    intervals finds them, but is itself too coarse, since the bar shows only whole seconds.
+    """
     bars: dict[str, dict[int, int]] = {}
     for step, total, hours, minutes, seconds in _BAR.findall(text):
         elapsed = 3600 * int(hours or 0) + 60 * int(minutes) + int(seconds)
         bars.setdefault(total, {}).setdefault(int(step), elapsed)  # It is redrawn after saving.
     clock = max(bars.values(), key=lambda bar: max(bar.values()), default={0: 0})
-    middle, last = sorted(clock)[len(clock) // 2], max(clock)
-    span = clock[last] - clock[middle]
-    return span / (last - middle) if span >= _SHORTEST_BAR and last >= _steps_needed(text) else None
+    intervals = [(b - a, clock[b] - clock[a]) for a, b in pairwise(sorted(clock))]
+    if not (later := intervals[len(clock) // 2 :]) or max(clock) < _steps_needed(text):
+        return None
+    slowest = _PAUSE_FACTOR * median_low(seconds / steps for steps, seconds in later)
+    kept = [(steps, time) for steps, time in later if time <= steps * slowest + _PAUSE_SECONDS]
+    span = sum(time for _, time in kept)
+    return span / sum(steps for steps, _ in kept) if span >= _SHORTEST_BAR else None
 
 
 def after_out_of_memory(text: str) -> str | None:
