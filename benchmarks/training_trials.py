@@ -5,6 +5,11 @@ are the layouts predicted fastest, one of each `Kind`. Their times become `measu
 evaluator prices all layouts again. The loss is the chosen layout's measured time over the best.
 The constants were fitted to many of these runs, which favours the column without trials.
 The runs are read from `PLANNER_DATA`.
+
+The last table is simulated: random mixed clusters whose pools are each 1 to 1.45 times slower than
+described, with 2 % noise on each trial. A slow link carries 25 to 200 Gbit/s and is not described.
+The loss is against the planner's own plan for the real cluster. The clusters differ from their
+description in nothing else, so this is a best case.
 """
 
 import json
@@ -16,6 +21,7 @@ from typing import NamedTuple, cast
 import numpy as np
 
 import planner as pl
+from benchmarks._simulated_pools import drawn, losses_of
 from benchmarks.driver import DATA, table
 from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.heterogeneous_training.training_runs import FORMAT
@@ -31,6 +37,12 @@ TABLES = DATA / "training_runs/sweep.csv", DATA / "training_runs/runs.csv"
 MIXED = DATA / "mixed_runs/runs.jsonl"
 VTRAIN = sorted(DATA.glob("heterogeneous_training/vtrain/measured_*_calibration.csv"))
 TRIALS = 3
+SIMULATED = {
+    "two pools": (12, 2, False),
+    "three pools": (6, 3, False),
+    "two pools and a slow link": (8, 2, True),
+}
+"""The number of clusters, their pools, and whether the link between these is slow."""
 
 Sweep = list[Measurement]
 
@@ -125,6 +137,18 @@ def _losses_of_vtrain() -> list[list[str]]:
     ]
 
 
+def _simulated_table(*, quick: bool) -> str:
+    """Return the losses on simulated mixed clusters, before and after one round of trials."""
+    rows = []
+    for name, (count, pools, has_slow_link) in SIMULATED.items():
+        seeds = range(1 if quick else count)
+        found = np.array([losses_of(drawn(x, pools, has_slow_link=has_slow_link)) for x in seeds])
+        shares = (f"{x:.1%}" for column in found.T for x in (column.mean(), column.max()))
+        rows.append([name, str(len(seeds)), *shares])
+    columns = "no trial: mean", "worst", "one round of trials: mean", "worst"
+    return table(("loss on simulated clusters", "clusters", *columns), rows)
+
+
 def report(*, quick: bool, repeats: int) -> str:
     """Return the loss in each sweep, and the error of the scaled times."""
     del repeats  # Nothing is timed.
@@ -153,4 +177,5 @@ def report(*, quick: bool, repeats: int) -> str:
     pairs = (pair for job in all_jobs for pair in permutations(job, 2))
     repeated = [a.seconds / b.seconds - 1 for a, b in pairs if a.plan == b.plan]
     note = f"{len(repeated) // 2} pairs of runs of one plan differ by at most {max(repeated):.1%}."
-    return f"{table(header, rows)}\n\n{table(columns, ranges)}\n\n{note}"
+    parts = table(header, rows), table(columns, ranges), note, _simulated_table(quick=quick)
+    return "\n\n".join(parts)

@@ -141,7 +141,8 @@ class Scaling:
 
         The factor stays high enough that no plan that ran is priced below the fastest of them.
         """
-        fastest, least = min(x.seconds for x in trials), defaultdict[Kind, float](float)
+        fastest = min(median(x.seconds for x in self.trials_of(each.plan)) for each in trials)
+        least: dict[Kind, float] = defaultdict(float)
         for trial in trials:
             kind = Kind.of(self.view, Degrees.of(trial.plan))
             least[kind] = max(least[kind], trial.ratio * fastest / trial.seconds, self.median)
@@ -238,6 +239,12 @@ class Corrections:
         """Return the measured over the predicted speed of each cluster, in plans across pools."""
         relative = (self.speeds.get(cluster.name) for cluster in self.view.clusters)
         return [speed and speed / self._across.median for speed in relative]
+
+    def link_slowdown(self) -> float | None:
+        """Return the median ratio across pools over that within one; `None` without both."""
+        across = [x.ratio for x in self.timed if len(x.plan.clusters) > 1]
+        inside = [x.ratio for x in self.timed if len(x.plan.clusters) == 1]
+        return median(across) / median(inside) if across and inside else None
 
     def scaling(self, places: Sequence[Place]) -> Scaling:
         """Return the factors for the plans on a stage placement."""

@@ -8,6 +8,7 @@ from planner.models.base.readable import readable
 from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.descriptions.hf_modules import family_of
 from planner.models.descriptions.shipped import FITTED, SHIPPED
+from planner.models.heterogeneous_training.corrections import SLOW_LINK
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import Gpu
@@ -28,6 +29,11 @@ WARNINGS = {
         "A measured step time is far from its prediction.",
         "a run that took four times as long",
         "Check the time and the job of the run, or repeat it.",
+    ),
+    "slow-across-pools": (
+        "Runs across pools are much slower, relative to their predictions, than runs within one.",
+        "a link between two rooms that carries a tenth of its described rate",
+        "Measure the link between the pools, and give its rate as `trunk` in `links`.",
     ),
     "tied-embedding-uncounted": (
         "The exchange of a tied embedding is not counted, and exceeds 1 % of the iteration.",
@@ -90,6 +96,11 @@ def _outliers(view: View) -> Iterator[PlanWarning]:
             message = f"A step of {run.seconds:g} s is {ratio:.2f} times its prediction. "
             message += "It is used as given: check the time and the job of that run, or repeat it."
             yield PlanWarning(code="measurement-outlier", field="measurements", message=message)
+    if (slowdown := view.corrections.link_slowdown()) and slowdown > SLOW_LINK:
+        message = f"Relative to their predictions, the runs across pools took {slowdown:.2f} times "
+        message += "as long as those within one. The link between the pools may be slower than "
+        message += "described, or else another pool."
+        yield PlanWarning(code="slow-across-pools", field="links", message=message)
 
 
 def _modified_software(iteration: Iteration) -> Iterator[PlanWarning]:

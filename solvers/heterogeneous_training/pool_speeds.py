@@ -16,7 +16,12 @@ from scipy.optimize import least_squares
 
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
-from planner.models.heterogeneous_training.corrections import LARGEST_NOISE, NOISE, SLOW_LINK, at_speeds
+from planner.models.heterogeneous_training.corrections import (
+    LARGEST_NOISE,
+    NOISE,
+    SLOW_LINK,
+    at_speeds,
+)
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -72,7 +77,7 @@ def with_fitted_speeds(instance: HeterogeneousTraining) -> list[dict[str, Any]]:
     speeds = _fitted_speeds(view, list(layouts.values()))
     fitted, runs = _view_at(view, speeds), list(instance.measurements)
     for index, run in enumerate(runs):
-        if (on := run.measured_on) and on in current:
+        if run.step_time and (on := run.measured_on) and on in current:
             seconds = Iteration(fitted, run.plan).time if speeds else None
             on = on.model_copy(update={"speeds": speeds, "fitted_time": seconds})
             runs[index] = run.model_copy(update={"measured_on": on})

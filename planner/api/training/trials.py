@@ -4,7 +4,6 @@ import hashlib
 import json
 import logging
 import re
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
@@ -15,6 +14,7 @@ from planner.api.sources import ResultSource, result_of
 from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.diagnosis_text import layout_words
 from planner.api.training.summary.key_metrics import summarised_instance
+from planner.api.training.summary.words import partition_words
 from planner.formats.applicable import without_logging
 from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
@@ -62,9 +62,9 @@ def trials(
     numbers = {each.plan: number for number, each in earlier.items()}
     seen = {trial_words(instance, run.plan) for run in instance.measurements}
     written: dict[Path, Result] = {}
-    loading = list(loading_plans(instance, cast("PipelinePlan", found.plan)))
-    layouts = _layouts(found, instance)
-    for plan in chain([next(layouts)], loading, layouts):
+    own = cast("PipelinePlan", found.plan)
+    loading = [plan for plan in loading_plans(instance, own) if plan != own]
+    for plan in chain([own], loading, _layouts(found, instance)):
         if (layout := trial_words(instance, plan)) in seen:
             continue
         number = numbers.get(plan, max(numbers.values(), default=0) + 1)
@@ -73,25 +73,21 @@ def trials(
             with without_logging():  # The notes of the exports are about full runs.
                 write_trial(trial, instance, script, identity(trial, plan), options, slurm=slurm)
         except CapabilityError:
-            if plan == found.plan:
+            if plan == own:
                 raise
             continue
         trial.save(script.with_suffix(".json"))
         seen.add(layout)
         numbers[plan], written[script] = number, trial
-        if sum(x.plan == found.plan or x.plan not in loading for x in written.values()) == TRIALS:
+        if sum(each.plan not in loading for each in written.values()) == TRIALS:
             return written
     log.warning("No further untried layout was found within the instance's `search`.")
     return written
 
 
-def trial_words(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
+def trial_words(instance: HeterogeneousTraining, plan: object) -> str:
     """Return the layout of a plan in one line, and across pools the layers in each."""
-    layers: Counter[str] = Counter()
-    for stage in plan.stages:
-        layers["+".join(host.cluster for host in stage.hosts)] += stage.layers
-    shares = " and ".join(f"{count} on {pool}" for pool, count in sorted(layers.items()))
-    return layout_words(instance, plan) + f", layers {shares}" * (len(layers) > 1)
+    return layout_words(instance, plan) + partition_words(cast("PipelinePlan", plan))
 
 
 def measurable_instance(result: Result) -> HeterogeneousTraining:

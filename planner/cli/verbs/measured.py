@@ -2,7 +2,7 @@
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -39,8 +39,8 @@ def command(*, source: Path, runs: tuple[str, ...], **options: Any) -> int:
 
 
 def _show(result: "Result", source: Path) -> None:
-    from planner.api.training.diagnosis_text import layout_words, training_instance
-    from planner.api.training.trials import stored_trials
+    from planner.api.training.diagnosis_text import training_instance
+    from planner.api.training.trials import stored_trials, trial_words
     from planner.cli import result_view
 
     instance, rows = training_instance(result), []
@@ -49,8 +49,13 @@ def _show(result: "Result", source: Path) -> None:
         assert run.measured_on is not None
         time, predicted = run.step_time, run.measured_on.predicted_time
         outcome = (f"{time:.3g} s", f"{time / predicted:.2f}") if time else ("out of memory", "")
-        layout = layout_words(instance, run.plan) + " (chosen)" * (run.plan == result.plan)
+        layout = trial_words(instance, run.plan) + " (chosen)" * (run.plan == result.plan)
         rows.append((str(numbers.get(run.plan, "-")), f"{predicted:.3g} s", *outcome, layout))
     show.table(["trial", "predicted", "measured", "ratio", "layout"], rows, right=[0, 1, 2, 3])
     show.line()
+    if speeds := cast("list[float | None]", result.metrics.get("pool_speeds")):
+        shown = (f"{speed:.2f}" if speed else "unknown: no trial waited for it" for speed in speeds)
+        pools = [(pool.name, speed) for pool, speed in zip(instance.clusters, shown, strict=True)]
+        show.table(["pool", "measured / predicted speed"], pools)
+        show.line()
     result_view.result(result)

@@ -28,10 +28,12 @@ def command(
 ) -> None:
     """Write short trial launches of the best three training layouts.
 
-    Layouts that were already measured are left out. `planner measured` reads the logs.
+    A plan across pools gets a further trial for each pool, which measures its speed. Layouts that
+    were already measured are left out. `planner measured` reads the logs.
     """
     import planner as pl
-    from planner.api.training.diagnosis_text import layout_words, training_instance
+    from planner.api.training.diagnosis_text import training_instance
+    from planner.api.training.trials import trial_words
     from planner.models.heterogeneous_training.measured_plans import measured_on
 
     with noticed(results=[result]):
@@ -45,7 +47,7 @@ def command(
     for script, trial in written.items():
         predicted = measured_on(instance.view, cast("Any", trial.plan)).predicted_time
         times = f"{predicted:.3g} s", f"{trial.value:.3g} s"
-        rows.append((script.stem, *times[: len(columns)], layout_words(instance, trial.plan)))
+        rows.append((script.stem, *times[: len(columns)], trial_words(instance, trial.plan)))
     show.table(["trial", *columns, "layout"], rows, right=[1, len(columns)])
     place = _PLACES.get(instance.launch_format, "your working directory")
     nodes = "" if slurm else " on each node in use, one trial at a time"

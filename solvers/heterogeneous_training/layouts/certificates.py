@@ -94,6 +94,7 @@ class _Exhaustion:
                 self.exhausted.add(degrees)
                 if faster:
                     search.record(faster)
+                    value = min(value, faster.time)  # If it ran, the search has its measured time.
         return float(min(value, search.target))
 
     def _cutoff(self) -> float:

@@ -51,6 +51,10 @@ def _without_published_runs(instance: HeterogeneousTraining) -> Iterator[str]:
 
 def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
     known = instance.view.corrections
+    if known.speeds:
+        speeds = zip(instance.clusters, known.pool_speeds(), strict=True)
+        listed = (f"{pool.name} {f'{x:.2f}' if x else 'unknown'}" for pool, x in speeds)
+        yield f"The layers are divided by measured over predicted speed: {', '.join(listed)}."
     if known.timed:
         pools = " Runs across pools do not scale a plan within one." * (len(instance.clusters) > 1)
         yield (

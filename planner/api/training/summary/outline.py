@@ -24,6 +24,7 @@ from planner.api.training.summary.words import (
     layout_words,
     method_words,
     model_words,
+    partition_words,
     tokens_per_second,
 )
 from planner.loading.changes.written import for_result
@@ -154,7 +155,8 @@ def _ranking(summary: TrainingSummary, instance: HeterogeneousTraining) -> Secti
         gain = "" if each == plan else f"{100 * (ratio - 1):+z.1f} %"
         iteration = Iteration(view, each, simulate=False)
         peak = max(stage.memory for stage in iteration.stages)
-        layout = layout_words(view, each) + " (measured)" * iteration.is_measured
+        layout = layout_words(view, each) + partition_words(each) * bool(view.given.measurements)
+        layout += " (measured)" * iteration.is_measured
         rows.append((labels.get(each, "runner-up"), rate, gain, f"{peak / GIB:.1f}", layout))
     rows += [("failed", "", "", "", f"{layout_words(view, x)} (out of memory)") for x in failed]
     note = ""

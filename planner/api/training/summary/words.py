@@ -1,5 +1,6 @@
 """Phrases for training jobs, layouts and predicted values, in the terms of their frameworks."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import cast
@@ -132,6 +133,15 @@ def layout_words(view: View, plan: PipelinePlan) -> str:
         words += ["chunked loss"] * ((plan.loss_chunks or 1) > 1)
     gpus = sum(stage.tensor for stage in plan.stages) * plan.data * plan.context
     return ", ".join(words + [f"on {gpus:,} of the GPUs"] * (gpus < view.gpus))
+
+
+def partition_words(plan: PipelinePlan) -> str:
+    """Return the layers in each pool, to follow a layout; nothing for a plan within one pool."""
+    layers: Counter[str] = Counter()
+    for stage in plan.stages:
+        layers["+".join(host.cluster for host in stage.hosts)] += stage.layers
+    shares = ", ".join(f"{count} on {pool}" for pool, count in sorted(layers.items()))
+    return f"; layers: {shares}" * (len(layers) > 1)
 
 
 def degree_words(plan: PipelinePlan, *, has_experts: bool, is_short: bool = False) -> str:
