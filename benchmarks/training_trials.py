@@ -37,10 +37,12 @@ TABLES = DATA / "training_runs/sweep.csv", DATA / "training_runs/runs.csv"
 MIXED = DATA / "mixed_runs/runs.jsonl"
 VTRAIN = sorted(DATA.glob("heterogeneous_training/vtrain/measured_*_calibration.csv"))
 TRIALS = 3
+FIRST_SEED = 100
+"""Lower seeds were used in designing the trials."""
 SIMULATED = {
     "two pools": (12, 2, False),
     "three pools": (6, 3, False),
-    "two pools and a slow link": (8, 2, True),
+    "two pools and a slow link": (6, 2, True),
 }
 """The number of clusters, their pools, and whether the link between these is slow."""
 
@@ -141,7 +143,7 @@ def _simulated_table(*, quick: bool) -> str:
     """Return the losses on simulated mixed clusters, before and after one round of trials."""
     rows = []
     for name, (count, pools, has_slow_link) in SIMULATED.items():
-        seeds = range(1 if quick else count)
+        seeds = range(FIRST_SEED, FIRST_SEED + (1 if quick else count))
         found = np.array([losses_of(drawn(x, pools, has_slow_link=has_slow_link)) for x in seeds])
         shares = (f"{x:.1%}" for column in found.T for x in (column.mean(), column.max()))
         rows.append([name, str(len(seeds)), *shares])

@@ -74,13 +74,13 @@ def at_speeds(clusters: Sequence[Cluster], speeds: Mapping[str, float]) -> tuple
     )
 
 
-def _last_speeds(view: "View", trials: list[Trial]) -> Mapping[str, float]:
-    """Return the speeds of the last run that used all the pools that they name."""
+def _last_fit(view: "View", trials: list[Trial]) -> MeasuredOn | None:
+    """Return the record of the last run that has speeds, and used all the pools that they name."""
     for trial in reversed(trials):
         pools = trial.plan.clusters & view.index.keys()
         if len(pools) > 1 and trial.on.speeds and trial.on.speeds.keys() <= pools:
-            return trial.on.speeds
-    return {}
+            return trial.on
+    return None
 
 
 def system_of(view: "View", index: int) -> str:
@@ -181,8 +181,10 @@ class Corrections:
         self.unused: dict[int, str] = {}
         """Why a measurement does not apply, by its index."""
         trials = self._applicable_trials() if view.given.measurements else []
-        self.speeds = _last_speeds(view, trials)
-        """The factors on the `speed` of the pools that trials have measured, by name."""
+        fit = _last_fit(view, trials)
+        self.speeds = fit.speeds if fit else {}
+        """The fitted factors on the `speed` of the pools, by name."""
+        self.known_speeds = {x: self.speeds[x] for x in self.speeds if fit and x not in fit.unknown}
         trials = [trial.under(self.speeds) for trial in trials]
         own = [x for x in trials if x.on.parameters == view.transformer.parameters]
         last = {_key(view, trial.plan): trial for trial in own}
@@ -237,7 +239,7 @@ class Corrections:
 
     def pool_speeds(self) -> list[float | None]:
         """Return the measured over the predicted speed of each cluster, in plans across pools."""
-        relative = (self.speeds.get(cluster.name) for cluster in self.view.clusters)
+        relative = (self.known_speeds.get(cluster.name) for cluster in self.view.clusters)
         return [speed and speed / self._across.median for speed in relative]
 
     def link_slowdown(self) -> float | None:

@@ -33,6 +33,9 @@ class MeasuredOn(Record):
     speeds: Mapping[Name, Factor] = {}
     """Factors on the `speed` of pools, relative to each other, as `planner measured` has fitted
     them to the runs. Those of the last run across these pools apply to every plan."""
+    unknown: tuple[Name, ...] = ()
+    """The pools for which no run waited. Their `speeds` are as low as the runs allow, down to that
+    of the slowest pool."""
     fitted_time: StepTime | None = None
     """`predicted_time` at these `speeds`. The run's ratio then refers to it."""
 

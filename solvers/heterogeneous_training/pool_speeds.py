@@ -49,7 +49,7 @@ def loading_plans(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterat
     if len(plan.clusters) < 2:
         return
     failures = tuple(run for run in instance.measurements if run.out_of_memory)
-    for pool in sorted(plan.clusters - instance.view.corrections.speeds.keys()):
+    for pool in sorted(plan.clusters - instance.view.corrections.known_speeds.keys()):
         others = dict.fromkeys(plan.clusters - {pool}, 1 / OVERLOAD)
         clusters = at_speeds(instance.view.clusters, others)
         supposed = varied(instance, clusters=clusters, measurements=failures)
@@ -74,12 +74,14 @@ def with_fitted_speeds(instance: HeterogeneousTraining) -> list[dict[str, Any]]:
         if trial.is_current(evaluate(probe, plan).objective.value or 0):
             current.append(trial.on)
             layouts[Degrees.of(plan), frozenset(plan.clusters)][plan].append(trial.seconds)
-    speeds = _fitted_speeds(view, list(layouts.values()))
+    speeds, unknown = _fitted_speeds(view, list(layouts.values()))
     fitted, runs = _view_at(view, speeds), list(instance.measurements)
     for index, run in enumerate(runs):
         if run.step_time and (on := run.measured_on) and on in current:
             seconds = Iteration(fitted, run.plan).time if speeds else None
-            on = on.model_copy(update={"speeds": speeds, "fitted_time": seconds})
+            on = on.model_copy(
+                update={"speeds": speeds, "unknown": unknown, "fitted_time": seconds}
+            )
             runs[index] = run.model_copy(update={"measured_on": on})
     return [run.model_dump(mode="json") for run in runs]
 
@@ -88,13 +90,13 @@ def _view_at(view: View, speeds: Mapping[str, float]) -> View:
     return view.with_fields(clusters=at_speeds(view.clusters, speeds))
 
 
-def _fitted_speeds(view: View, layouts: list[Timings]) -> dict[str, float]:
-    """Return the speeds that the runs identify, relative to the fastest or to the other pools."""
+def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float], tuple[str, ...]]:
+    """Return the speeds relative to the fastest, and the pools for which no run waited."""
     plans = [plan for runs in layouts for plan in runs]
     layout_of = np.array([number for number, runs in enumerate(layouts) for _ in runs], int)
     is_across, sizes = np.array([len(x.clusters) > 1 for x in plans], bool), np.bincount(layout_of)
     if not (is_across & (sizes[layout_of] > 1)).any():
-        return {}  # The errors of the layouts cannot be told from the speeds.
+        return {}, ()  # The errors of the layouts cannot be told from the speeds.
     pools = sorted({pool for plan in plans if len(plan.clusters) > 1 for pool in plan.clusters})
     measured = np.array([median(times) for runs in layouts for times in runs.values()])
 
@@ -108,7 +110,8 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> dict[str, float]:
         within = (ratios - means[layout_of]) / NOISE
         between = (means - np.median(ratios[is_across])) / LAYOUT_ERROR
         robust = np.sign(between) * np.sqrt(np.log1p(between**2))
-        return np.concatenate([within, robust, np.log(speeds) / SPEED_SPREAD])
+        prior = np.log(speeds / speeds.min()) / SPEED_SPREAD  # Only evidence makes a pool faster.
+        return np.concatenate([within, robust, prior, [np.log(speeds).mean()]])
 
     start = np.ones(len(pools))
     fit = least_squares(residuals, start, bounds=(0.1, 10), diff_step=0.01, xtol=2e-3, max_nfev=12)
@@ -117,8 +120,8 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> dict[str, float]:
     inside = np.exp(np.median(ratios[~is_across])) if not is_across.all() else SLOWEST_UNTUNED
     has_slow_link = np.exp(np.median(ratios[is_across])) > SLOW_LINK * inside
     if has_slow_link or NOISE * np.abs(fit.fun[: len(plans)]).max() > LARGEST_NOISE:
-        return {}
+        return {}, ()
     probes = np.where(np.eye(len(pools)), PROBE * speeds, speeds)
     is_known = np.exp([(log_ratios(probe) - ratios).max() for probe in probes]) >= LEAST_RESPONSE
-    reference = 1.0 if is_known.all() else speeds[~is_known].max()
-    return {pools[at]: round(float(speeds[at] / reference), 3) for at in np.flatnonzero(is_known)}
+    unknown = tuple(pools[at] for at in np.flatnonzero(~is_known))
+    return dict(zip(pools, speeds.round(3).tolist(), strict=True)), unknown

@@ -44,6 +44,8 @@ def test_both_proofs_against_all_placements(make, seed):
     distinct, nodes = split == "by_rank" or not may_repeat, 2 - gpus % 2
     is_grouped &= nodes == 2 and (slots <= experts // 2 or not distinct)
     speeds = rng.choice([0.8, 1.0, 1.2] if has_speeds else [1.0], gpus).tolist()
+    if seed == 0:  # The default case has unequal speeds.
+        speeds = np.linspace(0.6, 1.4, gpus).tolist()
     instance = make(
         {"gpus": gpus, "nodes": nodes, "speeds": speeds},
         {"loads": np.rint(rng.lognormal(2, 1.2, (4, 1, experts))).tolist()},

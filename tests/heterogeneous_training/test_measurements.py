@@ -3,7 +3,6 @@
 import json
 import random
 import shlex
-from itertools import islice
 
 import numpy as np
 import pytest
@@ -16,7 +15,7 @@ from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.purchase import purchase
 from planner.api.training.summary.outline import outline
 from planner.api.training.summary.records import TrainingSummary
-from planner.api.training.trials import _layouts
+from planner.api.training.trials import _in_one_pool
 from planner.cli.main import main
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.array_form import LayerPartitions
@@ -157,12 +156,12 @@ def test_a_run_across_pools_does_not_scale_a_plan_within_one(gpu):
     assert seconds(both, other) / seconds(job, other) == pytest.approx(1.5 if gpu == "H100" else 1)
 
 
-@repeated(("high", "pools"), [(1.77, 1), (1.02, 2)], quick=1, in_ci=ALL)
+@repeated(("high", "pools"), [(1.77, [1]), (1.02, [])], quick=1, in_ci=ALL)
 def test_one_pool_is_tried_if_it_lies_within_the_likely_range(high, pools):
     job, result = mixed("H200")
     result = result.model_copy(update={"metrics": {**result.metrics, "time_ratio_high": high}})
-    first, second = islice(_layouts(result, pl.load(job)), 2)
-    assert (len(first.clusters), len(second.clusters)) == (2, pools)
+    assert len(result.plan.clusters) == 2
+    assert [len(x.clusters) for x in _in_one_pool(result, pl.load(job))] == pools
 
 
 def test_repeats_and_balanced_routing_widen_the_range():

@@ -48,6 +48,7 @@ def edits(proposal):
         (LORA, {"preference": None}),
         (LORA | {"output_dir": "qwen-sft-dpo"}, {"preference": "dpo", "loss": "fused"}),
         (LORA | {"output_dir": "for-dpo", "packing": True}, {"preference": None}),
+        (SHORT | {"max_steps": -1}, {"samples": 50_000, "epochs": 3, "packing": None}),
         (LORA | {"beta": 0.1}, {"preference": "dpo"}),
         (LORA | {"precompute_ref_log_probs": True}, {"preference": "reference_free"}),
         (FACTORY | {"stage": "dpo", "pref_loss": "orpo"}, {"preference": "reference_free"}),
@@ -56,12 +57,11 @@ def edits(proposal):
         (FACTORY | {"model_name_or_path": "Qwen/Qwen3-VL-8B-Instruct"}, {"frozen_encoder": 576e6}),
         (FACTORY | {"model_name_or_path": "Qwen-2.5-VL-3B"}, {"frozen_encoder": 677e6}),
         (FACTORY | {"freeze_vision_tower": True}, {"frozen_encoder": None}),
-        (SHORT | {"max_steps": -1}, {"samples": 50_000, "epochs": 3, "packing": None}),
         (SHORT | {"max_steps": 20}, {"samples": None, "steps": 20}),
         (SHORT | {"packing": True}, {"packing": True}),
         (LORA | {"padding_free": True}, {"sequence_variation": 0}),
     ],
-    quick=5,
+    quick=6,
     in_ci=ALL,
 )
 def test_the_data_of_a_file(saved, settings, expected):

@@ -5,7 +5,6 @@ import json
 import logging
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain
 from pathlib import Path
 from typing import Any, cast
 
@@ -32,7 +31,7 @@ from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, p
 from planner.solvers.heterogeneous_training.pool_speeds import loading_plans
 
 TRIALS = 3
-"""The layouts of one round; the trials that measure the pools come on top."""
+"""The trials of one round, unless measuring the pools takes more."""
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +45,8 @@ def trials(
 ) -> dict[Path, Result]:
     """Write short launches of the best three unmeasured layouts; return each script with its plan.
 
-    A plan across pools also gets one trial for each pool whose speed is not yet measured.
+    Across pools, the plan is followed by one trial for each pool whose speed is not yet known, and
+    by one within a pool if that may win; other layouts fill up to three.
     `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
     trials in the folder keep their numbers. Raises as `export` does.
     """
@@ -63,8 +63,12 @@ def trials(
     seen = {trial_words(instance, run.plan) for run in instance.measurements}
     written: dict[Path, Result] = {}
     own = cast("PipelinePlan", found.plan)
-    loading = [plan for plan in loading_plans(instance, own) if plan != own]
-    for plan in chain([own], loading, _layouts(found, instance)):
+    needed = [own, *loading_plans(instance, own), *_in_one_pool(found, instance)]
+    others = _other_layouts(found, instance)
+    while needed or len(written) < TRIALS:
+        if (plan := needed.pop(0) if needed else next(others, None)) is None:
+            log.warning("No further untried layout was found within the instance's `search`.")
+            break
         if (layout := trial_words(instance, plan)) in seen:
             continue
         number = numbers.get(plan, max(numbers.values(), default=0) + 1)
@@ -79,9 +83,6 @@ def trials(
         trial.save(script.with_suffix(".json"))
         seen.add(layout)
         numbers[plan], written[script] = number, trial
-        if sum(each.plan not in loading for each in written.values()) == TRIALS:
-            return written
-    log.warning("No further untried layout was found within the instance's `search`.")
     return written
 
 
@@ -117,15 +118,19 @@ def open_choices(view: View) -> dict[str, Sequence[object]]:
     return {"micro_batch": view.micro_batches, "recompute": view.recomputes, "sharding": shardings}
 
 
-def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
-    """Yield a plan, one pool if that may win, the runners-up, and plans that vary one choice."""
+def _in_one_pool(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
+    """Yield the best plan within one pool, if it may beat a plan across pools."""
     plan = cast("PipelinePlan", result.plan)
-    yield plan
     if len(plan.clusters) > 1 and not instance.search.every_cluster:
         alone, likely = in_one_cluster(instance, Run()), time_range(result.metrics)
         slowest = cast("float", result.value) * (likely.high if likely else SLOWEST_UNTUNED)
         if alone.solution and alone.objective <= slowest:
             yield alone.solution
+
+
+def _other_layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
+    """Yield the runners-up of a plan, and then plans that vary one of its choices."""
+    plan = cast("PipelinePlan", result.plan)
     yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])
     choices, own = open_choices(instance.view), pinned_fields(plan)
     changes = [{name: (x,)} for name in choices for x in choices[name] if x not in own[name]]

@@ -54,7 +54,9 @@ def _show(result: "Result", source: Path) -> None:
     show.table(["trial", "predicted", "measured", "ratio", "layout"], rows, right=[0, 1, 2, 3])
     show.line()
     if speeds := cast("list[float | None]", result.metrics.get("pool_speeds")):
-        shown = (f"{speed:.2f}" if speed else "unknown: no trial waited for it" for speed in speeds)
+        shown = (
+            f"{speed:.2f}" if speed else "unknown: no trial waited for it alone" for speed in speeds
+        )
         pools = [(pool.name, speed) for pool, speed in zip(instance.clusters, shown, strict=True)]
         show.table(["pool", "measured / predicted speed"], pools)
         show.line()

@@ -28,7 +28,7 @@ def command(
 ) -> None:
     """Write short trial launches of the best three training layouts.
 
-    A plan across pools gets a further trial for each pool, which measures its speed. Layouts that
+    A plan across pools first gets a trial for each pool, which measures its speed. Layouts that
     were already measured are left out. `planner measured` reads the logs.
     """
     import planner as pl

@@ -1,0 +1,190 @@
+"""Trials measure the speed of each pool, and the next plan divides the layers by it."""
+
+import pytest
+from click.testing import CliRunner
+from narrow_search import NARROW
+from repeats import repeated
+
+import planner as pl
+from benchmarks._simulated_pools import NICS, case, drawn, losses_of
+from planner.api.training.diagnosis_text import training_instance
+from planner.cli.main import main
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.solvers.heterogeneous_training.pool_speeds import loading_plans
+
+POOL = {"gpu": "H100", "nodes": 1, "gpus_per_node": 1, "nics": NICS}
+JOB = {
+    "problem": "heterogeneous_training",
+    "name": "rooms",
+    "cluster": {"pools": [POOL | {"name": "a"}, POOL | {"name": "b", "gpu": "H200"}]},
+    "model": {"layers": 40, "hidden": 2048, "heads": 16, "vocabulary": 8192},
+    "job": {"global_batch": 32, "sequence": 2048},
+    "search": NARROW | {"tensor": 1, "data": 1},
+}
+
+
+def split(on_a, **fields):
+    """Return the pipeline with this many of the 40 layers on pool `a`, and the rest on `b`."""
+    layers = {"a": on_a, "b": 40 - on_a}
+    stages = [{"hosts": [{"cluster": x}], "layers": n} for x, n in layers.items() if n]
+    return PipelinePlan.model_validate({"sharding": "optimizer", "stages": stages} | fields)
+
+
+def real(*speeds, trunk=None):
+    return pl.load(case(JOB, speeds, trunk, 0).real)
+
+
+def runs(cluster, *plans, factors=()):
+    """Return measurements of plans on a cluster, the first of them multiplied by `factors`."""
+    times = [pl.evaluate(cluster, plan).value for plan in plans]
+    return [
+        {"plan": plan.model_dump(), "step_time": f"{seconds * factor} s"}
+        for plan, seconds, factor in zip(plans, times, [*factors, *[1] * len(plans)], strict=False)
+    ]
+
+
+def fitted(measurements, job=JOB):
+    """Return what `measured` makes of some measurements."""
+    return pl.measured(pl.evaluate(job | {"measurements": measurements}, split(20)))
+
+
+def codes(result):
+    return [warning.code for warning in result.warnings]
+
+
+BALANCED = split(19), split(24), split(15)
+"""The best plan as predicted, and those that load `a` and `b`."""
+
+
+@pytest.fixture(scope="module")
+def slow_b():
+    return fitted(runs(real(0.9, 0.7), *BALANCED))
+
+
+def test_the_speeds_are_found_and_divide_the_layers(slow_b):
+    assert slow_b.metrics["pool_speeds"] == pytest.approx([0.9, 0.7], abs=0.01)
+    best = pl.solve(real(0.9, 0.7))
+    assert pl.evaluate(real(0.9, 0.7), slow_b.plan).value == pytest.approx(best.value)
+    assert slow_b.value == pytest.approx(best.value, rel=0.01)
+    predicted = pl.evaluate(JOB, slow_b.plan).value
+    assert slow_b.metrics["time_ratio"] == pytest.approx(slow_b.value / predicted)
+
+
+def test_the_result_is_self_contained_and_a_second_fit_changes_nothing(slow_b, tmp_path):
+    slow_b.save(tmp_path / "first.json")
+    stored = pl.Result.load(tmp_path / "first.json")
+    assert pl.verify(stored).ok
+    assert [pool.speed for pool in training_instance(stored).clusters] == [1, 1]
+    again = pl.measured(stored, pl.evaluate(real(0.9, 0.7), stored.plan).value)
+    assert again.metrics["pool_speeds"] == pytest.approx([0.9, 0.7], abs=0.01)
+    assert again.metrics["stage_layers"] == slow_b.metrics["stage_layers"]
+    assert not list(loading_plans(training_instance(again), again.plan))
+
+
+def test_measurements_without_fitted_speeds_keep_one_factor():
+    job = JOB | {"measurements": runs(real(1, 0.7), *BALANCED)}
+    result = pl.evaluate(job, split(22))
+    assert "pool_speeds" not in result.metrics
+    assert result.value / pl.evaluate(JOB, split(22)).value == pytest.approx(1 / 0.7, rel=0.01)
+
+
+def test_a_run_that_is_added_by_hand_is_not_corrected_twice(slow_b):
+    other = split(22, micro_batch=2)
+    data = slow_b.instance.data
+    data = data | {"measurements": [*data["measurements"][1:], *runs(real(0.9, 0.7), split(18))]}
+    expected = pl.evaluate(real(0.9, 0.7), other).value
+    assert pl.evaluate(data, other).value == pytest.approx(expected, rel=0.02)
+
+
+def test_the_speeds_outlast_a_change_of_the_job_but_not_of_a_gpu(slow_b):
+    longer = {"job.sequence": 4096}
+    expected = pl.evaluate(pl.load(real(0.9, 0.7), overrides=longer), split(22)).value
+    changed = pl.evaluate(pl.load(slow_b.instance, overrides=longer), split(22))
+    assert changed.value == pytest.approx(expected, rel=0.02)
+    assert pl.measured(changed, expected).metrics["pool_speeds"][1] == pytest.approx(0.7, abs=0.02)
+    other = pl.load(slow_b.instance, overrides={"cluster.pools[1].gpu": "A100-80G"})
+    assert "pool_speeds" not in pl.evaluate(other, split(22)).metrics
+
+
+def test_a_pool_for_which_no_trial_waited_gets_no_speed():
+    failed = {"plan": split(10).model_dump(), "out_of_memory": True}
+    result = fitted([*runs(real(0.7, 1), split(21), split(24)), failed])
+    assert result.metrics["pool_speeds"] == [pytest.approx(0.7, abs=0.01), None]
+    [plan] = loading_plans(training_instance(result), split(19))
+    assert sum(x.layers for x in plan.stages if x.hosts[0].cluster == "b") > 21
+
+
+@pytest.mark.parametrize("plans", [[split(19)], [split(15), split(24, micro_batch=2)]])
+def test_runs_of_different_layouts_give_no_speeds(plans):
+    assert "pool_speeds" not in fitted(runs(real(1, 0.7), *plans)).metrics
+
+
+def test_times_that_no_speeds_explain_give_none():
+    assert "pool_speeds" not in fitted(runs(real(1, 1), *BALANCED, factors=[1.4])).metrics
+
+
+def test_the_error_of_another_layout_is_not_taken_for_a_speed():
+    result = fitted(runs(real(1, 0.8), split(15, micro_batch=2), *BALANCED, factors=[1.5]))
+    assert result.metrics["pool_speeds"] == pytest.approx([1, 0.8], abs=0.02)
+    slow = pl.evaluate(result.instance, split(22, micro_batch=2)).value
+    assert slow > 1.4 * pl.evaluate(real(1, 0.8), split(22, micro_batch=2)).value
+
+
+def test_a_slow_link_is_named_and_not_taken_for_slow_pools(slow_b):
+    result = fitted(runs(real(1, 1), *BALANCED, split(40), factors=[1.6] * 3))
+    assert "pool_speeds" not in result.metrics
+    assert "slow-across-pools" in codes(result)
+    assert "slow-across-pools" not in codes(fitted(runs(real(1, 0.7), *BALANCED, split(40))))
+    assert "pool_speeds" not in fitted(runs(real(0.4, 0.4), *BALANCED)).metrics
+
+
+@pytest.mark.parametrize("search", [{}, {"micro_batch": [1, 2]}])
+def test_noise_within_a_layout_enters_no_other_plan_and_the_proof_holds(search):
+    job = JOB | {"search": JOB["search"] | search}
+    result = fitted(runs(real(1, 1), split(14), *BALANCED, factors=[1.05]), job)
+    untried = split(19, micro_batch=2)
+    expected = pl.evaluate(JOB, untried).value
+    assert pl.evaluate(result.instance, untried).value == pytest.approx(expected, rel=0.02)
+    assert result.is_optimal
+    assert pl.verify(result).ok
+
+
+def test_the_proof_holds_where_the_search_excludes_the_fastest_run():
+    wide = JOB | {"search": JOB["search"] | {"micro_batch": [1, 8]}}
+    slower = split(19, micro_batch=8), split(20, micro_batch=8)
+    result = fitted(runs(real(1, 1), *slower, *BALANCED, factors=[1.05, 1.05]), wide)
+    narrow = pl.solve(result.instance, overrides={"search.micro_batch": 8})
+    assert narrow.verified
+    assert narrow.bound <= narrow.value
+
+
+def test_a_new_partition_needs_no_margin_over_a_trial():
+    result = fitted(runs(real(1, 0.88), *BALANCED, split(21)))
+    best = pl.solve(real(1, 0.88)).value
+    assert pl.evaluate(real(1, 0.88), result.plan).value == pytest.approx(best)
+
+
+def test_the_commands_write_a_trial_per_pool_and_state_the_speeds(tmp_path):
+    written = pl.trials(pl.solve(JOB), tmp_path)
+    plans = [trial.plan for trial in written.values()]
+    on_a = [sum(x.layers for x in y.stages if x.hosts[0].cluster == "a") for y in plans]
+    assert on_a[2] + 2 < on_a[0] < on_a[1] - 2
+    times = [f"{n}={pl.evaluate(real(1, 0.8), x).value}" for n, x in enumerate(plans, start=1)]
+    ran = CliRunner().invoke(main, ["measured", str(tmp_path), *times])
+    assert "a 1.00, b 0.80" in " ".join(ran.output.split())
+    assert f"layers: {on_a[1]} on a" in " ".join(ran.output.split())
+    result = pl.Result.load(tmp_path / "measured.result.json")
+    assert result.plan in [trial.plan for trial in pl.trials(result, tmp_path).values()]
+
+
+@pytest.mark.exhaustive
+def test_one_noisy_round_comes_close_to_the_best_plan():
+    speeds = (1, 0.7), (0.7, 0.95), (0.9, 0.75), (0.8, 0.8)
+    _, after = zip(*(losses_of(case(JOB, x, None, n)) for n, x in enumerate(speeds)), strict=True)
+    assert sum(after) / len(after) <= 0.01
+    assert max(after) <= 0.05
+
+
+@repeated("seed", range(3), quick=0, in_ci=1)
+def test_a_drawn_cluster_ends_within_five_percent_of_the_best(seed):
+    assert losses_of(drawn(seed))[1] <= 0.05
