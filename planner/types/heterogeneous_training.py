@@ -477,6 +477,7 @@ else:
             global_batch: int,
             embedding_exchange: bool | None = ...,
             uneven_domains: bool | None = ...,
+            attention_by_gpu: bool | None = ...,
             tokens: float | str | None = ...,
         ) -> None: ...
 
@@ -609,6 +610,9 @@ else:
             conditions: str,
             predicted_time: _input.Quantity,
             predicted_memory: float,
+            speeds: _abc.Mapping[_typing.Any, float] | _input.Array = ...,
+            unknown: _abc.Sequence[str | int] | _input.Array = ...,
+            fitted_time: _input.Quantity | None = ...,
         ) -> None: ...
 
     class BandwidthFit(_BandwidthFit):

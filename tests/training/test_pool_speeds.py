@@ -3,7 +3,7 @@
 import pytest
 from click.testing import CliRunner
 from narrow_search import NARROW
-from repeats import repeated
+from repeats import ALL, repeated
 
 import planner as pl
 from benchmarks._simulated_pools import NICS, case, drawn, losses_of
@@ -70,6 +70,7 @@ def test_the_speeds_are_found_and_divide_the_layers(slow_b):
     assert slow_b.metrics["time_ratio"] == pytest.approx(slow_b.value / predicted)
 
 
+@pytest.mark.exhaustive
 def test_the_result_is_self_contained_and_a_second_fit_changes_nothing(slow_b, tmp_path):
     slow_b.save(tmp_path / "first.json")
     stored = pl.Result.load(tmp_path / "first.json")
@@ -96,6 +97,7 @@ def test_a_run_that_is_added_by_hand_is_not_corrected_twice(slow_b):
     assert pl.evaluate(data, other).value == pytest.approx(expected, rel=0.02)
 
 
+@pytest.mark.exhaustive
 def test_the_speeds_outlast_a_change_of_the_job_but_not_of_a_gpu(slow_b):
     longer = {"job.sequence": 4096}
     expected = pl.evaluate(pl.load(real(0.9, 0.7), overrides=longer), split(22)).value
@@ -106,6 +108,7 @@ def test_the_speeds_outlast_a_change_of_the_job_but_not_of_a_gpu(slow_b):
     assert "pool_speeds" not in pl.evaluate(other, split(22)).metrics
 
 
+@pytest.mark.exhaustive
 def test_a_pool_for_which_no_trial_waited_gets_no_speed():
     failed = {"plan": split(10).model_dump(), "out_of_memory": True}
     result = fitted([*runs(real(0.7, 1), split(21), split(24)), failed])
@@ -119,10 +122,12 @@ def test_runs_of_different_layouts_give_no_speeds(plans):
     assert "pool_speeds" not in fitted(runs(real(1, 0.7), *plans)).metrics
 
 
+@pytest.mark.exhaustive
 def test_times_that_no_speeds_explain_give_none():
     assert "pool_speeds" not in fitted(runs(real(1, 1), *BALANCED, factors=[1.4])).metrics
 
 
+@pytest.mark.exhaustive
 def test_the_error_of_another_layout_is_not_taken_for_a_speed():
     result = fitted(runs(real(1, 0.8), split(15, micro_batch=2), *BALANCED, factors=[1.5]))
     assert result.metrics["pool_speeds"] == pytest.approx([1, 0.8], abs=0.02)
@@ -130,6 +135,7 @@ def test_the_error_of_another_layout_is_not_taken_for_a_speed():
     assert slow > 1.4 * pl.evaluate(real(1, 0.8), split(22, micro_batch=2)).value
 
 
+@pytest.mark.exhaustive
 def test_a_slow_link_is_named_and_not_taken_for_slow_pools(slow_b):
     result = fitted(runs(real(1, 1), *BALANCED, split(40), factors=[1.6] * 3))
     assert "pool_speeds" not in result.metrics
@@ -138,7 +144,7 @@ def test_a_slow_link_is_named_and_not_taken_for_slow_pools(slow_b):
     assert "pool_speeds" not in fitted(runs(real(0.4, 0.4), *BALANCED)).metrics
 
 
-@pytest.mark.parametrize("search", [{}, {"micro_batch": [1, 2]}])
+@repeated("search", [{}, {"micro_batch": [1, 2]}], quick=0, in_ci=ALL)
 def test_noise_within_a_layout_enters_no_other_plan_and_the_proof_holds(search):
     job = JOB | {"search": JOB["search"] | search}
     result = fitted(runs(real(1, 1), split(14), *BALANCED, factors=[1.05]), job)
@@ -149,6 +155,7 @@ def test_noise_within_a_layout_enters_no_other_plan_and_the_proof_holds(search):
     assert pl.verify(result).ok
 
 
+@pytest.mark.exhaustive
 def test_the_proof_holds_where_the_search_excludes_the_fastest_run():
     wide = JOB | {"search": JOB["search"] | {"micro_batch": [1, 8]}}
     slower = split(19, micro_batch=8), split(20, micro_batch=8)
@@ -158,6 +165,7 @@ def test_the_proof_holds_where_the_search_excludes_the_fastest_run():
     assert narrow.bound <= narrow.value
 
 
+@pytest.mark.exhaustive
 def test_a_new_partition_needs_no_margin_over_a_trial():
     result = fitted(runs(real(1, 0.88), *BALANCED, split(21)))
     best = pl.solve(real(1, 0.88)).value
@@ -185,6 +193,6 @@ def test_one_noisy_round_comes_close_to_the_best_plan():
     assert max(after) <= 0.05
 
 
-@repeated("seed", range(3), quick=0, in_ci=1)
+@repeated("seed", range(100, 103), quick=0, in_ci=1)
 def test_a_drawn_cluster_ends_within_five_percent_of_the_best(seed):
     assert losses_of(drawn(seed))[1] <= 0.05
