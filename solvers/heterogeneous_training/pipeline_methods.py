@@ -38,13 +38,9 @@ _MEDIUM_JOB = 256, 3, 2_048
 """The most GPUs, clusters and samples per batch."""
 
 
-def _has_layouts(instance: HeterogeneousTraining) -> bool:
-    return instance.cost_model == 2
-
-
 def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found and its bound, with notes on what the plan leaves unused."""
-    if _has_layouts(instance):
+    if instance.view.costs.prices_layouts:
         search = LayoutSearch(instance, run)
         layout_method.run_phases(search)
         answer = choose_plan(search)
@@ -63,7 +59,7 @@ def ilp(instance: HeterogeneousTraining, run: Run) -> Answer:
     from planner.solvers.heterogeneous_training.layouts.ilp import IlpLayoutSearch
     from planner.solvers.heterogeneous_training.profiles import program
 
-    if _has_layouts(instance):
+    if instance.view.costs.prices_layouts:
         search = IlpLayoutSearch(instance, run)
         answer, version = layout_method.run_phases(search), search.version
     else:
@@ -73,28 +69,28 @@ def ilp(instance: HeterogeneousTraining, run: Run) -> Answer:
 
 def holmes(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan with layers in proportion to the speed of each cluster."""
-    if _has_layouts(instance):
+    if instance.view.costs.prices_layouts:
         return baseline_answer(Holmes(instance, run).solve())
     return profile_baselines.holmes(instance, run)
 
 
 def uniform(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan with equally many layers on every stage."""
-    if _has_layouts(instance):
+    if instance.view.costs.prices_layouts:
         return baseline_answer(Uniform(instance, run).solve())
     return profile_baselines.uniform(instance, run)
 
 
 def closed_form(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan according to the usual closed form of the iteration time."""
-    if _has_layouts(instance):
+    if instance.view.costs.prices_layouts:
         return baseline_answer(ClosedForm(instance, run).solve())
     return profile_baselines.closed_form(instance, run)
 
 
 def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found that stays inside one cluster."""
-    if _has_layouts(instance):
+    if instance.view.costs.prices_layouts:
         return baseline_answer(in_one_cluster(instance, run))
     return profile_baselines.single_cluster(instance, run)
 
@@ -102,7 +98,7 @@ def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
 def is_quick_to_compare(instance: HeterogeneousTraining, method: str) -> bool:
     """Return whether the baseline `uniform` or `single_cluster` is fast enough for a headline."""
     view = instance.view
-    scales = method == "single_cluster" and _has_layouts(instance)
+    scales = method == "single_cluster" and instance.view.costs.prices_layouts
     max_gpus, max_clusters, max_batch = _MEDIUM_JOB if scales else _SMALL_JOB
     return (
         view.gpus <= max_gpus
@@ -113,7 +109,7 @@ def is_quick_to_compare(instance: HeterogeneousTraining, method: str) -> bool:
 
 def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | None:
     """Return which GPUs are idle; the layout search also looks for a batch that uses them."""
-    if not _has_layouts(instance):
+    if not instance.view.costs.prices_layouts:
         return idle_words(instance, plan)
     seconds = Iteration(instance.view, plan).time
     return batch_advice(instance, plan, seconds, Run(), field="training.global_batch=")
@@ -133,7 +129,7 @@ def _why_no_program(instance: HeterogeneousTraining) -> str | None:
 def _formulate(instance: HeterogeneousTraining, around: Plan) -> Formulation:
     if not isinstance(around, PipelinePlan) or evaluate(instance, around).objective.value is None:
         raise CapabilityError("`around` must be a pipeline plan that this instance can evaluate")
-    build = layout_formulation if _has_layouts(instance) else per_layer_formulation
+    build = layout_formulation if instance.view.costs.prices_layouts else per_layer_formulation
     return build(instance.view, around)
 
 

@@ -56,6 +56,7 @@ class LayoutCosts:
 
     max_families = 1_000_000
     collectives_label = "collectives"
+    prices_layouts = True
     may_repeat_cluster = False
     has_blocking_sends = True
 

@@ -31,6 +31,8 @@ class CostModel(Protocol):
     """The largest `count_families` that is accepted as input."""
     collectives_label: str
     """What `StageCosts.collectives` covers."""
+    prices_layouts: bool
+    """Whether it prices whole layouts, with CP, EP, FSDP and the kernels of a framework."""
     may_repeat_cluster: bool
     """Whether a stage may have several ranges of GPUs in one cluster."""
     limits_reserved_memory: bool

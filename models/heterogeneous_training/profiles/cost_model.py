@@ -42,6 +42,7 @@ class PerLayerCosts:
 
     max_families = 100_000
     collectives_label = "TP collectives"
+    prices_layouts = False
     may_repeat_cluster = True
     limits_reserved_memory = False
     needs_full_pipeline = False

@@ -77,7 +77,7 @@ def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs; raises `CapabilityError` as `write` does."""
     from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 
-    in_fp16 = launch.has_layouts and trains_in_fp16(launch.view, launch.costs)
+    in_fp16 = launch.view.costs.prices_layouts and trains_in_fp16(launch.view, launch.costs)
     job = MegatronJob(
         launch.layout(), launch.layers(options), launch.model, launch.sequence, in_fp16
     )

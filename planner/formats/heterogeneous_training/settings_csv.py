@@ -42,7 +42,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         raise CapabilityError("only an instance with `clusters` has settings; export `table`")
     plan, rows = result.plan, []
     time = result.value if not result.violations else None
-    if instance.cost_model == 2:
+    if instance.view.costs.prices_layouts:
         return write_csv(
             path, _COLUMNS, _layout_rows(instance, plan if time else None, time), _UNITS
         )

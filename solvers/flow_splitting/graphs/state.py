@@ -1,7 +1,7 @@
 """The search state of one step on a graph, and the driver that the graph methods share.
 
 A graph without hosts has one step, whose objective is the maximum link utilisation. With hosts,
-each step is solved on a view of its own, with flows between nodes. Its NIC time is subflow of every
+each step is solved on a view of its own, with flows between nodes. Its NIC time is part of every
 bound, so a search ends as soon as the links are no slower than the NICs.
 """
 

@@ -89,11 +89,10 @@ class Launch:
         self.written_model = (result.instance.written or result.instance.data).get("model")
         self.model = _transformer(instance.model, self.written_model) if instance.model else None
         self.sequence = instance.model.sequence if instance.model else None
-        self.has_layouts = instance.cost_model == 2
         # An instance of cost model 1 that is solved again from its file gets the wider defaults.
         # So does an older result of `train`, which has a pinned search.
         self.may_widen = self.model is not None and (
-            instance.search.is_pinned or not self.has_layouts
+            instance.search.is_pinned or not self.view.costs.prices_layouts
         )
         self.costs = Iteration(self.view, self.plan, simulate=False)
         self.first, self.stages = self.plan.stages[0], len(self.plan.stages)
@@ -124,7 +123,7 @@ class Launch:
             raise self.refusal("a plan for Hugging Face's Trainer", fix)
         lacking = [each for each in features_of(self) if each.name not in names] + list(own)
         found = [*(each.obstacle for each in lacking if each.is_used), *obstacles]
-        if any(each.is_fatal or self.has_layouts for each in found):
+        if any(each.is_fatal or self.view.costs.prices_layouts for each in found):
             further = [x for each in lacking if each.is_searched for x in each.obstacle.changes]
             if self.view.training.uses_trainer:  # Its search has none of these features.
                 further = []
@@ -160,7 +159,7 @@ class Launch:
     def framework_notes(self, framework: "Framework") -> list[str]:
         """Return a note if the plan was priced for another framework."""
         priced = self.layout().framework
-        if not self.has_layouts or priced == framework:
+        if not self.view.costs.prices_layouts or priced == framework:
             return []
         return [
             f"Time and memory were predicted for `{priced}`; for `{framework}`, solve with "
