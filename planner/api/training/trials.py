@@ -13,6 +13,7 @@ from planner.api.sources import ResultSource, result_of
 from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.diagnosis_text import layout_words
 from planner.api.training.summary.key_metrics import summarised_instance
+from planner.api.training.summary.words import partition_words
 from planner.formats.applicable import without_logging
 from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
@@ -27,8 +28,10 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.baselines import in_one_cluster
 from planner.solvers.heterogeneous_training.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
+from planner.solvers.heterogeneous_training.pool_speeds import loading_plans
 
 TRIALS = 3
+"""The trials of one round, unless measuring the pools takes more."""
 
 log = logging.getLogger(__name__)
 
@@ -42,6 +45,8 @@ def trials(
 ) -> dict[Path, Result]:
     """Write short launches of the best three unmeasured layouts; return each script with its plan.
 
+    Across pools, the plan is followed by one trial for each pool whose speed is not yet known, and
+    by one within a pool if that may win; other layouts fill up to three.
     `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
     trials in the folder keep their numbers. Raises as `export` does.
     """
@@ -55,10 +60,16 @@ def trials(
     except OSError as error:
         raise unwritable(folder, error) from None
     numbers = {each.plan: number for number, each in earlier.items()}
-    seen = {layout_words(instance, run.plan) for run in instance.measurements}
+    seen = {trial_words(instance, run.plan) for run in instance.measurements}
     written: dict[Path, Result] = {}
-    for plan in _layouts(found, instance):
-        if (layout := layout_words(instance, plan)) in seen:
+    own = cast("PipelinePlan", found.plan)
+    needed = [own, *loading_plans(instance, own), *_in_one_pool(found, instance)]
+    others = _other_layouts(found, instance)
+    while needed or len(written) < TRIALS:
+        if (plan := needed.pop(0) if needed else next(others, None)) is None:
+            log.warning("No further untried layout was found within the instance's `search`.")
+            break
+        if (layout := trial_words(instance, plan)) in seen:
             continue
         number = numbers.get(plan, max(numbers.values(), default=0) + 1)
         script, trial = folder / f"trial-{number}.sh", evaluate(instance, plan)
@@ -66,16 +77,18 @@ def trials(
             with without_logging():  # The notes of the exports are about full runs.
                 write_trial(trial, instance, script, identity(trial, plan), options, slurm=slurm)
         except CapabilityError:
-            if plan == found.plan:
+            if plan == own:
                 raise
             continue
         trial.save(script.with_suffix(".json"))
         seen.add(layout)
         numbers[plan], written[script] = number, trial
-        if len(written) == TRIALS:
-            return written
-    log.warning("No further untried layout was found within the instance's `search`.")
     return written
+
+
+def trial_words(instance: HeterogeneousTraining, plan: object) -> str:
+    """Return the layout of a plan in one line, and across pools the layers in each."""
+    return layout_words(instance, plan) + partition_words(cast("PipelinePlan", plan))
 
 
 def measurable_instance(result: Result) -> HeterogeneousTraining:
@@ -105,15 +118,19 @@ def open_choices(view: View) -> dict[str, Sequence[object]]:
     return {"micro_batch": view.micro_batches, "recompute": view.recomputes, "sharding": shardings}
 
 
-def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
-    """Yield a plan, one pool if that may win, the runners-up, and plans that vary one choice."""
+def _in_one_pool(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
+    """Yield the best plan within one pool, if it may beat a plan across pools."""
     plan = cast("PipelinePlan", result.plan)
-    yield plan
     if len(plan.clusters) > 1 and not instance.search.every_cluster:
         alone, likely = in_one_cluster(instance, Run()), time_range(result.metrics)
         slowest = cast("float", result.value) * (likely.high if likely else SLOWEST_UNTUNED)
         if alone.solution and alone.objective <= slowest:
             yield alone.solution
+
+
+def _other_layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
+    """Yield the runners-up of a plan, and then plans that vary one of its choices."""
+    plan = cast("PipelinePlan", result.plan)
     yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])
     choices, own = open_choices(instance.view), pinned_fields(plan)
     changes = [{name: (x,)} for name in choices for x in choices[name] if x not in own[name]]
