@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Self
 
 from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.fields import Fields
@@ -23,6 +23,15 @@ class HierarchicalSharding(Fields):
     def view(self) -> View:
         """The instance compiled for the cost model."""
         return compile_view(self)
+
+    def corrected(self) -> Self:
+        """Turn on `model.separate_output` and `policy.exported_causes` where they can matter."""
+        changes: dict[str, Any] = {}
+        if self.model.architecture is not None and self.model.separate_output is None:
+            changes["model"] = self.model.model_copy(update={"separate_output": True})
+        if self.policy.as_exported and self.policy.exported_causes is None:
+            changes["policy"] = self.policy.model_copy(update={"exported_causes": True})
+        return self.model_copy(update=changes) if changes else self
 
     def _named_figures(self) -> dict[str, Any]:
         fields: dict[str, Any] = {}

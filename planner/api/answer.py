@@ -8,6 +8,7 @@ from functools import partial
 from html import escape
 from pathlib import Path
 
+from planner.api.fixes import Fix, fixes_of
 from planner.formats.applicable import MainExport, main_export
 from planner.models.base.errors import PlannerError
 from planner.models.base.readable import Aside
@@ -44,6 +45,8 @@ class Answer:
     metrics: Sequence[Row]
     proof: Sequence[Row]
     notes: Sequence[str]
+    fixes: Sequence[Fix] = ()
+    """Without a plan, the nearest changes that have one."""
 
 
 def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -> Answer:
@@ -76,6 +79,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
             ("method", _method(result, result._memo.seconds if is_new else 0.0)),
         ],
         notes=[note for note in result.provenance.notes if not note.startswith("auto picked")],
+        fixes=fixes_of(result),
     )
 
 
@@ -134,6 +138,7 @@ def answer_html(result: Result) -> str:
         html.lead(answer.headline, answer.warnings),
         html.facts(answer.question),
         html.failure_tables(result),
+        html.facts([(f"fits {fix.label}", fix.usage) for fix in answer.fixes]),
         html.table(plan.head, plan.rows) if plan.head else html.facts(plan.rows),
         f"<p>{escape(plan.note)}</p>" if plan.note else "",
         html.facts([*answer.metrics, *answer.proof, *under("notes", answer.notes)]),

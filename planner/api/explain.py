@@ -5,6 +5,7 @@ from html import escape
 from pathlib import Path
 
 from planner.api.answer import left_out
+from planner.api.fixes import Fix, fixes_of
 from planner.api.solve import solve
 from planner.api.sources import InstanceSource, ResultSource, problem_of, stored_result
 from planner.models.base.errors import InputError
@@ -48,11 +49,14 @@ class Explanation(Record):
     """Why the headline may not hold in the real system."""
     details: tuple[tuple[str, str], ...] = ()
     """The question, the assumptions and the metrics in full, if the answer abridges them."""
+    fixes: tuple[Fix, ...] = ()
+    """For an infeasible sharding, the nearest changes with which it fits; each has been solved."""
 
     def __str__(self) -> str:
         lines = [
             f"{reason.constraint} ({reason.where}): {reason.message}" for reason in self.reasons
         ]
+        lines += [f"It fits {fix.label}: {fix.usage}" for fix in self.fixes]
         warnings = [f"Warning: {each}" for each in self.warnings]
         details = [f"{label}: {text}" if label else f"  {text}" for label, text in self.details]
         return "\n".join((self.headline, *warnings, *lines, *details, self.proof))
@@ -106,6 +110,7 @@ def explain(
         reasons=tuple(reasons),
         warnings=warnings,
         details=tuple(left_out(result)),
+        fixes=fixes_of(result),
     )
 
 

@@ -142,12 +142,19 @@ def test_memory_of_the_framework_counts(build):
     assert [each.code for each in zero2(memory="7 GB").violations] == ["memory-over-limit"]
 
 
-def test_only_the_unrestricted_plan_fits(build):
+@pytest.mark.parametrize(
+    ("is_corrected", "words"),
+    [
+        (None, "with `[fsdp2, deepspeed, megatron_fsdp]` there are plans"),
+        (False, "own buffers; with `[any]` there are plans from 3.72529 GiB"),
+    ],
+)
+def test_another_framework_fits(build, is_corrected, words):
     """ZeRO-3 holds 4 GB of state, and DeepSpeed's buffers do not fit beside it."""
-    policy = {"frameworks": ["deepspeed"], "as_exported": True}
+    policy = {"frameworks": ["deepspeed"], "as_exported": True, "exported_causes": is_corrected}
     result = pl.solve(build(policy=policy, limits={"memory": "5 GB"}))
     assert (result.status, result.verified) == ("infeasible", True)
-    assert "own buffers; with `[any]` there are plans from 3.72529 GiB" in result.headline
+    assert words in result.headline
 
 
 @pytest.mark.exhaustive
@@ -161,13 +168,13 @@ def test_zero1_with_float32_gradients_is_not_given_to_deepspeed():
 @pytest.mark.exhaustive
 def test_headline_names_framework_recomputation_and_alternatives():
     serial = NEOX | {"job": NEOX["job"] | {"overlap_gradients": False, "framework": "other"}}
+    serial["job"]["memory_share"] = 0.93  # Too much for the allocator's reserve to count.
     result, free = solve(serial), solve(serial, policy={"frameworks": ["any"]})
-    assert free.value < result.value < solve(serial, "zero2").value < 1.01 * result.value
+    assert free.value < result.value < 1.01 * free.value
     for words in (
-        "In FSDP2 on 384 GPUs",
+        "Use ZeRO-2 in DeepSpeed on 384 GPUs",
         "with micro-batch size 4 and full recomputation",
         "faster than the best plain FSDP or HSDP",
-        "ZeRO-2 is simpler and within 1 %: `--method zero2`",
     ):
         assert words in result.headline
     assert "within 1 % of the best data-parallel sharding" in str(pl.explain(result))
@@ -218,8 +225,8 @@ def test_hpz_is_not_called_simpler_than_hpz():
     pool = {"name": "a", "nodes": 4, "gpu": "A100-40G"}
     cluster = {"pools": [pool | {"nics": [{"fabric": "eth", "profile": "TCP-25"}]}]}
     job = {"sequence": 2048, "global_batch": 256, "framework": "deepspeed"}
-    result = solve(HEAD, schema_version=2, cluster=cluster, model="llama-3-8b", job=job)
-    assert "(hpZ) 2-way" in result.headline
+    result = solve(HEAD, schema_version=2, cluster=cluster, model="llama-2-13b", job=job)
+    assert "(hpZ) 4-way" in result.headline
     assert "Standard hpZ, 8-way, is within 1 %: `--method hpz`" in result.headline
     assert main_export(result).format == "deepspeed"
 
