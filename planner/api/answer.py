@@ -56,7 +56,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
     """
     warnings = shown_warnings(result)
     is_current = not is_outdated(warnings)
-    is_short &= result.performance is not None and declares_figures(result.problem)
+    is_short &= _is_abridged(result)
     is_closed = is_short and result.is_optimal and result.bound_verified
     proof = verdict(result) if is_closed else proof_line(result)
     listed = _figure_rows(result, with_objective=is_closed) + (
@@ -92,6 +92,7 @@ def answer_text(result: Result) -> str:
     if plan.head:  # With `details`, all columns are aligned.
         plan = replace(plan, details=[""] * len(plan.rows))
     why = under("why", (f"{each.where}: {each.message}" for each in reasons_of(result)))
+    why += under("fits", (f"{each.label}: {each.usage}" for each in answer.fixes))
     rest = [*answer.metrics, *answer.proof, *under("notes", answer.notes)]
     sections = [Section("", rows=[*answer.question, *why]), plan, Section("", rows=rest)]
     return text(Outline(answer.headline, answer.warnings, (), (), sections, ())).rstrip()
@@ -99,9 +100,9 @@ def answer_text(result: Result) -> str:
 
 def left_out(result: Result) -> list[Row]:
     """Return the question and the figures in full, if the short answer abridges them."""
-    whole, short = answer_of(result), answer_of(result, is_short=True)
-    if whole == short:
+    if not _is_abridged(result):
         return []
+    whole, short = answer_of(result), answer_of(result, is_short=True)
     overview = (
         [(label, text) for label, text, *_ in whole.plan.rows] if whole.plan != short.plan else []
     )
@@ -161,6 +162,10 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
         for name, text in shown.spreads(baseline.metrics, baseline.objective).items():
             rows.append((f"{method} {shown.label_in(result.problem, name)}", text))
     return rows
+
+
+def _is_abridged(result: Result) -> bool:
+    return result.performance is not None and declares_figures(result.problem)
 
 
 def _figure_rows(result: Result, *, with_objective: bool) -> list[Row]:
