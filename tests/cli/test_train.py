@@ -116,9 +116,12 @@ def test_bad_input_gives_one_error(planner, words, said):
 def test_solve_and_evaluate_show_the_same_key_metrics(planner):
     words = ("--gpus", "H100:1", "--tokens", "1B", "--price", "2", "--save-instance", "job.yaml")
     trained = planner("train", *SMALL, *words, "--fastest", "-o", "plan.json").stdout
-    for done in (planner("solve", "job.yaml"), planner("evaluate", "job.yaml", "plan.json")):
+    solved, evaluated = planner("solve", "job.yaml"), planner("evaluate", "job.yaml", "plan.json")
+    assert line(solved.stdout, "memory") == line(trained, "memory")
+    assert line(evaluated.stdout, "memory").startswith(f"{line(trained, 'memory')} at the peak")
+    for done in (solved, evaluated):
         assert "batch 16 x 1,024" in line(done.stdout, "job")
-        for label in ("step", "duration", "cost", "memory"):
+        for label in ("step", "duration", "cost"):
             assert line(done.stdout, label) == line(trained, label)
 
 

@@ -215,7 +215,7 @@ def test_a_given_slower_plan_is_not_called_recommended(summary):
 @pytest.mark.exhaustive
 def test_every_view_gives_the_answer_before_the_proof(summary):
     throughput, *others = (x.value for x in outline(summary).metrics)
-    parts = [throughput, "16 x 8,192", *others, "runner-up", "verified"]
+    parts = [throughput.split()[0], "16 x 8,192", *others, "runner-up", "verified"]
     for view in (str(summary), summary._repr_html_(), pl.report(summary.result)):
         positions = [view.index(part) for part in parts]
         assert positions == sorted(positions)
