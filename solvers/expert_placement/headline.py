@@ -66,7 +66,8 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
 
 def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Figures:
     """Return a layer's time, or else max/mean load, on held-out steps where there are any."""
-    view, found = instance.view, []
+    view = instance.view
+    found: list[Figure | str] = []
     for name in _figure_names(outcome) if instance.balances else ():
         (label, unit, _), value = _FIGURES[name], _score(name, *_scored(view, plan))
         decimals = 2 if unit == "1" else None
@@ -108,11 +109,11 @@ def _score(name: str, view: View, placed: IntArray, shares: FloatArray | None) -
 def _fewer_slots(view: View, plan: Placement) -> Iterator[str]:
     """Yield a layer's time with the fewest slots, if it is shorter."""
     if (slots := -(-view.experts // view.gpus)) < view.slots:
-        earlier, *own = _scored(view, plan)
+        earlier, own, shares = _scored(view, plan)
         fewest = replace(earlier, slots=slots)
         placed = eplb_placement(fewest, earlier.profile.loads)
         seconds = _score("layer_time", fewest, placed, costs.shares_of(fewest, placed))
-        if seconds < (1 - NOTABLE_SAVING) * _score("layer_time", earlier, *own):
+        if seconds < (1 - NOTABLE_SAVING) * _score("layer_time", earlier, own, shares):
             yield (
                 f"Without spare slots it would take {readable(seconds, DURATION)}, as each active "
                 "replica is another read of weights."
@@ -174,10 +175,10 @@ def _summary(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
 
 def _compare_per_step(summary: Headline, view: View, plan: Placement, outcome: Outcome) -> Headline:
     """Add the figure and its baselines, on held-out steps where there are any."""
-    earlier, *own = _scored(view, plan)
+    earlier, own, own_shares = _scored(view, plan)
     routing, figure = earlier.evaluation or view.profile, _figure_names(outcome)[0]
     peaks = costs.layer_costs if outcome.objective == "activated_experts" else costs.peaks_by_step
-    own_peaks, baselines = peaks(view, routing, *own), []
+    own_peaks, baselines = peaks(view, routing, own, own_shares), []
     is_held_out = earlier.evaluation is not None
     is_objective = not (is_held_out or view.price) and (view.sums_steps or routing.step_count == 1)
     for baseline, placed, shares in _rivals(view, earlier, outcome.method):

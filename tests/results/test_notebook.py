@@ -6,11 +6,11 @@ import planner as pl
 
 
 def test_summary_is_one_line(solved: Callable[..., pl.Result]) -> None:
-    """A result prints as what was found, how good it is and who found it."""
+    """A summary says what was found, how good it is and who found it."""
     line = "five numbers: optimal, total 8, bound 8 (certificate), verified [sort]"
-    assert str(solved()) == line
+    assert solved().summary == line
     assert repr(solved()) == f"<Result {line}>"
-    assert str(solved(choose=5)) == "five numbers: infeasible, verified [sort]"
+    assert solved(choose=5).summary == "five numbers: infeasible, verified [sort]"
 
 
 def test_tables_show_figures_violations_and_reasons(solved: Callable[..., pl.Result]) -> None:
