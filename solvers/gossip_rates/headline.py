@@ -123,7 +123,7 @@ def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headli
     speed = f"1e-6 MSE after {counted(rounds, 'round')}" if rounds else "no convergence"
     theirs, is_timed = metrics["metropolis_rounds"], "consensus_time" in outcome.metrics
     if theirs and is_timed:
-        theirs *= float(node_loads(instance.view, instance.view.usable).max())
+        theirs *= float(node_loads(instance.view, 1.0 * instance.view.usable).max())
     baseline = Baseline(
         name="Metropolis weights",
         method="metropolis_hastings",
