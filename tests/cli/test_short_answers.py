@@ -10,7 +10,9 @@ from click.testing import CliRunner
 
 import planner as pl
 from planner.cli.main import main
+from planner.models.base.readable import Aside
 from planner.results import gain
+from planner.results.outline import without_asides
 
 README = Path(__file__).parents[2] / "README.md"
 TOKENS = 512 * 4096
@@ -77,3 +79,8 @@ def test_answer_of_the_training_example_of_the_readme():
     assert answer.split().count("alone") == 1
     details = shown("explain", re.search(r"saved (\S+)", answer)[1])
     assert all(words in details for words in ("TFLOP/s per GPU", "at the peak", "On: "))
+
+
+def test_a_label_moves_to_the_first_text_that_remains():
+    found = [("a", Aside("1")), ("", "2"), ("", "3"), ("b", Aside("4")), ("c", "5")]
+    assert without_asides(found) == [("a", "2"), ("", "3"), ("c", "5")]
