@@ -215,10 +215,11 @@ def test_a_given_slower_plan_is_not_called_recommended(summary):
 @pytest.mark.exhaustive
 def test_every_view_gives_the_answer_before_the_proof(summary):
     throughput, *others = (x.value for x in outline(summary).metrics)
-    parts = [throughput.split()[0], "16 x 8,192", *others, "runner-up", "verified"]
+    parts = ["16 x 8,192", *others, "runner-up", "verified"]
     for view in (str(summary), summary._repr_html_(), pl.report(summary.result)):
         positions = [view.index(part) for part in parts]
         assert positions == sorted(positions)
+        assert view.index(throughput) < positions[1]
 
 
 def test_what_does_not_fit_has_its_breakdown_and_remedies_also_when_stored(tmp_path):
