@@ -265,7 +265,11 @@ class Corrections:
         scaling = self.scaling(self.view.places(plan))
         if self.speeds and scaling.has_run(Degrees.of(plan)):
             return found  # The trials were made in order to divide the layers anew.
-        close = [x for x in measured if x[0] <= seconds * (1 + scaling.margin)]
+        factor = 1 + scaling.margin
+        if not scaling.sample and {len(x.plan.clusters) > 1 for x in self.timed} == {True}:
+            # Until some pool has run alone, this one may be as slow as the runs across pools were.
+            factor = max(factor, median(x.seconds / x.on.predicted_time for x in self.timed))
+        close = [x for x in measured if x[0] <= seconds * factor]
         return found if scaling.trials_of(plan) else min(close, key=lambda x: x[0], default=found)
 
     def memory_limit(self, degrees: Degrees, place: Place) -> float:

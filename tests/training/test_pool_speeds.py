@@ -196,3 +196,12 @@ def test_one_noisy_round_comes_close_to_the_best_plan():
 @repeated("seed", range(100, 103), quick=0, in_ci=1)
 def test_a_drawn_cluster_ends_within_five_percent_of_the_best(seed):
     assert losses_of(drawn(seed))[1] <= 0.05
+
+
+def test_an_untried_pool_does_not_win_by_its_uncorrected_time():
+    result = fitted(runs(real(0.4, 0.4), split(19)))
+    assert pl.evaluate(JOB, split(0)).value < result.value  # By the prediction alone, it would.
+    assert len(result.plan.clusters) == 2
+    # Once a pool has run alone as predicted, the link is to blame.
+    alone = runs(real(1, 1), split(40))
+    assert len(fitted(runs(real(0.4, 0.4), split(19)) + alone).plan.clusters) == 1

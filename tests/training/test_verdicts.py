@@ -56,3 +56,14 @@ def test_a_script_that_includes_its_argument_asks_for_the_file(tmp_path):
         diagnosed(tmp_path, script, "H100:1")
     (tmp_path / "site.sh").write_text("NODES=1")
     assert diagnosed(tmp_path, script, "H100:1", define={"1": "site.sh"}).current.value
+
+
+def test_the_time_of_a_log_of_another_size_is_said_to_be_unused(tmp_path, caplog):
+    text = "torchrun --nproc_per_node 4 pretrain_gpt.py --num-layers 2 --hidden-size 256 --bf16 "
+    text += "--num-attention-heads 4 --seq-length 128 --vocab-size 1024 --micro-batch-size 1 "
+    text += "--global-batch-size 8\n"
+    for step in range(100, 700, 100):
+        text += f" iteration {step}/ 900 | elapsed time per iteration (ms): 50.0 |\n"
+    with caplog.at_level("INFO"):
+        assert diagnosed(tmp_path, text, "H100:2", "run.log").logged_step_time is None
+    assert "The logged run had 4 GPUs" in caplog.text

@@ -124,6 +124,8 @@ def diagnose(
     posed = posed.with_job(job)
     is_measured = configuration.gpus in (None, current.metrics.get("gpus")) and current.value
     outcome = configuration.step_time if is_measured else None
+    if configuration.step_time and current.value and not is_measured:
+        note(f"The logged run had {configuration.gpus} GPUs, so it corrects no prediction here.")
     logged = None if outcome == math.inf else outcome
     can_start = all(each.code == "memory-over-limit" for each in current.violations)
     own = _measurements(current, outcome) if outcome and can_start else []

@@ -64,7 +64,7 @@ def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
     return (
         f"{diagnosis.file} may not fit: it is priced at {peak / GIB:.1f} GiB, but may need "
         f"{most / GIB:.1f}, {excess / GIB:.1f} above the safe limit. Try a few steps first."
-    )
+    ) + " The changes below do not remove that doubt." * bool(diagnosis.recommended)
 
 
 def _judgement(diagnosis: Diagnosis) -> str:
