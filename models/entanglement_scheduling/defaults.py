@@ -31,7 +31,7 @@ def _has_alternative_routes(instance: Fields) -> bool:
 
 
 def _reservation_routes(instance: Fields) -> str | None:
-    is_decided = "routes" in instance.protocols.model_fields_set or instance.mode == "timetable"
+    is_decided = "routes" in instance.protocols.model_fields_set
     if is_decided or instance.workload.kind != "demands" or _has_alternative_routes(instance):
         return None
     work = len(instance.workload.demands) * _meshed_links(instance)
@@ -55,7 +55,7 @@ DEFAULTS = (
     Default(
         path="protocols.reservation_routes",
         value=_reservation_routes,
-        meaning="alternative routes for reservations in a large meshed network",
+        meaning="alternative routes for reservations and fitted timetables in a large mesh",
         matters=_never,
     ),
     Default(

@@ -70,6 +70,8 @@ class Network:
     """The network with the spare qubits allocated evenly, if there are any."""
     delays: Mapping[int, float] = field(default_factory=dict)
     """Seconds of a message, for the links that state them."""
+    speedups: Mapping[int, tuple[float, float]] = field(default_factory=dict)
+    """Factors on the rate of a reservation that enters at each end, for links that state them."""
 
     def delay(self, link: int) -> float:
         """Return the seconds of a message over a link: as stated, or else those of its fibre."""
@@ -119,6 +121,7 @@ def compile_network(instance: Fields) -> Network:
         settings=all_settings(instance),
         physics=_physics(hardware),
         delays={k: link.delay for k, link in enumerate(graph.links) if link.delay is not None},
+        speedups={k: link.speedup for k, link in enumerate(graph.links) if link.speedup},
     )
     minimum = network.communication
     if graph.qubit_budget is None or not (spare := graph.qubit_budget - int(minimum.sum())):

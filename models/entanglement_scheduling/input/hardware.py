@@ -107,6 +107,9 @@ class Hardware(NamedRecord):
     """Coherence time of storage qubits (quantum memory), as a depolarising time constant."""
     communication_time: Positive = 1.46
     """Coherence time of communication qubits, as a depolarising time constant."""
+    expiry: bool = False
+    """Whether the pairs of a standing reservation keep their fidelity, and are lost after
+    `communication_time`, as SeQUeNCe's ket vectors are. Those of a timetable still depolarise."""
     capabilities: Annotated[tuple[Capability, ...], Field(min_length=1)] | None = None
     """Default fidelity and rate settings of links, regardless of their length."""
     links: Literal["nv", "single_click"] = "nv"

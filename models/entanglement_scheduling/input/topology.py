@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from planner.models.base.numbers import SHARE, WHOLE
+from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Duration, Frequency, Length
 from planner.models.base.record import NodeName, Record
 
@@ -13,6 +13,7 @@ FibreLength = Annotated[Length, Field(le=1e8)]
 Qubits = Annotated[int, Field(strict=True, ge=0, le=10_000), WHOLE]
 Fidelity = Annotated[float, Field(ge=0.25, le=1.0), SHARE]
 """Fidelity of a two-qubit state to a Bell state; 0.25 is noise."""
+Speedup = Annotated[float, Field(ge=1, le=10), NUMBER]
 Pairs = list[tuple[int, int]]
 
 
@@ -52,6 +53,9 @@ class QuantumLink(Record):
     """One-way delay of classical messages. On a route with this link, swaps and distillations take
     at least three of them. By default reservations assume the fibre's delay, and a timetable
     assumes that `hardware.swap` includes the messages."""
+    speedup: tuple[Speedup, Speedup] | None = None
+    """Factors on the link's rates for a standing reservation that is requested from the side of
+    `a`, and from that of `b`. In SeQUeNCe, one direction saves a message in every attempt."""
     capabilities: Annotated[tuple[Capability, ...], Field(min_length=1)] | None = None
     """Operating points of this link; defaults to `hardware.capabilities`, else the link model."""
 

@@ -51,12 +51,21 @@ def memories_held(view: View, reservations: Iterable[Reservation]) -> IntArray:
     return held
 
 
+def hops_of(view: View, reservation: Reservation) -> list[Hop]:
+    """Return the links of a valid reservation, with their rates in its direction."""
+    network, hops = view.network, []
+    entries = nodes_of(view, reservation)[:-1]
+    for link, index, entry in zip(reservation.links, reservation.settings, entries, strict=True):
+        setting = network.settings[link][index]
+        from_a, from_b = network.speedups.get(link, (1, 1))
+        speedup = from_a if entry == network.ends[link, 0] else from_b
+        hops.append(Hop(speedup * setting.rate, setting.fidelity, network.delay(link)))
+    return hops
+
+
 def predicted(view: View, reservation: Reservation, memories: int | None = None) -> Delivery:
     """Return the rate and mean fidelity of a reservation, with its own or other memories."""
-    network, hops = view.network, []
-    for link, index in zip(reservation.links, reservation.settings, strict=True):
-        setting = network.settings[link][index]
-        hops.append(Hop(setting.rate, setting.fidelity, network.delay(link)))
+    hops = hops_of(view, reservation)
     return predict(hops, memories or reservation.memories, view.instance.hardware)
 
 
@@ -67,6 +76,7 @@ class Route:
         self.view = view
         self.min_fidelity = view.demands[demand].ends_and_fidelity[2]
         # The nesting of swaps depends on the direction from three links on.
+        is_directed = len(links) > 2 or any(link in view.network.speedups for link in links)
         self.variants = [
             Reservation(
                 demand=demand,
@@ -76,7 +86,7 @@ class Route:
                 reverse=step < 0,
             )
             for settings in _settings_to_try(view, links, self.min_fidelity)
-            for step in ((1, -1) if len(links) > 2 else (1,))
+            for step in ((1, -1) if is_directed else (1,))
         ]
         self.most = self.most_beside(0)
         """Most memories that the qubits allow without other reservations."""

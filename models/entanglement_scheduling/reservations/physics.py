@@ -12,6 +12,8 @@ RATE_SHARE, FIDELITY_MARGIN = 0.95, 0.005
 """A plan promises this share of the predicted rate, and the predicted fidelity less this margin."""
 POOLING = 1.6
 """Gamma shape per further memory, matched to the birth-death chain of two equal links."""
+NO_DECOHERENCE = 1e9
+"""Seconds that stand for an unlimited coherence time."""
 _TINY = 1e-6
 
 
@@ -44,6 +46,8 @@ class _Span(NamedTuple):
     werner: float
     delay: float
     """Seconds that a message takes from end to end."""
+    wait: float = 0.0
+    """Seconds that the pairs behind it spend waiting and in swaps, added up."""
     hops: int = 1
     left_saving: float = 0.0
     right_saving: float = 0.0
@@ -55,17 +59,32 @@ def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
     """Return what a route delivers with `memories` communication qubits at each end of each hop.
 
     Hops run from the source to the target, and swaps nest as in SeQUeNCe. Pairs are neither
-    distilled nor discarded.
+    distilled nor, except under `hardware.expiry`, discarded.
     """
     span = _span(hops, memories, hardware)
-    return Delivery(memories / span.mean, physics.fidelity(span.werner))
+    survival = _survival(span, hardware.communication_time) if hardware.expiry else 1
+    return Delivery(survival * memories / span.mean, physics.fidelity(span.werner))
+
+
+def depolarising_time(hardware: Hardware) -> float:
+    """Return the time constant with which the pairs of a reservation lose fidelity."""
+    return NO_DECOHERENCE if hardware.expiry else hardware.communication_time
+
+
+def _survival(span: _Span, cutoff: float) -> float:
+    """Return the share of pairs that arrive in time, as if all their waits were one exponential.
+
+    This is cautious, since waits overlap and a link replaces an expired pair at once.
+    """
+    spare = max(cutoff - SWAP_MESSAGES * span.delay, 0)
+    return max(-math.expm1(-spare / max(span.wait, _TINY * cutoff)), _TINY)
 
 
 def _span(hops: Sequence[Hop], memories: int, hardware: Hardware) -> _Span:
     if len(hops) == 1:
         (hop,) = hops
         # Both halves wait while the photons fly to the midpoint and the herald returns.
-        decay = math.exp(-2 * hop.delay / hardware.communication_time)
+        decay = math.exp(-2 * hop.delay / depolarising_time(hardware))
         return _Span(1 / hop.rate, 1, physics.parameter(hop.fidelity) * decay, hop.delay)
     split = 2 ** ((len(hops) - 1).bit_length() - 1)  # The largest power of two below the count.
     left, right = (_span(side, memories, hardware) for side in (hops[:split], hops[split:]))
@@ -119,7 +138,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
             # one per two hops. They are part of its next pair if two swaps succeed.
             wait += (side.hops // 2) * success**2 * (idle + duration)
     # The wait is exponential for one memory, and more regular in a queue: a gamma distribution.
-    lifetime, shape = hardware.communication_time, 1 + other_memories
+    lifetime, shape = depolarising_time(hardware), 1 + other_memories
     decay = (1 + 2 * wait / (shape * lifetime)) ** -shape
     # The inner halves then wait for the replies, and the outer halves for the outcome.
     decay *= math.exp(-2 * (2 * delay + duration) / lifetime)
@@ -130,6 +149,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
         shape=1 / max(variance / mean**2, _TINY),
         werner=werner,
         delay=left.delay + right.delay,
+        wait=left.wait + right.wait + wait + duration,
         hops=left.hops + right.hops,
         left_saving=both_ready - left.mean + left.left_saving,
         right_saving=both_ready - right.mean + right.right_saving,

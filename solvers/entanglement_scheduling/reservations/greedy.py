@@ -11,23 +11,28 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
+from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
 from planner.models.entanglement_scheduling.reservations.candidates import (
+    Route,
     candidates_of,
     memories_held,
-    routes_for,
 )
 from planner.models.entanglement_scheduling.reservations.evaluate import by_demand, value_of
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 
 EMPTY = ReservationPlan(reservations=())
+ALWAYS_PLAIN = 200
+"""Demands that get a plain reservation even after the deadline; each takes about a millisecond."""
 
 
 def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> ReservationPlan:
     """Reserve shortest routes in turn on an even allocation, each for a `share` of its rate."""
     free, granted = (view.network.even or view.network).communication, []
     for demand in demands:
-        for route in routes_for(view, demand)[:1]:
+        source, target, _ = view.demands[demand].ends_and_fidelity
+        for links in shortest_paths(view.network, source, target, 1):
+            route = Route(view, demand, links)
             reservation = route.reserve(route.fewest(share * view.rate[demand], route.most))
             if ((left := free - memories_held(view, [reservation])) >= 0).all():
                 free = left
@@ -69,14 +74,13 @@ def best_answer(view: View, *plans: object) -> Answer:
 def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | None:
     """Report a greedy plan; return it if it serves every demand, or time has run out."""
     view = instance.view
-
-    def searched() -> Iterable[int]:
-        for demand in range(len(view.demands)):
-            if not run.stopping():
-                candidates_of(view, demand)
-                yield demand
-
-    answer = best_answer(view, EMPTY, plain_plan(view, searched()))
+    demands = range(len(view.demands))
+    # The baseline comes first, so that a deadline leaves a plan that is at least as good.
+    plain = plain_plan(view, (j for j in demands if j < ALWAYS_PLAIN or not run.stopping()))
+    for demand in demands:
+        if not run.stopping():
+            candidates_of(view, demand)
+    answer = best_answer(view, EMPTY, plain)
     run.report("insertion", answer=answer)
     if len(view.known_reservations) < len(view.demands):
         return replace(answer, stopped_by=run.stopping())

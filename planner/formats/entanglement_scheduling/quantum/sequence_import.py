@@ -29,12 +29,11 @@ from planner.formats.yaml_writer import InstanceData
 from planner.models.base.quantities import FREQUENCY
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED, LINK_SUCCESSES
+from planner.models.entanglement_scheduling.reservations.physics import NO_DECOHERENCE
 from planner.models.entanglement_scheduling.timing import RESOLUTION, ROUND_SLOTS
 
 log = logging.getLogger(__name__)
 ROUTERS = ("QuantumRouter", "DQCNode")
-NO_DECOHERENCE = 1e9
-"""Seconds that stand for SeQUeNCe's unlimited coherence time."""
 LINK_SUCCESS = 0.99
 LONGEST_GENERATION = 0.05
 """Share of the coherence time; a pair decoheres until its generation ends."""
@@ -101,9 +100,10 @@ def read(source: Path, options: Options) -> InstanceData:
             **dict.fromkeys(("swap", "distillation"), f"{SHORTEST_SLOT * 1e3:g} ms"),
             **_swaps(topology, routers, links),
             "communication_time": f"{coherence:.12g} s",
+            **({} if topology.is_bell_diagonal else {"expiry": True}),
             "link_success": link_success,
         },
-        "protocols": {"fidelity": "decohered"},
+        "protocols": {"fidelity": "decohered", "reservation_routes": "auto"},
         "workload": random_workload(options, load, DEFAULT_FIDELITY) | {"served_by": "swaps"},
     }
     notes = [
@@ -139,15 +139,17 @@ def _routers(file: Source, topology: TopologyFile) -> list[Node]:
 def _overridden(link: RouterLink, options: Options) -> RouterLink:
     """Return a link with the figures of the options; many users set them in code, not in files."""
     if "link_rate" in options:
-        link = replace(link, rate=options.quantity("link_rate", FREQUENCY, ""))
+        link = replace(link, rate=options.quantity("link_rate", FREQUENCY, ""), speedup=1)
     return replace(link, fidelity=fidelity_option(options, "link_fidelity", link.fidelity))
 
 
 def _figures(link: RouterLink) -> dict[str, Any]:
     capability = {"fidelity": link.fidelity, "rate": f"{link.rate:g} Hz"}
+    speedup = round(link.speedup, 4)
     return {
         "length": f"{link.length / 1e3:.12g} km",
         "delay": f"{link.delay * 1e3:.9g} ms",
+        "speedup": [speedup, 1] if link.a < link.b else [1, speedup],
         "capabilities": [capability],
     }
 
@@ -199,7 +201,7 @@ def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int)
         "Absent keys take SeQUeNCe's defaults: memory `efficiency` 1 and `frequency` 80 MHz, "
         "detector `efficiency` 0.9, `success_rate` 0.5, swap success 1 and degradation 0.95."
     )
-    yield "Rates assume the slower direction: a request from the router whose name sorts later."
+    yield "A `rate` is that of the slower direction; reservations in the other gain the `speedup`."
     if len({str(link.seed) for link in topology.qconnections}) < len(topology.qconnections):
         yield "Give each of `qconnections` its own `seed`: equal ones inflate SeQUeNCe's rates."
     if topology.is_bell_diagonal:

@@ -37,9 +37,11 @@ class RouterLink:
     """Metres of both arms together."""
     fidelity: float
     rate: float
-    """Mean pairs per second with one memory at each end."""
+    """Mean pairs per second with one memory at each end, in the slower direction."""
     delay: float
     """Seconds that a message takes."""
+    speedup: float
+    """Factor on the rate if the router with the earlier name asks."""
 
 
 def router_links(
@@ -148,16 +150,19 @@ def _link(
     herald = max(delays.get(frozenset((arm.source, arm.destination)), one_way / 2) for arm in arms)
     recovery = max(1 / (memories[end].frequency or math.inf) for end in (a, b))
     # One handshake pairs the memories, and one in every round agrees on the emission time.
-    # They overlap by one message if the router with the earlier name asks; assume they do not.
     signalling = handshake + rounds * (handshake + flight + herald)
-    attempt_time = max(signalling, rounds * max(recovery, SHORTEST_ROUND))
+    emissions = rounds * max(recovery, SHORTEST_ROUND)
+    attempt_time = max(signalling, emissions)
+    # The router with the later name opens the second handshake. If it is the one that is asked,
+    # it does so along with its reply, which saves a message.
+    speedup = attempt_time / max(signalling - one_way, emissions)
     dead_time = max(1 / each.count_rate for each in detectors)
     if dead_time > max(attempt_time, 1 / Detector().count_rate):
         message = f"the detectors of `{a}`-`{b}` do not recover between attempts"
         fix = "Remove `count_rate`, and give its effect with the option `link_rate`."
         file.stop("import-unsupported", message, fix, path="templates")
     fidelity = min(memories[a].fidelity, memories[b].fidelity)
-    return RouterLink(a, b, length, fidelity, rate=success / attempt_time, delay=one_way)
+    return RouterLink(a, b, length, fidelity, success / attempt_time, one_way, speedup)
 
 
 def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:

@@ -11,7 +11,12 @@ from planner.formats.entanglement_scheduling.quantum.sequence_network import che
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import PreemptedPlan, ReservationPlan
-from planner.models.entanglement_scheduling.reservations.candidates import memories_held, nodes_of
+from planner.models.entanglement_scheduling.reservations.candidates import (
+    hops_of,
+    memories_held,
+    nodes_of,
+)
+from planner.models.entanglement_scheduling.reservations.physics import depolarising_time
 from planner.models.entanglement_scheduling.view import View
 from planner.results.result import Result
 
@@ -45,15 +50,17 @@ def check_runnable(result: Result, instance: EntanglementScheduling) -> None:
 def script(result: Result, instance: EntanglementScheduling, seconds: float | None) -> str:
     """Return the script of a runnable plan."""
     metrics: Json = dict(result.metrics)
+    hardware = {key: getattr(instance.hardware, key) for key in _HARDWARE}
     if isinstance(result.plan, ReservationPlan):
         plan, generation_rate = _reservations(instance.view, result.plan)
+        hardware["communication_time"] = depolarising_time(instance.hardware)
     else:
         plan, generation_rate = _timetable(planned(result, instance))
     check_stations({tuple(link["ends"]) for link in plan["links"]})
     slowest = max(min(metrics["delivered_rate"]), generation_rate * PAIRS / MAX_GENERATIONS)
     head = {
         "seconds": seconds or PAIRS / slowest,
-        "hardware": {key: getattr(instance.hardware, key) for key in _HARDWARE},
+        "hardware": hardware,
         "demands": list(_demands(instance.view, metrics)),
     }
     driver = (resources.files(__package__) / "sequence_driver.py").read_text(encoding="utf-8")
@@ -87,10 +94,9 @@ def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
     delays: dict[frozenset[str], float] = {}
     for each in plan.reservations:
         route, hops = [network.names[node] for node in nodes_of(view, each)], []
-        for (a, b), link, index in zip(pairwise(route), each.links, each.settings, strict=True):
-            setting, ends = network.settings[link][index], frozenset((a, b))
-            hops.append({"rate": setting.rate, "fidelity": setting.fidelity})
-            delay = min(network.delay(link), MAX_DELAY_SHARE / setting.rate)
+        for ends, hop in zip(map(frozenset, pairwise(route)), hops_of(view, each), strict=True):
+            hops.append({"rate": hop.rate, "fidelity": hop.fidelity})
+            delay = min(hop.delay, MAX_DELAY_SHARE / hop.rate)
             delays[ends] = min(delay, delays.get(ends, delay))
         name = view.demands[each.demand].name
         listed.append({"demand": name, "route": route, "memories": each.memories, "hops": hops})
