@@ -4,14 +4,13 @@
 reservations, as is a campus with one far site. Every attempt is simulated, and memories expire.
 Plain reservations take SeQUeNCe's routes in the file's order, each with the fewest memories that
 deliver its rate in a pilot run; all of these count as served. A run has about 100 pairs per demand,
-so a rate is known to about 10 %. Our reservations are sized with more caution: the importer takes
-each link's slower direction, a plan promises 95 % of its predicted rate, and the predicted fidelity
-can be 0.03 too low.
+so a rate is known to about 10 %. Plain reservations can therefore pass with slightly too few
+memories, whereas a plan promises only 95 % of its predicted rate. Seeds 1000 to 1011 were used to
+find errors in the importer; `FIRST_SEED` selects others.
 
 **Adapted simulator**, as in the export `sequence`. Each seed draws a meshed network of 5 to 8
 routers with 6 demands, gate noise and failing swaps, and 2 to 10 memories per router. Plans use the
-defaults, with `objective: demands`. No constant was fitted to seeds 1000 to 1019; `FIRST_SEED`
-selects others.
+defaults, with `objective: demands`. No constant was fitted to seeds 1000 to 1019.
 
 There, plain reservations take the shortest routes in the file's order on even memories, each
 with the fewest memories that our model predicts to be enough, without its 5 % margin.

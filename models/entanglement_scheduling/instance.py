@@ -2,6 +2,7 @@
 
 import functools
 import math
+import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Self, cast
 
@@ -26,6 +27,10 @@ from planner.models.entanglement_scheduling.timing import uniform_timing
 from planner.models.entanglement_scheduling.validation import find_issues
 from planner.models.entanglement_scheduling.view import View, compile_view
 
+MIN_SEARCH_TIME = 0.4
+"""CPU seconds for which a search may choose its periods despite a deadline. A time limit may be
+exceeded by a second, and this is usually enough to match the baselines of a few demands."""
+
 
 class EntanglementScheduling(Fields):
     """Admit demands for entangled pairs, choose a repeater protocol for each, and schedule them.
@@ -40,8 +45,10 @@ class EntanglementScheduling(Fields):
     _has_partial_periods: bool = PrivateAttr(default=False)
     # The timetable for which the periods were chosen.
     _warm_start: WarmStart = PrivateAttr(default_factory=dict)
-    # Whether the periods are for a method that plans only strictly periodic starts.
-    _is_for_strict: bool = PrivateAttr(default=False)
+    # Whether Ctrl-C ended their choice.
+    _is_interrupted: bool = PrivateAttr(default=False)
+    # The search that the periods are for. It starts from that timetable, even after Ctrl-C.
+    _search: str | None = PrivateAttr(default=None)
 
     @functools.cached_property
     def view(self) -> View:
@@ -100,7 +107,8 @@ class EntanglementScheduling(Fields):
         if "view" in vars(self) and self._has_open_timing:  # It was chosen for the view.
             return cast("Self", self.view.instance)
         tuned, trial_periods = self, None
-        with stop_when(is_over):
+        earliest_stop = time.process_time() + (MIN_SEARCH_TIME if self._search else 0)
+        with stop_when(lambda: is_over() and time.process_time() >= earliest_stop):
             if self._is_fitted:
                 return self._with_fitted_timing()
             if self._has_open_timing:
@@ -123,25 +131,30 @@ class EntanglementScheduling(Fields):
             return fitted._with_chosen("protocols", widened=True) if self._has_open_timing else self
         jitter = self.limits.jitter
         timing = fitted_timing(
-            fitted._with_chosen("limits", jitter="zero") if self._is_for_strict else fitted
+            fitted._with_chosen("limits", jitter="zero") if self._search == "strict" else fitted
         )
+        if timing.stopped_by == "interrupt" and self._search is None:
+            raise KeyboardInterrupt
         prepared = cast("Self", timing.instance._with_chosen("limits", jitter=jitter))
         prepared._warm_start = timing.warm_start
-        prepared._has_partial_periods = not timing.is_complete
+        prepared._has_partial_periods = timing.stopped_by is not None
+        prepared._is_interrupted = timing.stopped_by == "interrupt"
         return prepared
 
     def _with_uniform_timing(self) -> Self:
         return self._with_chosen("hardware", link_success="uniform")
 
-    def _for_strict_starts(self) -> Self:
+    def _for_search(self, method: str) -> Self:
+        if method != "strict" and ("view" in vars(self) or self.limits.periods is not None):
+            return self  # Its periods are chosen already.
         copy = self._with_fields(mode=self.mode)  # It has no cached view.
-        copy._is_for_strict = True
+        copy._search = method
         return copy
 
     def _other_preparations(self, plan: Plan) -> Iterator[Self]:
         """Yield the timings of named methods; the uniform one is also that of release 0.2.0."""
         if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
-            yield from (self._with_uniform_timing(), self._for_strict_starts())
+            yield from (self._with_uniform_timing(), self._for_search("strict"))
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Reuse the choices of a stored result if they suit this instance, or make new ones."""

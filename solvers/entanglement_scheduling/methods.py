@@ -25,6 +25,7 @@ _ALLOCATING_METHODS = (
         uses_seed=True,
         isolated=True,
         opening=_INITIAL_SOLUTION,
+        always_opens=True,
         refuses=sizes.refuses_phases,
         fits=sizes.fits_strict,
         wins_on="three_regions_zero_jitter",
@@ -37,6 +38,7 @@ _ALLOCATING_METHODS = (
         uses_seed=True,
         isolated=True,
         opening=_INITIAL_SOLUTION,
+        always_opens=True,
         refuses=sizes.refuses_windows,
         fits=sizes.fits_windows,
         wins_on="crowded_qubit",
@@ -49,6 +51,7 @@ _ALLOCATING_METHODS = (
         uses_seed=True,
         isolated=True,
         opening=_INITIAL_SOLUTION,
+        always_opens=True,
         refuses=sizes.refuses_table,
         fits=lambda instance: "too many repetitions for one model",
         follows=sizes.has_many_demands,
@@ -208,11 +211,13 @@ def variants(instance: EntanglementScheduling, method: str) -> dict[str, Entangl
     if method in ("published", "operations") and instance._is_fitted:
         # They build their own protocols, from generations of one length per link setting.
         return {"timetable": instance._with_uniform_timing()}
-    if method == "strict" and instance._is_fitted:
-        return {"timetable": instance._for_strict_starts()}
-    if instance.mode != "auto" or not instance._allows_reservations:
-        return {}
-    reserved = {"reservations": instance._with_fields(mode="reservations")}
-    if method == "auto":
-        return reserved | {"timetable": instance}
-    return reserved if any(each.name == method for each in _RESERVATION_METHODS) else {}
+    named = {}
+    may_reserve = method == "auto" or any(each.name == method for each in _RESERVATION_METHODS)
+    if may_reserve and instance.mode == "auto" and instance._allows_reservations:
+        named["reservations"] = instance._with_fields(mode="reservations")
+    is_search = method == "auto" or any(each.name == method for each in _ALLOCATING_METHODS)
+    if is_search and instance._is_fitted and instance.mode != "reservations":
+        named["timetable"] = instance._for_search(method)
+    elif named and method == "auto":
+        named["timetable"] = instance
+    return named

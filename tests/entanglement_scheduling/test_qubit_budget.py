@@ -13,7 +13,7 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
     alternatives_of,
     capacity_value,
 )
-from planner.solvers.contract import Run
+from planner.solvers.contract import Budget, Run
 from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import solve_utilisation_lp
 from planner.solvers.entanglement_scheduling.search import allocation
 from planner.solvers.entanglement_scheduling.search.initial_solution import initial_solution
@@ -118,7 +118,7 @@ def test_the_even_allocation_keeps_its_own_protocols():
 
 
 def test_the_initial_solution_keeps_the_budget():
-    instance, run = line([FAST, SLOW], qubit_budget=7), Run()
+    instance, run = line([FAST, SLOW], qubit_budget=7), Run(Budget(time_limit=600))
     initial_solution(instance, run)
     assert evaluate(instance, run.incumbent.plan).violations == ()
 

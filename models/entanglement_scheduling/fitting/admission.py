@@ -92,9 +92,11 @@ class AdmissionSearch:
             raise_if_stopped()
             score = self.score
             before = dict(self.placed), self.used.copy(), list(self.occupancy.levels)
-            self._replan(self.rng.sample(rejected, min(len(rejected), MAX_ADDED)))
-            if self.score < score:
-                self.placed, self.used, self.occupancy.levels = before
+            try:
+                self._replan(self.rng.sample(rejected, min(len(rejected), MAX_ADDED)))
+            finally:  # Ctrl-C may come when demands have been taken out.
+                if self.score < score:
+                    self.placed, self.used, self.occupancy.levels = before
 
     def _replan(self, added: list[int]) -> None:
         rng, first = self.rng, added[0]

@@ -1,9 +1,8 @@
 """Choice of slot and periods: admission searches on several menus, simple protocols first."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 from heapq import nlargest
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.fitting.admission import AdmissionSearch, WarmStart
@@ -29,7 +28,7 @@ class Timing(NamedTuple):
 
     instance: Fields
     warm_start: WarmStart
-    is_complete: bool
+    stopped_by: Literal["time", "interrupt"] | None
 
 
 class _Trials:
@@ -87,8 +86,9 @@ def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
 
 
 def fitted_timing(instance: Fields) -> Timing:
-    """Return the best timing that is found before `protocols.time_limit` ends the search."""
-    is_wide, is_complete = instance.protocols.widened, False
+    """Return the best timing that is found before Ctrl-C or `protocols.time_limit` ends it."""
+    is_wide = instance.protocols.widened
+    stopped_by: Literal["time", "interrupt"] | None = None
     narrow, wide = (instance._with_chosen("protocols", widened=each) for each in (False, True))
     trials = _Trials(Menus(narrow, ()))
     view = trials.best.view
@@ -96,7 +96,7 @@ def fitted_timing(instance: Fields) -> Timing:
     order = search_order(view.network, ends, [demand.mandatory for demand in view.demands])
     with stop_when(bool):
         trials.run(Menus(narrow, order[:FIRST_BATCH]), BASES[0])
-    with suppress(StoppedError):
+    try:
         for batch in _batches(order, BATCH_GROWTH * FIRST_BATCH):
             trials.run(Menus(narrow, batch), BASES[0])
         trials.run_menus(simple := Menus(narrow, order))
@@ -110,11 +110,14 @@ def fitted_timing(instance: Fields) -> Timing:
             is_wide = True  # The exact search may gain from candidates that this one did not use.
             if len(trials.best.placed) < len(widened.ranges) <= MAX_REFINED:
                 trials.refine(Menus(wide, widened.ranges, REFINEMENT))
-        is_complete = True
+    except StoppedError:
+        stopped_by = "time"
+    except KeyboardInterrupt:
+        stopped_by = "interrupt"
     best = trials.best
     chosen = best.view.instance._with_periods(best.periods())
     chosen = chosen._with_chosen("protocols", widened=is_wide or chosen.protocols.widened)
-    return Timing(chosen, best.warm_start(), is_complete)
+    return Timing(chosen, best.warm_start(), stopped_by)
 
 
 def serves_alone(instance: Fields) -> bool:

@@ -35,6 +35,8 @@ NOTE = "Demands are inserted greedily, one by one."
 
 def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | None:
     """Report a greedy schedule; return it as the final answer only if time has run out."""
+    if run.budget.time_limit is None and not instance._is_interrupted:
+        return None
     view = instance.view
     limit = run.budget.time_limit or 0.0
     repetitions = sum(view.hyperperiod // demand.period for demand in view.demands)
@@ -46,6 +48,8 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
         answer = answer_for(view.with_known_candidates(), known_starts, NO_BOUND, notes=(NOTE,))
         if answer.plan is not None:
             run.report("insertion", answer=answer)
+    if instance._is_interrupted:
+        raise KeyboardInterrupt  # The runner keeps the reported plan.
     complete = view.is_rigid or _search_protocols(view, clock.part(SEARCH_SHARE))
     begun = run.elapsed()
     answer = _insert_greedily(view if complete else view.with_known_candidates(), clock, run)
