@@ -2,8 +2,8 @@
 
 import functools
 import math
-import time
 from collections.abc import Callable, Iterator, Mapping
+from time import process_time
 from typing import Any, Self, cast
 
 from pydantic import PrivateAttr
@@ -107,8 +107,8 @@ class EntanglementScheduling(Fields):
         if "view" in vars(self) and self._has_open_timing:  # It was chosen for the view.
             return cast("Self", self.view.instance)
         tuned, trial_periods = self, None
-        earliest_stop = time.process_time() + (MIN_SEARCH_TIME if self._search else 0)
-        with stop_when(lambda: is_over() and time.process_time() >= earliest_stop):
+        earliest_stop = process_time() + (MIN_SEARCH_TIME if self._search else 0)
+        with stop_when(lambda: is_over() and process_time() >= earliest_stop):
             if self._is_fitted:
                 return self._with_fitted_timing()
             if self._has_open_timing:

@@ -121,6 +121,7 @@ else:
             b: str | int,
             length: _input.Quantity | None = ...,
             delay: _input.Quantity | None = ...,
+            speedup: _abc.Sequence[float] | _input.Array | None = ...,
             capabilities: _abc.Sequence[_Capability | _input.Fields] | _input.Array | None = ...,
         ) -> None: ...
 
@@ -169,6 +170,7 @@ else:
             herald_wait: bool | None = ...,
             storage_time: _input.Quantity = ...,
             communication_time: _input.Quantity = ...,
+            expiry: bool = ...,
             capabilities: _abc.Sequence[_Capability | _input.Fields] | _input.Array | None = ...,
             links: _typing.Literal["nv", "single_click"] = ...,
             nv_profile: _LinkProfile | _input.Fields | None = ...,

@@ -40,6 +40,33 @@ def test_two_links_with_one_memory_are_exact():
     assert delivery.rate == pytest.approx(0.5 / (0.01 + 0.04 - 0.008 + 0.001))
 
 
+@pytest.mark.parametrize("cutoff", [0.005, 0.02, 0.1])
+def test_pairs_that_expire_cost_rate_and_no_fidelity(cutoff):
+    """A round lasts until one link has a pair, and then until the other has or that one expires."""
+    hardware = Hardware.model_construct(swap=0, communication_time=cutoff, expiry=True)
+    in_time = -math.expm1(-100 * cutoff)
+    exact = in_time / (0.005 + in_time / 100)
+    delivery = predict([Hop(100, 0.85, 0)] * 2, 1, hardware)
+    assert 0.55 * exact < delivery.rate <= exact
+    assert delivery.rate == pytest.approx(in_time / 0.015)
+    assert delivery.fidelity == pytest.approx(0.25 + 0.75 * 0.8**2)
+
+
+def test_waits_before_an_earlier_swap_count_towards_expiry():
+    """The slowest link of three is the first, so nearly all waiting precedes the first swap."""
+    hardware = Hardware.model_construct(swap=0, communication_time=0.01, expiry=True)
+    lasting = hardware.model_copy(update={"expiry": False})
+    hops = [Hop(100, 1, 0), Hop(1e6, 1, 0), Hop(1e6, 1, 0)]
+    # Two pairs wait for 10 ms each.
+    share = predict(hops, 1, hardware).rate / predict(hops, 1, lasting).rate
+    assert share == pytest.approx(-math.expm1(-0.5), rel=1e-3)
+
+
+def test_no_pair_arrives_if_it_expires_before_the_messages_of_its_swap():
+    hardware = Hardware.model_construct(swap=0, communication_time=0.002, expiry=True)
+    assert predict([Hop(100, 1, 0.001)] * 2, 1, hardware).rate < 0.001
+
+
 def test_two_memories_follow_the_birth_death_chain():
     """A link is 1 or 2 pairs ahead with probabilities 1/4 and 1/8, so half a memory is idle."""
     hardware = Hardware.model_construct(swap=0, swap_success=1)

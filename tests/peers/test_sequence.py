@@ -304,7 +304,7 @@ def test_the_imported_rate_is_the_simulated_one(tmp_path, metres, delay, efficie
     _, sender = (RequestApp(node) for node in network.get_nodes_by_type("QuantumRouter"))
     network.get_timeline().init()
     start = 10**11
-    # The estimate is for the slower direction, in which the router with the later name asks.
+    # The `rate` is for the slower direction, in which the router with the later name asks.
     sender.start("a", start, start + int(1000 / setting.rate * 1e12), 1, 0.5)
     network.get_timeline().run()
     assert sender.memory_counter == pytest.approx(1000, abs=95)

@@ -7,6 +7,7 @@ import sys
 import warnings
 from statistics import fmean
 
+import networkx as nx
 import pytest
 
 import planner as pl
@@ -101,6 +102,16 @@ def test_fitted_timetables(seed):
 def test_the_unchanged_simulator_serves_an_imported_campus():
     outcomes = in_stock(*stock.campus(), stock.planned(*stock.campus()))
     assert [each.is_served for each in outcomes] == [True] * 3
+
+
+@pytest.mark.parametrize("is_bell", [True, False])
+def test_the_faster_direction_of_an_imported_link(is_bell):
+    """The slower direction would give at most 845 pairs; 3 sigma are 95."""
+    topology = stock._topology(nx.Graph([("b", "a", {"km": 1})]), 1, 1, 1, is_bell=is_bell)
+    demands = [{"from": "b", "to": "a", "min_fidelity": 0.9, "rate": 1}]
+    rate = pl.solve(stock.imported(topology, demands, mode="reservations")).metrics["goodput"]
+    pairs = stock.run(topology, stock.planned(topology, demands), 1000 / rate)[0]
+    assert len(pairs) == pytest.approx(1000, abs=95)
 
 
 @pytest.mark.parametrize("scheme", ["bbpssw", "dejmps"])

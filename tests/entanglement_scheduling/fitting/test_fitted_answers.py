@@ -109,10 +109,11 @@ def test_detours_serve_most_of_the_backbone():
 
 
 @pytest.mark.exhaustive
-def test_a_25th_demand_does_not_take_the_detours_away():
+@pytest.mark.parametrize("mode", ["auto", "timetable"])
+def test_a_25th_demand_does_not_take_the_detours_away(mode):
     noisy = {"a": "a", "b": "b", "length": "1 km", "fidelity": 0.5, "rate": "1 Hz"}
     data = star(*[("ab", 0.1, 0.7)] * 25, links=[["a", "hub"], ["b", "hub"], noisy])
-    assert first_timetable(pl.load(data)).metrics["admitted"] == 25
+    assert first_timetable(pl.load(data | {"mode": mode})).metrics["admitted"] == 25
 
 
 @repeated(

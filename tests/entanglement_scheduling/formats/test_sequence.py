@@ -213,6 +213,21 @@ def test_a_script_has_each_operation_once(tmp_path):
     assert nodes == [("deliver", *"02"), ("link", *"01"), ("link", *"12"), ("swap", *"11")]
 
 
+def test_a_script_has_the_direction_and_the_memories_of_its_reservations(tmp_path):
+    link = {"a": "a", "b": "b", "fidelity": 0.9, "rate": "10 Hz", "speedup": [1, 1.25]}
+    data = {
+        "problem": "entanglement_scheduling",
+        "mode": "reservations",
+        "topology": {"links": [link]},
+        "hardware": {"expiry": True},
+        "workload": {"demands": [{"from": "a", "to": "b", "min_fidelity": 0.8, "rate": "11 Hz"}]},
+    }
+    plan = script_plan(pl.solve(data), tmp_path)
+    (reservation,) = plan["reservations"]
+    assert (reservation["route"], reservation["hops"][0]["rate"]) == (["b", "a"], 12.5)
+    assert plan["hardware"]["communication_time"] >= 1e9
+
+
 def test_a_script_refuses_what_it_cannot_run(rigid, schedule, tmp_path):
     with pytest.raises(pl.CapabilityError, match=r"write a \.json file"):
         script_plan(rigid, tmp_path)

@@ -186,3 +186,44 @@ def test_equal_station_seeds_are_noted(imported):
     assert "its own `seed`" in str(imported(**parts).header)
     parts["qconnections"][0]["seed"] = 1
     assert "its own `seed`" not in str(imported(**parts).header)
+
+
+@pytest.mark.parametrize("ends", [("lab a", "b"), ("b", "lab a")])
+def test_the_router_with_the_earlier_name_requests_faster(imported, ends):
+    """A single-heralded attempt takes four messages of 100 us from `b`, and five from `lab a`."""
+    link = {**LINK, "node1": ends[0], "node2": ends[1], "template": "station"}
+    station = {"station": {"encoding_type": "single_heralded"}}
+    data = imported({"mode": "reservations"}, qconnections=[link], templates=station)
+    demand = {"from": "lab_a", "to": "b", "min_fidelity": 0.8, "rate": "9 Hz"}
+    result = pl.solve({**data, "workload": {"demands": [demand]}})
+    (reservation,) = result.plan.reservations
+    assert (reservation.reverse, reservation.memories) == (True, 1)
+    assert result.metrics["goodput"] == pytest.approx(0.00405 / 400e-6)
+
+
+def test_no_direction_is_faster_if_messages_do_not_set_the_rate(imported):
+    slow_memory = {"ion": {"MemoryArray": {"frequency": 100}}}
+    for data in (imported(templates=slow_memory), imported({"link_rate": "7 Hz"})):
+        assert data["topology"]["links"][0]["speedup"] == [1, 1]
+
+
+@pytest.mark.parametrize("formalism", ["ket_vector", "bell_diagonal"])
+def test_only_bell_diagonal_pairs_lose_fidelity_while_they_wait(imported, formalism):
+    options = {"link_fidelity": 0.98, "mode": "reservations"}
+    data = imported(options, formalism=formalism, **chain(3, MemoryArray={"coherence_time": 0.05}))
+    demand = {"from": "r0", "to": "r2", "min_fidelity": 0.6, "rate": "1 Hz"}
+    (fidelity,) = pl.solve({**data, "workload": {"demands": [demand]}}).metrics[
+        "fidelity_decohered"
+    ]
+    assert (fidelity == pytest.approx(0.98**2 * 0.95, abs=1e-6)) == (formalism == "ket_vector")
+    assert fidelity < 0.92
+
+
+def test_imported_reservations_take_detours(imported):
+    """The direct link of a triangle is the shortest route, but too lossy."""
+    parts = chain(3)
+    parts["qconnections"].append({**LINK, "node1": "r0", "node2": "r2"})
+    data = imported({"mode": "reservations"}, **parts)
+    demand = {"from": "r0", "to": "r2", "min_fidelity": 0.6, "rate": "100 Hz"}
+    (reservation,) = pl.solve({**data, "workload": {"demands": [demand]}}).plan.reservations
+    assert sorted(reservation.links) == [0, 1]
