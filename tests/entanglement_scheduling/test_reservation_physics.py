@@ -62,6 +62,15 @@ def test_waits_before_an_earlier_swap_count_towards_expiry():
     assert share == pytest.approx(-math.expm1(-0.5), rel=1e-3)
 
 
+def test_swaps_on_both_sides_count_towards_expiry():
+    """Links are instant, and each of the three swaps takes 1 ms."""
+    hardware = Hardware.model_construct(swap=0.001, communication_time=0.003, expiry=True)
+    lasting = hardware.model_copy(update={"expiry": False})
+    hops = [Hop(1e12, 1, 0)] * 4
+    share = predict(hops, 1, hardware).rate / predict(hops, 1, lasting).rate
+    assert share == pytest.approx(-math.expm1(-1), rel=1e-3)
+
+
 def test_no_pair_arrives_if_it_expires_before_the_messages_of_its_swap():
     hardware = Hardware.model_construct(swap=0, communication_time=0.002, expiry=True)
     assert predict([Hop(100, 1, 0.001)] * 2, 1, hardware).rate < 0.001
