@@ -25,6 +25,7 @@ from planner.results.result import Result
 from planner.solvers.contract import Budget, Run
 
 if TYPE_CHECKING:
+    from planner.models.heterogeneous_training.instance import HeterogeneousTraining
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 
 MOST_GROWTH = 64
@@ -138,7 +139,8 @@ def _model_parallelism(instance: "HierarchicalSharding", run: Run) -> Iterator[F
         return
     own_fields = written.keys() & {"policy", "precision", "objective"}
     shared = {name: value for name, value in written.items() if name not in own_fields}
-    cluster, model, job = (written.get(name) for name in ("cluster", "model", "job"))
+    cluster: Any = written.get("cluster")
+    model, job = written.get("model"), written["job"]
     if inside(cluster, "base") and cluster.keys() == {"base", "nodes"}:
         cluster = f"{cluster['base']}:{cluster['nodes']}"
     model, cluster = (each if isinstance(each, str) else None for each in (model, cluster))
@@ -152,9 +154,7 @@ def _model_parallelism(instance: "HierarchicalSharding", run: Run) -> Iterator[F
             command=command(Question(data, (), (), model_argument=model, cluster_argument=cluster)),
         )
         with suppress(InputError):
-            if (
-                fix.usage
-                and quick_search(load_instance(shared, overrides=changes), run, 0).solution
-            ):
+            training = cast("HeterogeneousTraining", load_instance(shared, overrides=changes))
+            if fix.usage and quick_search(training, run, 0).solution:
                 yield fix
                 return

@@ -247,7 +247,7 @@ def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
             job["sharded_loading"] = True
             text += ", loaded by transformers 4; in 5.27, each GPU first holds all 4-bit weights"
         factors = {"peak_memory": FSDP1_ADAPTER_MEMORY} if "adapter" in job else {}
-        settings.remark("unpriced", text, affects=("memory",), **factors)
+        settings.remark("unpriced", text, None, affects=("memory",), **factors)
     return "gradients" if re.search("false|grad_op|zero2|^[25]$", strategy) else "parameters"
 
 
