@@ -29,8 +29,8 @@ class Budget:
     Methods spread their work over `time_limit`, but not over this. `auto` sets it when there is no
     time limit."""
     is_safeguard: bool = False
-    """Whether `time_limit` is a default of a study or a server, and not a request for more effort.
-    The training search then gives the plan that it gives without a limit."""
+    """Whether the limit is a default of a study or a server, and not a request for more effort.
+    Their workers pass it on as `cutoff`, so that a case gets at most the effort of `solve`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

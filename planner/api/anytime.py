@@ -77,7 +77,8 @@ class Stages:
         self._previous = previous
         self._runner, self._is_automatic = runner, is_automatic
         budget = asked.budget
-        self._has_default = is_automatic and budget.time_limit is None and budget.cutoff is None
+        has_own_cutoff = budget.cutoff is not None and not budget.is_safeguard
+        self._has_default = is_automatic and budget.time_limit is None and not has_own_cutoff
         self._whole = Run(budget, listener=asked.progress, elapsed=time.perf_counter() - start)
         self._done: list[Stage] = []
         self._notes: list[str] = []
@@ -166,7 +167,8 @@ class Stages:
                 spared = (1 - FIRST_SHARE) * left
             budget = replace(budget, time_limit=budget.time_limit - spared)
         elif self._has_default:
-            budget = replace(budget, cutoff=whole.elapsed() + (FURTHER if self._done else CUTOFF))
+            cutoff = whole.elapsed() + (FURTHER if self._done else CUTOFF)
+            budget = replace(budget, cutoff=min(cutoff, budget.cutoff or cutoff))
         progress = whole.relay if shares or self._done else asked.progress
         own = replace(
             asked,

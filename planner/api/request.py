@@ -177,6 +177,11 @@ def variants(instance: Instance, method: str) -> dict[str, Instance]:
     return (hook and hook(instance, method)) or {"": instance}
 
 
+def safeguard(budget: Budget) -> float | None:
+    """Return the seconds after which a study or a server stops a case that has no time limit."""
+    return budget.cutoff if budget.is_safeguard else None
+
+
 def prepared(instance: Instance, time_limit: float | None, elapsed: float = 0.0) -> Instance:
     """Return the instance as it is solved and stored; any search takes a share of the limit."""
     run = Run(Budget(time_limit=time_limit), elapsed=elapsed).part(PREPARATION_SHARE)

@@ -16,6 +16,7 @@ from planner.api.request import (
     choose_method,
     prepared,
     request,
+    safeguard,
     variants,
 )
 from planner.api.running import run_method
@@ -169,7 +170,9 @@ def solve_loaded(
 
     def search(given: Instance, asked: Request) -> Search:
         begun = time.perf_counter()
-        instance = prepared(given, asked.budget.time_limit, begun - start)
+        instance = prepared(
+            given, asked.budget.time_limit or safeguard(asked.budget), begun - start
+        )
         preparing = 0.0 if instance is given else time.perf_counter() - begun
         chosen, choice = picked or choose_method(problem, instance, method)
         check_options(problem, chosen, asked.options)

@@ -1,12 +1,13 @@
 """The choice between kinds of plan that have separate methods and proofs."""
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
 from planner.api.anytime import CUTOFF, FIRST_SHARE
 from planner.api.previous import Previous, improves
-from planner.api.request import Request
+from planner.api.request import Request, safeguard
 from planner.api.stages import ALIKE, Stage
 from planner.models.base.instance import Instance
 from planner.results.assessment import is_better
@@ -39,6 +40,8 @@ def best_variant(
     ((second_name, other),) = others
     limit = asked.budget.time_limit
     budget = replace(asked.budget, time_limit=limit and FIRST_SHARE * limit)
+    if budget.is_safeguard and budget.cutoff is not None:
+        budget = replace(budget, cutoff=FIRST_SHARE * budget.cutoff)
     first = search(instance, replace(asked, budget=budget))
     figures = first.stage.figures(asked.tolerance)
     is_unbeatable = figures.status == "optimal" and figures.bound_scope is None
@@ -48,7 +51,8 @@ def best_variant(
     is_hard = first.stage.feasible and not (figures.status == "optimal" and figures.bound_verified)
     if limit is None and is_hard:
         # No cutoff ends the preparation of an instance, which can take minutes at this size.
-        asked = replace(asked, budget=replace(budget, time_limit=first.stage.solving + CUTOFF))
+        limit = min(first.stage.solving + CUTOFF, safeguard(asked.budget) or math.inf)
+        asked = replace(asked, budget=replace(asked.budget, time_limit=limit))
 
     def relay(progress: Progress, answer: Answer | None) -> None:
         # A listener keeps the last plan in case the worker is lost, so it gets no worse one.

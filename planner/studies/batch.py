@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from planner.api.anytime import CUTOFF
 from planner.api.request import AUTO, Request, choose_method, prepared, variants
 from planner.api.running import Finished, run_method
 from planner.api.schemes import with_scheme
@@ -13,7 +14,13 @@ from planner.api.solve import solve_loaded
 from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.loading.changes.overrides import Override
-from planner.models.base.errors import BackendError, CapabilityError, InputError, PlannerError
+from planner.models.base.errors import (
+    AuditError,
+    BackendError,
+    CapabilityError,
+    InputError,
+    PlannerError,
+)
 from planner.models.base.instance import Instance
 from planner.results.result import Result
 from planner.results.verify import verify
@@ -69,6 +76,12 @@ class Batch:
     options: Mapping[str, Any]
     tasks: tuple[Task, ...] = ()
 
+    @property
+    def effort(self) -> float:
+        """The seconds of search that a case is offered; a default limit offers those of `solve`."""
+        limit = self.budget.time_limit or 0.0
+        return min(limit, CUTOFF) if self.budget.is_safeguard else limit
+
     def blank(self, outcome: Outcome, message: str | None = None, **more: Any) -> Row:
         """Return the row of the first task, without a result."""
         task = self.tasks[0]
@@ -77,7 +90,7 @@ class Batch:
             problem=self.problem,
             method=task.method,
             seed=task.seed,
-            time_limit=self.budget.time_limit or 0.0,
+            time_limit=self.effort,
             attempts=task.attempt,
             outcome=outcome,
             message=message,
@@ -99,7 +112,7 @@ def work(batch: Batch, run: Run) -> Iterator[Row]:
     while batch.tasks:
         task, begun = batch.tasks[0], time.perf_counter()
         try:
-            result, origin = _answer(batch, task, offers, run)
+            result, origin = _verified_answer(batch, task, offers, run)
             row = filled(batch.blank("answered", origin=origin), result)
             if row.document is not None and not task.equal:
                 offers = {row.document: Offer(task.name, result)}
@@ -114,6 +127,23 @@ def work(batch: Batch, run: Run) -> Iterator[Row]:
         batch = batch.after(row)
 
 
+def _verified_answer(
+    batch: Batch, task: Task, offers: dict[bytes, Offer], run: Run
+) -> tuple[Result, Origin]:
+    """Return `_answer`; a rescued plan loses its bound if the two together fail verification."""
+    try:
+        return _answer(batch, task, offers, run)
+    except AuditError:
+        if task.rescued is None or task.rescued.answer.plan is None:
+            raise
+    # The lost worker may have prepared the instance further, and proved its bound for that one.
+    note = "The bound of the stopped search failed verification, and was dropped."
+    answer = replace(task.rescued.answer, certificate=None, solver_bound=None, solver=None)
+    answer = replace(answer, notes=(*answer.notes, note))
+    task = replace(task, rescued=replace(task.rescued, answer=answer))
+    return _answer(batch, task, offers, run)
+
+
 def _answer(
     batch: Batch, task: Task, offers: dict[bytes, Offer], run: Run
 ) -> tuple[Result, Origin]:
@@ -121,9 +151,10 @@ def _answer(
     base, begun = batch.bases[task.base], time.perf_counter()
     if (stored := _opened(task.stored, base)) is not None and verify(stored):
         return stored, "rechecked"
-    asked = Request(
-        budget=batch.budget, seed=task.seed, options=batch.options, progress=run.listener
-    )
+    budget = batch.budget
+    if budget.is_safeguard:  # Methods would spread their work over a time limit.
+        budget = replace(budget, time_limit=None, cutoff=budget.time_limit)
+    asked = Request(budget=budget, seed=task.seed, options=batch.options, progress=run.listener)
     changed, name, asked = with_scheme(base.changed(task.changes), task.method, asked)
     first, *others = _variants(changed, task)
     instance = prepared(first, batch.budget.time_limit)

@@ -95,7 +95,7 @@ class Schedule:
                 self._needs[identity] = "solve"
                 continue
             is_other = row.version != build()
-            need = _need(row, self._fields.limits.time, retry_failed=retry_failed or is_other)
+            need = _need(row, self._batch.effort, retry_failed=retry_failed or is_other)
             if need or is_other:
                 self._needs[identity] = need or "recheck"
             else:
@@ -204,7 +204,7 @@ class Schedule:
                 )
         is_wanted = self._fields.keep == "results" or is_leader or row.stopped_by
         self._store.put(row if is_wanted else replace(row, document=None))
-        if need := _need(row, self._fields.limits.time, retry_failed=False):
+        if need := _need(row, self._batch.effort, retry_failed=False):
             self._needs[row.id] = need
         else:
             del self._needs[row.id]

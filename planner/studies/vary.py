@@ -15,8 +15,6 @@ from planner.models.base.errors import refuse
 from planner.studies.study import Study
 
 _OWN_KEYS = {"method": "methods", "seed": "seeds"}
-_LIMITS = {"time": "60 s"}
-"""About as long as `solve` searches; the default of a study suits unattended runs."""
 
 
 def varied(file: Path, options: Sequence[str]) -> Study:
@@ -27,7 +25,7 @@ def varied(file: Path, options: Sequence[str]) -> Study:
     """
     document, folder, stem = load_document(file), file.parent, file.stem
     if not isinstance(document.data, dict) or "problem" in document.data:
-        document = from_data({"study": 1, "instance": file.as_posix(), "limits": _LIMITS})
+        document = from_data({"study": 1, "instance": file.as_posix()})
         folder, stem = Path(), stem.removesuffix(".result")
     axes = _axes(options)
     keys = {key: axes.pop(name) for name, key in _OWN_KEYS.items() if name in axes}

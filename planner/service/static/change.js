@@ -176,7 +176,7 @@ function studyOf(draft, job, field, values) {
     ? draft.file_name
     : `instance.${isToml ? "toml" : "yaml"}`;
   const budget = [
-    job.time_limit && `time: ${job.time_limit} s`,
+    draft.time_limit && `time: ${job.time_limit} s`,
     draft.gap != null && `gap: ${draft.gap}`,
   ];
   const lines = [

@@ -63,9 +63,12 @@ def solve(instance, run):
         mood = 1007 if run.previous is None else mood - 7
     if mood in (1005, 1007):
         run.report("solve", answer=methods.first(instance, run))
+    if mood == 1010:  # Hangs after a plan with a bound that does not hold.
+        wrong = methods.sort(instance, run).certificate.model_copy(update={"value": 1e6})
+        run.report("solve", answer=replace(methods.first(instance, run), certificate=wrong))
     if mood == 1001 or (mood == 1006 and log.read_text().split()[::2].count("1006") == 1):
         os.kill(os.getpid(), signal.SIGSEGV)
-    if mood in (1002, 1005):
+    if mood in (1002, 1005, 1010):
         ctypes.PyDLL(None).sleep(600)  # Holds the interpreter.
     if mood == 1003:
         os._exit(7)
