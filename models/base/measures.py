@@ -36,7 +36,7 @@ class Measure:
     is_complete: bool = False
     """Whether a list is shown in full, because it is part of the decision."""
     extends: str | None = None
-    """Another main metric, which is shown alone if both are equal."""
+    """A main metric that this one adds to. That is shown alone if both are equal."""
 
     def unit_in(self, instance: Any | None) -> Unit:
         """Return the unit on an instance; on an unknown one none is claimed that may be wrong."""

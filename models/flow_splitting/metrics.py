@@ -54,8 +54,9 @@ METRICS = {
     "load_ratio": Measure(meaning="Link time divided by NIC time."),
     "busiest_link": Measure(meaning="Link with the highest utilisation.", is_main=True),
     "fabric_load_max": Measure(meaning="Load of the busiest link.", unit=SIZE, unit_on=size_unit),
-    "alpha_beta_time": _time(
-        "Completion time with the start-up of every step.", "time with start-up"
+    "alpha_beta_time": replace(
+        _time("Completion time with the start-up of every step.", "time with start-up"),
+        extends="completion_time",
     ),
     "fluid_time": _time("Completion time if subflows share links max-min fairly.", is_main=True),
     "flow_times": _time(

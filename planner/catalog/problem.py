@@ -55,6 +55,10 @@ class Problem:
     scenarios: Mapping[str, str] = field(default_factory=dict)
     """Name -> `module:function` `(instance, **arguments)` that yields (label, {path: value}): the
     variants that a study asks for by `scenario`."""
+    choice_scenarios: tuple[str, ...] = ()
+    """The scenarios that list alternatives; all others list what can go wrong."""
+    failure_fields: tuple[str, ...] = ()
+    """Names of the fields that list failed parts. A study says what their entries cost."""
     canonical: str | None = None
     """`module:function` `(instance) -> (key, numbering) | None`: instances with one key are equal
     up to names, and a study solves only the first."""

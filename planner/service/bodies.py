@@ -207,6 +207,8 @@ class Table(Record):
     note: str = ""
     warnings: tuple[PlanWarning, ...] = ()
     """In a table of a study: those of its cases."""
+    question: list[tuple[str, str]] = Field(default=[])
+    """In the view `show` of a study: its system and workload, as labels and texts."""
 
 
 class Drawing(Record):

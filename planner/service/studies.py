@@ -24,7 +24,9 @@ from planner.service.troubles import is_storage_error
 from planner.solvers import resources
 from planner.solvers.contract import Run
 from planner.studies import present, views
+from planner.studies.columns import everything
 from planner.studies.fields import Fields
+from planner.studies.headline import question
 from planner.studies.rows import pack
 from planner.studies.run import StudyRun
 from planner.studies.schedule import Tally
@@ -86,7 +88,7 @@ class Asked:
             return views.pivot(found, self.rows, self.columns, self.value)
         if self.view in ("show", "cases") or (self.view == "all" and self.value):
             return (views.view if self.view == "show" else views.cases)(found, self.value)
-        return views.everything(found) if self.view == "all" else views.failed(found)
+        return everything(found) if self.view == "all" else views.failed(found)
 
 
 def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
@@ -134,11 +136,14 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
 def table(studied: Studied, asked: Asked, most: int) -> Table:
     """Return at most so many rows of a table, as texts."""
     found = studied.results()
-    sheet = asked.sheet(found)
+    sheet = asked.sheet(found).for_people()
     head, rows, note = sheet.text(most)
     if asked.view == "show":
         note = " ".join([note, *found.notes]).strip()
-    return Table(title=sheet.title, head=head, rows=rows, note=note, warnings=found.warnings)
+    facts = question(found) if asked.view == "show" else []
+    return Table(
+        title=sheet.title, head=head, rows=rows, note=note, warnings=found.warnings, question=facts
+    )
 
 
 def table_file(studied: Studied, asked: Asked, format: str) -> bytes:

@@ -1,83 +1,97 @@
-"""The plan behind a decision, quoted from its deciding case and checked against its limits."""
+"""Sentences on the plan behind an answer, and on how current practice would fare instead."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from planner.models.base.errors import CapabilityError, InputError
-from planner.results.headline import headline_parts
-from planner.results.result import Result
+from planner.models.base.readable import counted
+from planner.results import shown
+from planner.results.messages import range_remark
 from planner.solvers.headline import joined
+from planner.studies import views
+from planner.studies.labels import capitalised
+from planner.studies.series import Series
 
 if TYPE_CHECKING:
     from planner.studies.decision import Decision
     from planner.studies.run import StudyRun
 
-MOST_SAMPLED = 16
-"""Cases up to which ECMP is sampled for each of them."""
-NOTABLY_FASTER = 0.99
+NOTABLY_BETTER = 0.99
+"""Gain below which current practice is said to beat a plan."""
+NOTABLY_MORE = 0.25
+"""Share of a compared metric from which the part that it leaves out is stated."""
+
+
+def against_practice(run: "StudyRun", series: Series, leading: int) -> Iterator[str]:
+    """Yield current practice in the leading case, and the cases in which it beats the plan."""
+    performances = run.performances
+    if not performances.has_baseline(series):
+        return
+    cases = range(len(run)) if performances.compare_if_few() else [leading]
+    performances.compare(cases)
+    values = performances.baseline(series).values
+    known = {
+        x: usual for x in cases if (usual := performances.practice(x)) and values[x] is not None
+    }
+    better = [
+        case
+        for case, usual in known.items()
+        if not usual.is_tie and (usual.gain or 1) < NOTABLY_BETTER
+    ]
+    if leading in known and leading not in better:
+        where = f"With {run.name_of(leading)}, " if run.axes else ""
+        yield capitalised(f"{where}{known[leading].name} gives {series.text(values[leading])}.")
+    if better:
+        names = joined(list(dict.fromkeys(known[case].name for case in better)))
+        listed = [
+            f"{run.name_of(x)} ({series.text(values[x])})" for x in better[: views.NAMED_TIES]
+        ]
+        more = (
+            [counted(len(better) - len(listed), "more case")] if len(better) > len(listed) else []
+        )
+        yield f"The plan is beaten by {names} with {joined([*listed, *more])}."
 
 
 def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[str]:
-    """Yield sentences on the plan of a case; raises `CapabilityError` if it is not stored."""
-    run, result = decision.run, decision.run[case].result()
+    """Yield sentences on the plan of the deciding case, and on a baseline that misses a limit."""
+    run, row, performance = decision.run, decision.run[case].row, decision.run.performances[case]
+    if row is None or performance is None:
+        return
     methods = run.study.problem.solver_package().METHODS
-    baselines = [method.name for method in methods if method.proves == "baseline"]
-    if adverse and result.method not in baselines:
+    is_baseline = any(each.name == row.method and each.proves == "baseline" for each in methods)
+    if adverse and not is_baseline:
         yield f"This assumes replanning for each {joined([run.titles[x] for x in adverse])}."
     subject = f"The chosen {decision.noun}"
     if adverse:
         subject = f"The deciding case ({run.name_of(case, adverse)})"
-    is_mean = run[case].labels["seed"] != "-" or result.value != run.series().values[case]
+    is_mean, caveat = run[case].labels["seed"] != "-", ""
+    with suppress(CapabilityError, InputError):  # A study may store only the metrics.
+        result = run[case].result()
+        is_mean, caveat = is_mean or result.value != row.objective, range_remark(result)
     relation = "is judged by its mean over plans like this" if is_mean else "assumes this plan"
-    yield f"{subject} {relation}: {_required_plan(decision, result) or result.headline}"
+    yield f"{subject} {relation}: {performance.plan}.{caveat}"
+    for limit in decision.limits:
+        value = limit.under_practice(run, case)
+        if value is not None and limit.violation(value) > 0:
+            usual = run.performances.practice(case)
+            assert usual is not None
+            hint = f"; to choose for it, run only `--vary method={usual.method}`"
+            missed = f"The limit is missed by {usual.description} ({limit.series.text(value)})"
+            yield f"{missed}{hint if usual.method else ''}."
+            return
 
 
-def startup_remark(run: "StudyRun") -> str:
-    """Return a sentence if a study of completion times leaves out much start-up time."""
-    compared = [x.name for x in run.decision.compared] if run.decision else []
-    if run.study.problem.name != "flow_splitting" or "alpha_beta_time" in compared:
-        return ""
-    from planner.models.flow_splitting.timing import stated_startup
-
-    if not (most := max((stated_startup(x.row.metrics) for x in run if x.row), default=0)):
-        return ""
-    return (
-        f"These times exclude up to {run.series().text(most, 3)} of start-up; "
-        "to count it, compare or limit `alpha_beta_time`."
-    )
-
-
-def _required_plan(decision: "Decision", result: Result) -> str | None:
-    """Return the plan if a baseline misses a limit; the headline might advise that baseline."""
-    objective = decision.run.series().name
-    limits = [limit for limit in decision.limits if limit.series.name == objective]
-    parts = headline_parts(result) if limits else None
-    if parts is None or parts.compared is not None:
-        return None
-    for baseline in parts.baselines:
-        value = baseline.value
-        if value is not None and any(x.series.sign * (value - x.value) > 0 for x in limits):
-            method = baseline.method
-            hint = f"; to choose for it, run only `--vary method={method}` or `methods: [{method}]`"
-            missed = f"The limit is missed by {baseline.name} ({limits[0].series.text(value, 3)})"
-            return f"{parts.decision}. {missed}{hint if method else ''}."
-    return None
-
-
-def faster_with_ecmp(run: "StudyRun") -> str:
-    """Return a sentence on the cases where hashing beats the pinned paths that a study compares."""
-    if run.study.problem.name != "flow_splitting" or list(run.study.axes["method"]) != ["auto"]:
-        return ""
-    # Hashing many queue pairs splits flows, so it can beat only a plan that splits none.
-    cases = [x for x in run if x.holds and x.row and x.row.metrics.get("split_flows") == 0]
-    faster = []
-    for entry in cases if len(cases) <= MOST_SAMPLED else ():
-        with suppress(CapabilityError, InputError):  # A study may store only the metrics.
-            result = entry.result()
-            parts = headline_parts(result)
-            time = parts.baselines[0].value if parts and parts.baselines else None
-            if time is not None and time < NOTABLY_FASTER * (result.value or 0):
-                faster.append(f"{run.name_of(entry.number)} ({run.series().text(time, 3)})")
-    hint = "add `--vary method=auto,ecmp_tuned` to compare both"
-    return f"Tuned ECMP beats the pinned paths for {joined(faster)}; {hint}." if faster else ""
+def left_out(run: "StudyRun", compared: Sequence[Series]) -> Iterator[str]:
+    """Yield a sentence for each metric that adds much to a compared one, as start-up to a time."""
+    by_name = {each.name: each for each in compared}
+    for name, measure in shown.measures_of(run.study.problem.name).items():
+        if measure.extends in by_name and name in run.metrics and name not in by_name:
+            series, whole = by_name[measure.extends], run.series(name)
+            pairs = zip(run.series(series.name).values, whole.values, strict=True)
+            parts = [y - x for x, y in pairs if x and y and y - x > NOTABLY_MORE * x]
+            if parts:
+                yield (
+                    f"The {whole.label} is up to {series.text(max(parts))} more; "
+                    f"to count that, compare or limit `{name}`."
+                )

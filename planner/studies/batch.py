@@ -77,6 +77,13 @@ class Batch:
     tasks: tuple[Task, ...] = ()
 
     @property
+    def search_budget(self) -> Budget:
+        """The budget of the methods, which would spread their work over a default time limit."""
+        if not self.budget.is_safeguard:
+            return self.budget
+        return replace(self.budget, time_limit=None, cutoff=self.budget.time_limit)
+
+    @property
     def effort(self) -> float:
         """The seconds of search that a case is offered; a default limit offers those of `solve`."""
         limit = self.budget.time_limit or 0.0
@@ -151,9 +158,7 @@ def _answer(
     base, begun = batch.bases[task.base], time.perf_counter()
     if (stored := _opened(task.stored, base)) is not None and verify(stored):
         return stored, "rechecked"
-    budget = batch.budget
-    if budget.is_safeguard:  # Methods would spread their work over a time limit.
-        budget = replace(budget, time_limit=None, cutoff=budget.time_limit)
+    budget = batch.search_budget
     asked = Request(budget=budget, seed=task.seed, options=batch.options, progress=run.listener)
     changed, name, asked = with_scheme(base.changed(task.changes), task.method, asked)
     first, *others = _variants(changed, task)

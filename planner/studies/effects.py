@@ -5,10 +5,11 @@ from statistics import fmean
 from typing import TYPE_CHECKING
 
 from planner.studies import views
-from planner.studies.labels import case_name
+from planner.studies.labels import case_name, readable_label
+from planner.studies.series import Series
 
 if TYPE_CHECKING:
-    from planner.studies.run import Series, StudyRun
+    from planner.studies.run import StudyRun
 
 MOST_VALUES = 5
 """Of a longer axis, only the ends are compared, and only if it is numeric."""
@@ -17,11 +18,12 @@ MOST_VALUES = 5
 def effects(run: "StudyRun", series: "Series") -> Iterator[str]:
     """Yield lines such as `H200 instead of H100: 9 to 11 % higher`."""
     axes = [name for name in run.axes if name not in ("seed", *run.ignored)]
+    unranked = run.performances.incomparable
     if len(axes) < 2 or series.name in axes:
         return
     known = [entry for entry in run if entry.holds and series.values[entry.number] is not None]
     error = max((series.error(entry.number) for entry in known), default=0.0)
-    for axis in axes:
+    for axis in (name for name in axes if name not in unranked):
         others = [name for name in axes if name != axis]
         means: dict[str, dict[tuple[str, ...], float]] = {}
         for key, seeds in views.grouped(known, [axis, *others]).items():
@@ -33,8 +35,11 @@ def effects(run: "StudyRun", series: "Series") -> Iterator[str]:
             first = means[labels[0]]
             pairs = [(first[at], value) for at, value in means[label].items() if at in first]
             if pairs:
-                name = case_name({axis: label}, [axis], run.titles) if label != "-" else label
-                yield f"{name} instead of {labels[0]}: {_effect(pairs, series, error)}"
+                old, new = (
+                    readable_label(x, is_failure=axis in run.intact) for x in (labels[0], label)
+                )
+                name = case_name({axis: new}, [axis], run.titles) if new != "-" else new
+                yield f"{name} instead of {old}: {_effect(pairs, series, error)}"
 
 
 def _effect(pairs: list[tuple[float, float]], series: "Series", error: float) -> str:

@@ -3,9 +3,15 @@
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
+from planner.studies.axes import UNCHANGED
 from planner.studies.values import magnitude
 
+if TYPE_CHECKING:
+    from planner.studies.study import Study
+
+_PAIRS = re.compile(r"\[(\[[^][,]+, [^][,]+\](, )?)+\]")
 _CONTAINERS = {"cluster", "pool", "fabrics", "topology", "job", "training", "workload"}
 """Parts of a path that add nothing to the name of the field."""
 _ACRONYM = re.compile(r"\b(gpu|cpu|nic|mtbf)(?=s?\b)")
@@ -35,6 +41,34 @@ def _entry_name(step: str) -> str:
     return re.sub(r"(?:(?<=ss|ch)es|s)?\[(.+)\]", r" \1", step).removesuffix(" 0")
 
 
+def scenario_axes(study: "Study") -> list[str]:
+    """Return the axes whose scenario lists what can go wrong, rather than alternatives."""
+    written = ((name, x) for name, x in study.fields.axes.items() if isinstance(x, Mapping))
+    scenarios = {name: x["scenario"] for name, x in written if isinstance(x.get("scenario"), str)}
+    return [name for name, x in scenarios.items() if x not in study.problem.choice_scenarios]
+
+
+def intact_labels(study: "Study") -> dict[str, str]:
+    """Return the axes of failures, each with the label of its value at which nothing fails."""
+    found = dict.fromkeys(scenario_axes(study), UNCHANGED)
+    for axis in study.fields.axes.keys() - found.keys():
+        levels = {x.label: x for case in study.cases if (x := case.variant.levels.get(axis))}
+        fields = {path[-1] for level in levels.values() for path, _ in level.changes}
+        intact = [x.label for x in levels.values() if not any(value for _, value in x.changes)]
+        if intact and fields and fields <= set(study.problem.failure_fields):
+            found[axis] = intact[0]
+    return found
+
+
+def readable_label(label: str, *, is_failure: bool) -> str:
+    """Return `intact` for an empty list of failures, and `a - b, c - d` for a list of pairs."""
+    if label == "[]":
+        return "intact" if is_failure else UNCHANGED
+    if _PAIRS.fullmatch(label):
+        return ", ".join(pair.replace(", ", " - ") for pair in label[2:-2].split("], ["))
+    return label
+
+
 def case_name(labels: Mapping[str, str], axes: Iterable[str], titles: Mapping[str, str]) -> str:
     """Return `H200, 16 nodes`: numbers and truth values need the title of their axis."""
     words = []
@@ -42,7 +76,12 @@ def case_name(labels: Mapping[str, str], axes: Iterable[str], titles: Mapping[st
         label, title = labels[axis], titles[axis]
         if label.isdecimal() and label != "1" and re.search(r"[^isu]s$", title):
             words.append(f"{label} {title}")
-        elif label in ("true", "false", "null", "none") or magnitude(label):
+        elif (
+            label in ("true", "false", "null", "none")
+            or label[:1] == "["
+            or " - " in label
+            or magnitude(label)
+        ):
             words.append(f"{title} {label}")
         elif label != "-":
             words.append(label)

@@ -4,8 +4,9 @@ import numpy as np
 
 from planner.pictures.picture import Picture
 from planner.pictures.style import styled
-from planner.studies import plots, views
+from planner.studies import plots
 from planner.studies.fields import Show
+from planner.studies.performances import FIGURE
 from planner.studies.run import StudyRun
 from planner.studies.trade_off import trade_off
 
@@ -16,8 +17,8 @@ def pictures(run: StudyRun) -> tuple[Picture, ...]:
         return ()
     show = run.study.fields.show
     name = show.value or (show.pareto[1] if show.pareto else None)
-    if show == Show() and not (run.decision or run.study.fields.baseline):
-        name = views.default_value(run)
+    if name is None and len(run.objectives) == 1 and not run.decision:
+        name = FIGURE
     metrics = [plots.Cases.of(run, name)] if name else []
     if not metrics or np.isnan(metrics[0].values).all():
         metrics = [plots.Cases.with_objective(run, each.name) for each in run.objectives]
@@ -44,7 +45,7 @@ def _plots(cases: plots.Cases) -> list[Picture | None]:
         found.append(plots.lines(cases, numeric[0], [name for name in axes if name != numeric[0]]))
     if run.study.fields.baseline:
         found.append(plots.difference(cases))
-    if len(set(axes) - {"method"}) > 1:
+    if len(set(axes) - {"method"}) > 1 and not any(found[:1] if numeric else ()):
         # Of three or more axes the longest gets a side to itself.
         top = axes[-1 if len(axes) == 2 or show.rows or show.columns else 0]
         found.append(plots.heat_map(cases, [name for name in axes if name != top], top))

@@ -13,15 +13,14 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
 from planner.pictures import charts
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
-from planner.pictures.style import BLUE, COLOURS, GREY, RED, SHARE, canvas, colour, short, text
+from planner.pictures.style import BLUE, COLOURS, GREY, INK, RED, SHARE, canvas, colour, short, text
 from planner.results.shown import measures_of
-from planner.studies import headline, views
+from planner.studies import views
 from planner.studies.labels import capitalised
-from planner.studies.run import Entry, Series, StudyRun
+from planner.studies.run import Entry, StudyRun
+from planner.studies.series import Series
 from planner.studies.trade_off import NARROW
 
-NEAR = 0.02
-"""So close to the best of a line, more buys little."""
 MOST_BARS = 16
 MOST_CELLS = 400
 """Rows or columns of a heat map."""
@@ -76,11 +75,19 @@ class Cases:
             return (known[0],) * 3
         return float(np.mean(known)), *np.percentile(known, [5, 95])
 
-    def extremes(self) -> str:
-        """Return sentences on the lowest and the highest value."""
-        values = [None if math.isnan(value) else value for value in self.values.tolist()]
-        ends = headline.extremes(self.run, replace(self.series, values=values))
-        return f"{ends.removesuffix('.')}{_caveats(self.run)}."
+    def practice(self) -> "Cases | None":
+        """Return the values of current practice, if the cases are few and some have one."""
+        performances = self.run.performances
+        if not (performances.has_baseline(self.series) and performances.compare_if_few()):
+            return None
+        series = performances.baseline(self.series)
+        values = np.array(series.values, float)
+        return None if np.isnan(values).all() else replace(self, series=series, values=values)
+
+    def caption(self, mark: str) -> str:
+        """Return what a mark stands for, and what qualifies the cases."""
+        what = "the mean over a case's seeds" if "seed" in self.run.axes else "a case"
+        return f"Each {mark} is {what}{_caveats(self.run)}."
 
 
 def _caveats(run: StudyRun) -> str:
@@ -103,13 +110,7 @@ def lines(cases: Cases, along: str, others: Sequence[str]) -> Picture | None:
     groups, x = views.ordered(cases.run, others), cases.run.axis_series(along)
     if len(groups) > len(COLOURS):
         return None
-    curves: dict[str, FloatArray] = {}
-    for entries in groups.values():
-        drawn = [entry for entry in entries if entry.number not in cases.omitted]
-        if cells := views.grouped(drawn, [along]).values():
-            points = sorted((x.values[seeds[0].number], *cases.spread(seeds)) for seeds in cells)
-            name = cases.run.name_of(entries[0].number, others) if others else ""
-            curves[name] = np.array(points, float).T
+    curves, practice = _curves(cases, along, others), cases.practice()
     figure, (axes,) = canvas(width=NARROW)
     places = np.unique(x.values)
     is_log = places[0] > 0 and len(places) > 2 and np.diff(places)[-1] > 3 * np.diff(places)[0]
@@ -128,40 +129,30 @@ def lines(cases: Cases, along: str, others: Sequence[str]) -> Picture | None:
         if len(missing := xs[np.isnan(mean)]):
             (crosses,) = axes.plot(missing, 0 * missing, "x", transform=axes.get_xaxis_transform())
             crosses.set(color=colour(place), markeredgewidth=2, label="no plan", clip_on=False)
+    usual = _curves(practice, along, others) if practice else {}
+    for place, (xs, mean, _, _) in enumerate(usual.values()):
+        style = {"color": colour(place) if others else GREY, "markerfacecolor": "none"}
+        axes.plot(xs, mean, ":o", linewidth=1.2, markersize=7, **style)
+    if practice:
+        axes.lines[0].set_label(next(iter(curves)) or "plan")
+        axes.plot([], [], ":o", color=GREY, markerfacecolor="none", label=practice.series.label)
     cases.mark_limit(axes.axhline)
     if "y" not in log:
         charts.from_zero(axes)
-    caption, table = _knees(cases, curves, x, [cases.run.titles[name] for name in others])
     title = f"{capitalised(cases.series.label)} over {x.label}"
-    return Picture("lines", title, caption, figure, table)
+    return Picture("lines", title, cases.caption("point"), figure)
 
 
-def _knees(
-    cases: Cases, curves: Mapping[str, FloatArray], x: Series, others: Sequence[str]
-) -> tuple[str, list[dict[str, str]]]:
-    """Return a sentence and a table on where each line first comes near its best."""
-    near, table = f"within {text(NEAR, SHARE)} from", []
-    for name, (xs, mean, _, _) in curves.items():
-        if np.isfinite(mean).any():
-            best = mean[np.nanargmin(cases.series.sign * mean)]
-            knee = xs[np.argmax(abs(mean - best) <= NEAR * abs(best))]
-            # A line that still improves at its end has not shown where more stops paying.
-            beyond = " or beyond" if xs[0] < knee == xs[-1] else ""
-            row = {"best": cases.text(best), near: text(knee, x.unit) + beyond}
-            table.append({", ".join(others): name} | row if others else row)
-    knees = [row[near] + (f" ({row[', '.join(others)]})" if others else "") for row in table]
-    caption = (
-        f"The smallest value of {x.label} that brings {cases.series.label} within "
-        f"{text(NEAR, SHARE)} of the best on its line is {', '.join(knees)}{_caveats(cases.run)}."
-    )
-    if all(row[near].endswith("beyond") for row in table):
-        caption = f"Every line still improves at the end of the range{_caveats(cases.run)}."
-    # Where the first value is the best, more of it is a burden and not a purchase.
-    if all(row[near] == text(min(x.values), x.unit) for row in table):
-        caption = cases.extremes()
-    if x.name in cases.run.ignored or any(entry.shortfall for entry in cases.run):
-        return cases.extremes(), []  # A knee would recommend a case that cannot be chosen.
-    return caption, table
+def _curves(cases: Cases, along: str, others: Sequence[str]) -> dict[str, FloatArray]:
+    """Return for each line its positions, its means, and their 5th and 95th percentiles."""
+    curves, x = {}, cases.run.axis_series(along)
+    for entries in views.ordered(cases.run, others).values():
+        drawn = [entry for entry in entries if entry.number not in cases.omitted]
+        if cells := views.grouped(drawn, [along]).values():
+            points = sorted((x.values[seeds[0].number], *cases.spread(seeds)) for seeds in cells)
+            name = cases.run.name_of(entries[0].number, others) if others else ""
+            curves[name] = np.array(points, float).T
+    return curves
 
 
 @guarded
@@ -188,7 +179,10 @@ def heat_map(cases: Cases, down: Sequence[str], top: str) -> Picture | None:
         size = np.clip(160 / max(matrix.shape), 2, 6)
         axes.plot(*np.transpose(crosses), "x", color=BLUE, markersize=size, label="no plan")
     left, above = ", ".join(cases.run.titles[name] for name in down), cases.run.titles[top]
-    rows = (short(left, 32), [", ".join(key) for key in groups])
+    rows = (
+        short(left, 32),
+        [", ".join(cases.run.label(x, own[0].number) for x in down) for own in groups.values()],
+    )
     if cases.series.errors and cases.series.unit == "1":  # Counts are written with all digits.
         matrix = np.char.mod("%.3g", matrix).astype(float)
     span = (np.nanmin(matrix), np.nanmax(matrix))
@@ -199,7 +193,7 @@ def heat_map(cases: Cases, down: Sequence[str], top: str) -> Picture | None:
         for label, low, high in ranges
     ]
     title = f"{capitalised(cases.series.label)} by {left} and {above}"
-    return Picture("heat-map", title, cases.extremes(), figure, table)
+    return Picture("heat-map", title, cases.caption("cell"), figure, table)
 
 
 @guarded
@@ -289,6 +283,12 @@ def _bars(
     figure, (axes,) = canvas(rows=len(ties) * max(each.count("\n") + 1 for each in wrapped) + 1)
     charts.bars(axes, names, lengths, scale, colours=[RED if each else BLUE for each in is_worse])
     axes.set_yticks(range(len(ties)), wrapped)
+    if name == "ranking" and (practice := cases.practice()):
+        usual = practice.values[[tie[0].number for tie in ties]]
+        axes.plot(
+            usual, range(len(ties)), "D", color=INK, fillstyle="none", label=practice.series.label
+        )
+        axes.set_xlim(right=max(axes.get_xlim()[1], 1.1 * np.nanmax([0, *usual])))
     if name == "ranking":
         cases.mark_limit(axes.axvline)
     for words, row, tie in zip(axes.texts, table, ties, strict=False):
@@ -326,7 +326,7 @@ def ranking(cases: Cases) -> Picture:
     """Plot all cases in order: as bars if they are few, else as curves."""
     title, ties = f"{capitalised(cases.series.label)} of all cases", _ties(cases, cases.values)
     if len(_worst(ties)) == sum(map(len, ties.values())):
-        return _bars("ranking", title, cases.extremes(), cases, cases.values, cases.scale)
+        return _bars("ranking", title, cases.caption("bar"), cases, cases.values, cases.scale)
     figure, (axes,) = canvas()
     series = {
         method: cases.values[[entry.number for tie in own for entry in tie]]
@@ -335,4 +335,4 @@ def ranking(cases: Cases) -> Picture:
     charts.sorted_curves(axes, series, "cases, sorted", cases.scale)
     cases.mark_limit(axes.axhline)
     table = _tie_table(cases, _worst(ties), cases.values, cases.scale)
-    return Picture("ranking", title, cases.extremes(), figure, table)
+    return Picture("ranking", title, cases.caption("step"), figure, table)

@@ -14,6 +14,7 @@ from planner.results import shown
 from planner.results.outline import Section
 from planner.results.wording import plans_with
 from planner.studies import headline, training, views
+from planner.studies.columns import WARNED, proof
 from planner.studies.labels import capitalised
 from planner.studies.pictures import pictures
 from planner.studies.run import StudyRun
@@ -34,29 +35,31 @@ def study_report(run: StudyRun, plan_command: str = "") -> Report:
         sections.append(Section(topic, rows=[line.split(": ", 1) for line in lines]))
     # Cases cannot be ranked by a name, or by different objectives; a plan may not be stored.
     with suppress(CapabilityError, InputError):
-        sheet = views.view(run)
+        sheet = views.view(run).for_people()
         leading = _section(sheet, views.REPORTED)
         if decision and decision.chosen is not None:
             leading = replace(leading, chosen=sheet.rows.index(decision.chosen))
             facts = list(training.premises(run[decision.chosen].result()))
             sections.insert(0, Section("The chosen case", rows=facts, listing=plan_command))
-        if not decision and any(entry.holds and not entry.shortfall for entry in run):
-            sections.append(_section(views.best(run, None, views.default_value(run)), 5))
+    # The leading table may be a grid, a selection or a decision, and lack cases or their proofs.
+    if decision or len(leading.rows) < len(run) or leading.head[:1] != ["case"]:
+        listed = views.cases(run, study.fields.show.value).for_people()
+        sections.append(_section(listed, 500, "Table of the cases"))
     written = study.fields.model_dump(mode="json", exclude_unset=True)
     command = shlex.join(["planner", "study", "run", study.path.name]) if study.path else ""
     sections += [
-        _section(views.cases(run, study.fields.show.value), 500, "Table of the cases"),
         Section("Study", listing=instance_text(written), is_folded=True),
         Section("Instance", listing=instance_text(study.instance.data()), is_folded=True),
         Section("Provenance", (), list(_provenance(run)), " ".join(_proofs(run)), command),
     ]
+    asked = [] if decision and training.run_totals(run) else headline.question(run)
     remarks = [*headline.remarks(run), study.fields.description]
     return page(
         title=study.name,
         kind=f"Study · {study.problem.title}",
         headline=_unbroken(headline.answer(run)),
         description=_unbroken(" ".join(filter(None, remarks))),
-        leading=[leading, Section("Caveats", rows=caveats)],
+        leading=[leading, Section("Caveats", rows=caveats), Section("Question", rows=asked)],
         warnings=urgent,
         draw=lambda: pictures(run),
         sections=sections,
@@ -72,15 +75,15 @@ def _section(sheet: Sheet, most: int, folded_as: str = "") -> Section:
     head, rows, note = sheet.text(most)
     title, *remarks = sheet.title.split("; ")
     notes = [f"{capitalised(remark)}." for remark in remarks]
-    if any(views.WARNED in cell for row in rows for cell in row):
-        notes.append(f"{views.WARNED} marks a case with a warning.")
+    if any(WARNED in cell for row in rows for cell in row):
+        notes.append(f"{WARNED} marks a case with a warning.")
     notes += [note, "`planner study export` writes every case."] if note else []
     title = folded_as or capitalised(title)
     return Section(title, head, rows, " ".join(notes), is_folded=bool(folded_as))
 
 
 def _proofs(run: StudyRun) -> Iterator[str]:
-    proofs = Counter(map(views.proof, run))
+    proofs = Counter(map(proof, run))
     yield (
         f"In {proofs['re-checked']:,} of {len(run):,} cases the bound or the infeasibility "
         "was verified without a solver."

@@ -11,11 +11,13 @@ from pydantic_core import from_json
 from planner.api.compare import baseline_of
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import digest
+from planner.models.base.performance import Performance
 from planner.models.base.sidecar import SidecarReader
 from planner.results.assessment import relative_gap
 from planner.results.document import parse
 from planner.results.instance import instance_of
 from planner.results.messages import reasons_of, warnings_of
+from planner.results.performance import figures_of
 from planner.results.records import absent_keys
 from planner.results.result import Result
 from planner.results.shown import measures_of, metric
@@ -67,6 +69,8 @@ class Row:
     """Objectives, and the metrics that are a single number or name."""
     warnings: tuple[PlanWarning, ...] | None = ()
     """`None` in a row that was stored before results had warnings."""
+    performance: Performance | None = None
+    """`None` without a feasible plan, and in a row that an earlier version stored."""
     document: bytes | None = None
     """The result as JSON, compressed with zlib."""
 
@@ -103,6 +107,7 @@ def filled(row: Row, result: Result) -> Row:
             "unit": first.unit,
             "sense": first.sense,
             "metrics": _single(result, metrics),
+            "performance": figures_of(result),
         }
     return replace(
         row,

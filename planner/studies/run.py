@@ -10,21 +10,22 @@ from typing import TYPE_CHECKING, Any
 
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, refuse
-from planner.models.base.evaluation import Objective, PlanWarning, Sense
+from planner.models.base.evaluation import Objective, PlanWarning
 from planner.models.base.measures import Measure, Unit
-from planner.models.base.readable import counted, natural_unit
+from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.result import Result
 from planner.studies import across_cases, views
-from planner.studies.advice import faster_with_ecmp
 from planner.studies.cases import Base, Variant
+from planner.studies.columns import WARNED, everything
 from planner.studies.decision import Decision
-from planner.studies.headline import findings, headline
+from planner.studies.headline import findings, headline, question
 from planner.studies.ignored import sweeps, why_ignored
-from planner.studies.labels import axis_titles, case_name
+from planner.studies.labels import axis_titles, case_name, intact_labels, readable_label
+from planner.studies.performances import NAMES, Performances
 from planner.studies.rows import Row, relabelled, unpack
 from planner.studies.schedule import Tally
-from planner.studies.sheet import Column, cell
+from planner.studies.series import Series
 from planner.studies.store import Store
 from planner.studies.values import magnitude
 
@@ -93,69 +94,6 @@ class Entry:
         return relabelled(unpack(document, self._base.read), about)
 
 
-@dataclass(frozen=True, slots=True)
-class Series:
-    """A metric or a numeric axis over all cases, by their number; in base units, or `None`."""
-
-    name: str
-    label: str
-    unit: Unit
-    sense: Sense
-    values: Sequence[Any]
-    errors: Sequence[float | None] = ()
-    """The expected relative error of each value; empty unless they are predictions."""
-    metrics: Sequence[Mapping[str, Any]] = ()
-    """The metrics behind each prediction, which hold its range."""
-    is_rate: bool = False
-    """Whether the values are inversely proportional to the predicted time."""
-
-    @property
-    def sign(self) -> int:
-        """The factor that makes less better."""
-        return 1 if self.sense == "min" else -1
-
-    def error(self, case: int) -> float:
-        """Return the expected error of a value; if that is unknown, the largest of any case."""
-        own = self.errors[case] if self.errors else 0.0
-        return max(filter(None, self.errors), default=0.0) if own is None else own
-
-    def deviations(self, case: int) -> tuple[float, float]:
-        """Return by how much the real value may lie below and above a predicted one."""
-        low, high = 1 - self.error(case), 1 + self.error(case)
-        if self.metrics and (likely := shown.time_range(self.metrics[case])):
-            low, high = (1 / likely.high, 1 / likely.low) if self.is_rate else likely
-        value = abs(self.values[case])
-        return value * (1 - low), value * (high - 1)
-
-    def is_close(self, case: int, other: int) -> bool:
-        """Return whether a value is within the expected error, or rounding, of another."""
-        value, reference = self.values[case], self.values[other]
-        return bool(abs(value - reference) <= max(self.error(other), 1e-9) * abs(reference))
-
-    def text(self, value: float | None, digits: int = shown.DIGITS) -> str:
-        """Return a value with its unit; a prediction never has more than three digits."""
-        if value is None or not self.errors:
-            return shown.quantity(value, self.unit, digits)
-        dimension = shown.dimension_of(self.unit)
-        factor, unit = natural_unit(value, dimension) if dimension else (1.0, "")
-        return f"{shown.rounded(value / factor, None)} {unit}".strip()
-
-    def with_error(self, case: int, digits: int = shown.DIGITS) -> str:
-        """Return the value of a case, a prediction as in `17.4 d (likely 14.8 to 20.7 d)`."""
-        value, metrics = self.values[case], self.metrics[case] if self.metrics else {}
-        likely = shown.error_words(metrics, lambda ratio: self.text(ratio * value), self.is_rate)
-        return self.text(value, digits) + likely
-
-    def cell(self, value: Any) -> str:
-        """Return a value for a table."""
-        return self.text(value) if self.errors and value is not None else cell(value, self.unit)
-
-    def column(self) -> Column:
-        """Return the values as a column of a table."""
-        values = self.values
-        return Column(self.name, values, self.unit, lambda row: self.cell(values[row]), self.label)
-
-
 class StudyRun:
     """The cases of a study in their order: `run[12].result()`. Tables are pandas DataFrames."""
 
@@ -210,27 +148,31 @@ class StudyRun:
         return self._entries[number]
 
     def __str__(self) -> str:
-        head, lines, left_out = views.view(self).text()
+        sheet = views.view(self).for_people()
+        head, lines, left_out = sheet.text()
         widths = [max(map(len, column)) for column in zip(head, *lines, strict=True)]
         table = ["  ".join(map(str.ljust, line, widths)).rstrip() for line in (head, *lines)]
         warnings = [f"warning: {each}" for each in self.warnings]
-        return "\n".join([self.headline, *warnings, "", *table, left_out, *self.notes]).rstrip()
+        asked = [f"{label:<9} {text}" for label, text in question(self)]
+        parts = [self.headline, *warnings, "", *asked, sheet.title, *table, left_out, *self.notes]
+        return "\n".join(parts).rstrip()
 
     def __repr__(self) -> str:
         return f"<StudyRun {self.study.name}: {self.summary}>"
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
-        from planner.results.html import lead, table
+        from planner.results.html import facts, lead, table
 
-        sheet = views.view(self)
+        sheet = views.view(self).for_people()
         head, lines, left_out = sheet.text()
-        caption = f"{self.study.name}: {self.summary}. {' '.join([left_out, *self.notes])}"
-        return lead(self.headline, self.warnings) + table(head, lines, caption)
+        caption = f"{self.study.name}: {sheet.title}. {' '.join([left_out, *self.notes])}"
+        start = lead(self.headline, self.warnings) + facts(question(self))
+        return start + table(head, lines, caption)
 
     @property
     def headline(self) -> str:
-        """The decision, or else the two extreme cases; and the cases that need attention."""
+        """The decision or the conclusion, and the cases that need attention."""
         return headline(self)
 
     @property
@@ -251,12 +193,24 @@ class StudyRun:
         return {name: reason for name, reason in reasons.items() if reason}
 
     @functools.cached_property
-    def _ecmp_remark(self) -> str:
-        return faster_with_ecmp(self)
+    def performances(self) -> Performances:
+        """The figure, the short plan and the comparison with current practice, by case number."""
+        return Performances(self)
+
+    @functools.cached_property
+    def intact(self) -> dict[str, str]:
+        """The axes that list failures, each with its label of the case without any."""
+        return intact_labels(self.study)
+
+    def label(self, axis: str, case: int) -> str:
+        """Return the value of a case on an axis as people read it: `intact` instead of `[]`."""
+        return readable_label(self[case].labels[axis], is_failure=axis in self.intact)
 
     def name_of(self, case: int, axes: Sequence[str] | None = None) -> str:
         """Return the display name of a case, by some axes or all that vary."""
-        return case_name(self[case].labels, self.axes if axes is None else axes, self.titles)
+        axes = self.axes if axes is None else axes
+        labels = {axis: self.label(axis, case) for axis in (*axes, "method")}
+        return case_name(labels, axes, self.titles)
 
     @property
     def statuses(self) -> dict[str, int]:
@@ -268,7 +222,7 @@ class StudyRun:
         """For example `2,049 cases: 2,047 optimal, 2 infeasible`."""
         parts = (f"{count:,} {name.replace('_', ' ')}" for name, count in self.statuses.items())
         text = f"{counted(len(self), 'case')}: {', '.join(parts)}"
-        return f"{text}; {self.warned:,} with warnings {views.WARNED}" if self.warned else text
+        return f"{text}; {self.warned:,} with warnings {WARNED}" if self.warned else text
 
     @property
     def warned(self) -> int:
@@ -300,6 +254,8 @@ class StudyRun:
     def series(self, name: str | None = None) -> Series:
         """Return the objective, or a metric, a numeric axis or one of `OWN_FIGURES` by name.
 
+        `figure` is what the problem's field compares, `baseline` its value under current practice,
+        and `gain` their ratio; the last two run the baselines of all cases, unless they are stored.
         `min:` or `max:` before the name overrides which direction is better; for an axis the
         default is `min`. Raises `InputError` (`case-unknown`).
         """
@@ -323,15 +279,13 @@ class StudyRun:
             unit, sense = measure.unit_in(self.study.instance), measure.sense
             for own in (each for each in self.objectives if each.name == name):
                 unit, sense = shown.objective_unit(problem, own), own.sense
-            metrics = []
-            if measure.is_predicted and shown.ERROR in self.metrics:
-                metrics = [x.row.metrics if x.row else {} for x in self]
-            errors = [shown.expected_error(each) for each in metrics]
-            label = shown.label(name, measures.get(name))
-            return Series(name, label, unit, sense, values, errors, metrics, sense == "max")
+            series = Series(name, shown.label(name, measures.get(name)), unit, sense, values)
+            return series.predicted(self) if measure.is_predicted else series
         if name in self.study.axes:
             return self.axis_series(name)
-        fix = suggest(name, [*self.metrics, *OWN_FIGURES, *self.axes], "metrics")
+        if name in NAMES:
+            return self.performances.series(name)
+        fix = suggest(name, [*NAMES, *self.metrics, *OWN_FIGURES, *self.axes], "metrics")
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
 
     def axis_series(self, name: str) -> Series:
@@ -342,7 +296,7 @@ class StudyRun:
 
     def to_frame(self) -> "pandas.DataFrame":
         """Return all cases with all metrics; the column names include the units."""
-        return views.everything(self).frame()
+        return everything(self).frame()
 
     def pivot(
         self, rows: str | None = None, columns: str | None = None, value: str | None = None
@@ -366,4 +320,4 @@ class StudyRun:
 
     def export(self, path: str | Path) -> None:
         """Write `to_frame` as `.csv`, `.json` or `.parquet`; raises `InputError`."""
-        views.everything(self).write(Path(path))
+        everything(self).write(Path(path))

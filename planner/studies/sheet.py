@@ -3,7 +3,7 @@
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -36,6 +36,11 @@ class Column:
         """Return what people read in a row."""
         return self.words(row) if self.words else cell(self.values[row], self.unit)
 
+    def picked(self, rows: Sequence[int]) -> "Column":
+        """Return a column that consists of some rows of this one."""
+        values = [self.values[row] for row in rows]
+        return replace(self, values=values, words=lambda at: self.text(rows[at]))
+
 
 def cell(value: Any, unit: Unit) -> str:
     """Return a figure with enough digits to tell neighbouring cases apart."""
@@ -52,16 +57,39 @@ class Sheet:
     rows: Sequence[int]
     groups: Sequence[str] | None = None
     """By row: each group has its share of a table that is cut short."""
+    display: "Sheet | None" = None
+    """What people are shown instead, while programs get every row and column."""
 
-    def text(self, most: int = ROWS) -> tuple[list[str], list[list[str]], str]:
-        """Return headings, at most `most` rows of texts, and a sentence on what is left out."""
+    def for_people(self) -> "Sheet":
+        """Return the table as it is displayed."""
+        return self.display or self
+
+    def kept(self, most: int = ROWS) -> list[int]:
+        """Return the rows of the table if it is cut short to `most`."""
         seen: Counter[str] = Counter()
         rank = {}
         for row in self.rows:
             seen[group := self.groups[row] if self.groups else ""] += 1
             rank[row] = seen[group]
         kept = set(sorted(rank, key=rank.__getitem__)[:most])
-        lines = [[each.text(row) for each in self.columns] for row in self.rows if row in kept]
+        return [row for row in self.rows if row in kept]
+
+    def folded(self, fixed: int) -> "Sheet":
+        """Return the table with constant columns stated in its title; the first `fixed` stay."""
+        columns, shared = list(self.columns[:fixed]), []
+        for column in self.columns[fixed:] if self.rows else ():
+            text = column.text(self.rows[0])
+            if any(column.text(row) != text for row in self.rows):
+                columns.append(column)
+            elif text != shown.NOTHING:
+                shared.append(f"{column.label or column.name} {text}")
+        remark = f"; in each case: {', '.join(shared)}" if shared else ""
+        return replace(self, title=self.title + remark, columns=columns)
+
+    def text(self, most: int = ROWS) -> tuple[list[str], list[list[str]], str]:
+        """Return headings, at most `most` rows of texts, and a sentence on what is left out."""
+        kept = self.kept(most)
+        lines = [[each.text(row) for each in self.columns] for row in kept]
         more = len(self.rows) - len(kept)
         left_out = f"{more:,} of {len(self.rows):,} rows are left out." if more else ""
         return [each.label or each.name for each in self.columns], lines, left_out

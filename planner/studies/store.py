@@ -17,6 +17,7 @@ from pydantic_core import from_json, to_json
 
 from planner.models.base.errors import refuse
 from planner.models.base.evaluation import PlanWarning
+from planner.models.base.performance import Performance
 from planner.studies.rows import Row
 from planner.studies.salvage import salvage
 
@@ -42,8 +43,8 @@ FORMAT = 1
 
 _MARK = b"topo"
 """SQLite's application id, in bytes 68 to 71 of the file."""
-# Format 1 has no column for warnings: they are kept in the JSON of the metrics.
-_COLUMNS = tuple(each.name for each in fields(Row) if each.name != "warnings")
+# Format 1 has no column for warnings and performance: they are kept in the JSON of the metrics.
+_COLUMNS = tuple(each.name for each in fields(Row) if each.name not in ("warnings", "performance"))
 # Columns have no types, so that SQLite returns every value as it was given and digests agree.
 _SCHEMA = f"""
 BEGIN IMMEDIATE;
@@ -57,6 +58,7 @@ COMMIT;
 """
 _MARKS = ", ".join("?" * (len(_COLUMNS) + 1))
 _PUT = f"INSERT OR REPLACE INTO results VALUES ({_MARKS})"
+_AMEND = "UPDATE results SET metrics = ?, sha256 = ? WHERE id = ? AND sha256 = ?"
 _CHECKS = {"studies": "is_json(sidecars)", "cases": "is_json(labels)"}
 # Not checked on opening, where it would hash the whole file: `row` checks each result it reads.
 _RESULT_CHECK = {"results": f"sha256 = digest({', '.join(_COLUMNS)})"}
@@ -130,6 +132,8 @@ class Store:
         values["warnings"] = (
             None if warnings is None else tuple(map(PlanWarning.model_validate, warnings))
         )
+        if performance := values["metrics"].pop("performance", None):
+            values["performance"] = Performance.model_validate(performance)
         return Row(**values if with_document else values | {"document": None})
 
     def document(self, identity: str) -> bytes | None:
@@ -141,10 +145,25 @@ class Store:
         """Store a row, in a transaction of its own."""
         values = {name: getattr(row, name) for name in _COLUMNS}
         values["verified"] = int(row.verified)
-        values["metrics"] = to_json({**row.metrics, "warnings": row.warnings}).decode()
+        beside = {"warnings": row.warnings, "performance": row.performance}
+        values["metrics"] = to_json({**row.metrics, **beside}).decode()
         listed = list(values.values())
         with self.db:
             self.db.execute(_PUT, (*listed, _digest(listed)))
+
+    def keep_performance(self, row: Row, performance: Performance) -> None:
+        """Add to a row, unless the store is read-only or the case has been solved again since."""
+        query = "SELECT * FROM results WHERE id = ? AND finished_at = ?"
+        with self.reading(), suppress(sqlite3.OperationalError):
+            found = self.db.execute(query, (row.id, row.finished_at)).fetchone()
+            if found is None or _digest(found[:-1]) != found[-1]:
+                return
+            values = dict(zip(_COLUMNS, found, strict=False))
+            metrics = from_json(values["metrics"]) | {"performance": performance}
+            values["metrics"] = to_json(metrics).decode()
+            changed = (values["metrics"], _digest(list(values.values())), row.id, found[-1])
+            with self.db:
+                self.db.execute(_AMEND, changed)
 
     def register(
         self,

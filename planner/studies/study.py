@@ -42,6 +42,7 @@ from planner.studies.cases import (
 from planner.studies.fields import Choose, Fields
 from planner.studies.inputs import Inputs
 from planner.studies.local import Local
+from planner.studies.performances import NAMES
 from planner.studies.registry import Registry
 from planner.studies.run import OWN_FIGURES, StudyRun
 from planner.studies.schedule import Schedule, Tally, trial
@@ -105,8 +106,6 @@ class Study:
         self.axes = labels_by_axis(self.cases, every)
         """The labels of each axis, `method` and `seed` included."""
         self._check_show()
-        self.thresholds: dict[tuple[str, str], float] = {}
-        """The limits of `choose` in base units, by `at_most` or `at_least` and name."""
         if self.fields.choose is not None:
             self._read_choose(self.fields.choose)
         if self._findings:
@@ -371,7 +370,7 @@ class Study:
         axes = list(dict.fromkeys([*self.fields.axes, *self.axes]))
         wanted = [(key, getattr(show, key), axes, "axes") for key in ("rows", "columns", "by")]
         if measures := measures_of(self.problem.name):
-            known = [*measures, *OWN_FIGURES, *axes]
+            known = [*measures, *NAMES, *OWN_FIGURES, *axes]
             wanted += [("value", show.value, known, "metrics")]
             wanted += [("pareto", name, known, "metrics") for name in show.pareto or ()]
         for key, name, names, what in wanted:
@@ -398,14 +397,23 @@ class Study:
         for key, given in choose.model_dump(exclude_none=True, exclude={"worst_over"}).items():
             for name in given if isinstance(given, dict) else [given]:
                 place = ("choose", key, name) if isinstance(given, dict) else ("choose", key)
+                if name in NAMES and name not in units:
+                    continue  # Its unit is known once a case is solved.
                 if measures and name not in units:
                     message = f"{quote(name)} is not a metric or a numeric axis"
-                    self._note("case-unknown", place, message, suggest(name, units, "metrics"))
+                    fix = suggest(name, [*NAMES, *units], "metrics")
+                    self._note("case-unknown", place, message, fix)
                 elif key in ("at_most", "at_least"):
-                    try:
-                        self.thresholds[key, name] = threshold(given[name], units.get(name, "1"))
-                    except PydanticCustomError as error:
-                        self._note(error.type, place, error.message(), fix_of(error))
+                    with self._noting():
+                        self.threshold(key, name, units.get(name, "1"))
+
+    def threshold(self, key: str, name: str, unit: Unit) -> float:
+        """Return a limit under `at_most` or `at_least` in base units; raises `InputError`."""
+        try:
+            return threshold(getattr(self.fields.choose, key)[name], unit)
+        except PydanticCustomError as error:
+            place = ("choose", key, name)
+            raise self._document.error(error.type, place, error.message(), fix_of(error)) from None
 
     def _note(self, code: str, place: tuple[str | int, ...], message: str, fix: str) -> None:
         self._findings.append(self._document.finding(code, place, message, fix))

@@ -7,6 +7,7 @@ from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import COLOURS, GREY, INK, canvas, short
 from planner.studies.decision import Decision
 from planner.studies.labels import capitalised
+from planner.studies.series import Series
 from planner.studies.values import magnitude
 
 LOG_RATIO = 8
@@ -41,6 +42,9 @@ def trade_off(decision: Decision) -> Picture | None:
     caption = f"Each point is a {decision.noun}" + (
         "." if along == y.name else f"; labels give the {run.titles[along]}."
     )
+    if usual := _under_practice(decision, x):
+        places = np.array(usual.values, float)[decision.known]
+        axes.plot(places, ys, "D", color=GREY, fillstyle="none", label=usual.label)
     if (chosen := decision.chosen) is not None:
         name = f"chosen: {decision.name(chosen)}"
         axes.plot(*points[chosen], "o", markersize=12, fillstyle="none", color=INK, label=name)
@@ -69,6 +73,16 @@ def trade_off(decision: Decision) -> Picture | None:
             axes.annotate(labels[case], points[case], (0, 6), "data", "offset points", ha="center")
     title = f"{capitalised(y.label)} against {x.label}"
     return Picture(name="trade-off", title=title, caption=caption, figure=figure)
+
+
+def _under_practice(decision: Decision, series: Series) -> Series | None:
+    """Return a series under current practice, if each choice is one case and its goal an axis."""
+    run, performances = decision.run, decision.run.performances
+    is_plain = decision.goal.name in run.axes and run.axes == decision.axes
+    if not (is_plain and performances.has_baseline(series) and performances.compare_if_few()):
+        return None
+    baseline = performances.baseline(series)
+    return baseline if any(baseline.values) else None
 
 
 def _curves(decision: Decision, along: str) -> tuple[dict[str, list[int]], dict[int, str]]:

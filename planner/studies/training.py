@@ -1,21 +1,22 @@
-"""What a study of training jobs shows besides the compared values: layouts and idle GPUs."""
+"""What a study of training jobs shows besides the compared values: duration, cost and idle GPUs."""
 
 from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, cast
 
+from planner.models.base.instance import Instance
 from planner.results import shown
 from planner.results.durations import spelt_out
 from planner.results.instance import instance_of
+from planner.results.outline import Row, under
 from planner.results.result import Result
+from planner.studies.series import Series
 from planner.studies.sheet import Column
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-    from planner.studies.run import Entry, Series, StudyRun
+    from planner.studies.run import Entry, StudyRun
 
 IDLE = "idle_gpus"
-_DEGREES = {"tensor": "TP", "pipeline": "PP", "context": "CP", "expert": "EP", "data": "DP"}
-_SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "ZeRO-2", "parameters": "ZeRO-3"}
 
 
 def idle_gpus(entry: "Entry") -> int:
@@ -43,15 +44,35 @@ def duration_and_cost(compared: Sequence["Series"], case: int) -> str | None:
 
 
 def columns(run: "StudyRun", without: Collection[str]) -> Iterator[Column]:
-    """Yield GPU-hours, idle GPUs and layout, as far as the cases have them."""
+    """Yield GPU-hours and idle GPUs, as far as the cases have them."""
     if "gpu_hours" in run.metrics and "gpu_hours" not in without:
         yield run.series("gpu_hours").column()
     if any(map(idle_gpus, run)) and IDLE not in without:
         yield run.series(IDLE).column()
-    if IDLE in run.metrics:
-        framework = _framework(run)
-        layouts = [_layout(entry, framework) for entry in run]
-        yield Column("layout", layouts, role="detail" if len(run.axes) > 1 else "value")
+
+
+def as_layouts(run: "StudyRun", plans: Column) -> Column:
+    """Return the plans of training jobs as layouts, or else why a run has no duration."""
+    if IDLE not in run.metrics:
+        return plans
+    texts = [
+        "fails too often to checkpoint"
+        if is_stalled(x)
+        else "does not fit"
+        if x.status == "infeasible"
+        else plan
+        for x, plan in zip(run, plans.values, strict=True)
+    ]
+    return Column("layout", texts, role="detail" if len(run.axes) > 1 else "value")
+
+
+def job_rows(run: "StudyRun", instance: Instance) -> list[Row]:
+    """Return the job and the cluster of a training study, as `train` states them."""
+    if "tokens_per_second" not in run.metrics or IDLE not in run.metrics:
+        return []
+    from planner.api.training.summary.words import head_lines
+
+    return under("job", head_lines(cast("HeterogeneousTraining", instance)))
 
 
 def remarks(run: "StudyRun") -> Iterator[str]:
@@ -89,28 +110,3 @@ def premises(result: Result) -> Iterator[tuple[str, str]]:
     failures = "" if "checkpoint_overhead" in result.metrics else "checkpoints, failures, "
     yield "excluded", f"Queueing, start-up, {failures}restarts and evaluation."
     yield "assumed", " ".join(assumptions_if_trainable(instance))
-
-
-def _framework(run: "StudyRun") -> str | None:
-    """Return the framework of all cases; `None` if they may differ in it."""
-    study = run.study
-    changed = {path[0] for case in study.cases for path, _ in case.variant.changes}
-    training = getattr(study.instance, "training", None)
-    if training is None or changed & {"job", "training"} or "instance" in run.axes:
-        return None
-    return str(training.effective_framework)
-
-
-def _layout(entry: "Entry", framework: str | None) -> str | None:
-    if entry.row is None or not entry.holds:
-        return "does not fit" if entry.status == "infeasible" else None
-    metrics = entry.row.metrics
-    if is_stalled(entry):
-        return "fails too often to checkpoint"
-    degrees = {short: metrics.get(name, 1) for name, short in _DEGREES.items()}
-    words = [f"{short}{degree}" for short, degree in degrees.items() if degree > 1]
-    if framework == "transformers" and words == [f"DP{degrees['DP']}"]:
-        return "FSDP2" if metrics["sharding"] in ("gradients", "parameters") else "DDP"
-    if degrees["DP"] * degrees["CP"] > 1 and metrics.get("sharding") in _SHARDINGS:
-        words.append(_SHARDINGS[metrics["sharding"]])
-    return " ".join(words) or "one GPU"

@@ -4,7 +4,6 @@ Failed cases are rows, never holes. Only plans that keep every limit are compare
 """
 
 import math
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from operator import getitem
@@ -17,48 +16,28 @@ from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, refuse
 from planner.results import shown
 from planner.studies.cases import resolved
+from planner.studies.columns import (
+    WARNED,
+    axis_column,
+    keys_and_status,
+    of_rows,
+    proof,
+    rounded,
+    with_answers,
+)
+from planner.studies.labels import readable_label
+from planner.studies.series import Series
 from planner.studies.sheet import Column, Sheet
-from planner.studies.training import run_totals
 
 if TYPE_CHECKING:
-    from planner.studies.run import Entry, Series, StudyRun
+    from planner.studies.run import Entry, StudyRun
 
-WARNED = "(!)"
-"""Marks a case with a warning."""
 REPORTED = 24
 """Rows of the main table of a report."""
+GRID_COLUMNS = 6
+"""Values of the shorter of two axes up to which they are shown as a grid."""
 NAMED_TIES = 3
 """Up to this many equally good cases are named."""
-METRICS = 4
-"""Metrics beside the objective that a table for people has."""
-_WORK = re.compile(
-    r"(^model(\.base)?|\b(sequence( length)?|global_batch|(message_)?size|operation))$"
-)
-"""Paths or labels of fields that say what is computed or sent, rather than how."""
-_PROOFS = {"re-checked": "verified", "solver's word": "solver-reported", None: shown.NOTHING}
-"""How the values of the column `proof` are shown."""
-
-
-def workload_axes(run: "StudyRun") -> list[str]:
-    """Return the axes that are known to change the work itself."""
-    return [name for name in run.axes if _WORK.search(name) and name not in run.ignored]
-
-
-def default_value(run: "StudyRun") -> str | None:
-    """Return the metric to rank by, if not the objective: unequal steps compare by throughput."""
-    if value := run.study.fields.show.value:
-        return value
-    # A convergence factor is per round, so it does not compare rounds of unequal duration.
-    plans = [entry.row.metrics for entry in run if entry.row and entry.holds]
-    pairs: list[Any] = [(x.get("consensus_time"), x.get("rounds_to_1e-6")) for x in plans]
-    if all(map(all, pairs)) and len({_rounded(time / rounds) for time, rounds in pairs}) > 1:
-        return "consensus_time"
-    work = workload_axes(run)
-    if work and "tokens_per_second" in run.metrics:
-        return "tokens_per_second"
-    # Samples of unequal length are not comparable.
-    by_samples = work and not any("sequence" in name for name in work)
-    return "samples_per_second" if by_samples and "samples_per_second" in run.metrics else None
 
 
 def view(run: "StudyRun", value: str | None = None) -> Sheet:
@@ -72,55 +51,58 @@ def view(run: "StudyRun", value: str | None = None) -> Sheet:
     if value is None and len(run.objectives) > 1:
         return cases(run)
     if show.rows or show.columns:
-        return pivot(run, show.rows, show.columns, value)
+        display = grid(run, show.rows, show.columns, value)
+        return replace(pivot(run, show.rows, show.columns, value), display=display)
     if show.by:
         return best(run, show.by, value)
     if run.study.fields.baseline:
         return against(run, None, value)
-    return cases(run, value or default_value(run))
+    sheet = cases(run, value)
+    axes = sorted(run.axes, key=lambda name: (name in run.intact, -len(run.study.axes[name])))
+    if len(axes) == 2 and "seed" not in axes and len(run.study.axes[axes[1]]) <= GRID_COLUMNS:
+        return replace(sheet, display=grid(run, axes[0], axes[1], value))
+    return sheet
 
 
 def cases(run: "StudyRun", value: str | None = None) -> Sheet:
-    """Return every case with its objective, its proof and the main metrics that vary."""
-    first = [run.series(), *([run.series(value)] if value else [])]
-    return Sheet("all cases" + error_remark(*first), _columns(run, first), range(len(run)))
+    """Return every case with its figure, current practice, its plan and its proof."""
+    first = run.series(value) if value else run.performances.figures[0]
+    return with_answers(run, Sheet("all cases" + error_remark(first), [], range(len(run))), [first])
 
 
-def everything(run: "StudyRun") -> Sheet:
-    """Return every case with every figure. An axis of quantities has its numbers beside it."""
-    columns = [Column("case", range(len(run)))]
-    for name in run.study.axes:
-        if name != "seed":
-            numbers = run.axis_series(name)
-            is_numeric = None not in numbers.values
-            columns += [] if is_numeric and numbers.unit == "1" else [axis_column(run, name)]
-            columns += [numbers.column()] if is_numeric else []
-    columns += [_of_rows(run, "seed"), replace(_of_rows(run, "method"), name="solved_by")]
-    columns += [Column("status", [entry.status for entry in run]), _of_rows(run, "stopped_by")]
-    columns += [run.series(name).column() for name in ("objective", "bound", "gap")]
-    columns += [_of_rows(run, name) for name in ("bound_source", "bound_scope", "verified")]
-    first = run.series().name
-    columns += [run.series(name).column() for name in run.metrics if name != first]
-    columns += [_of_rows(run, name) for name in ("origin", "seconds", "version", "message")]
-    columns += [Column("warnings", [_warning_codes(entry) for entry in run])]
-    return Sheet("all cases", columns, range(len(run)))
+def grid(run: "StudyRun", rows: str | None, columns: str | None, value: str | None) -> Sheet:
+    """Return a pivot for people: by default of the figure, with current practice beside it."""
+    performances = run.performances
+    series = run.series(value) if value else performances.figures[0]
+    is_compared = performances.has_baseline(series) and performances.compare_if_few()
+    sheet = _pivot(
+        run, rows, columns, series, performances.baseline(series) if is_compared else None
+    )
+    skipped = performances.without_baseline(range(len(run)) if is_compared else ())
+    return replace(sheet, title="; ".join([sheet.title, *skipped]))
 
 
 def failed(run: "StudyRun") -> Sheet:
     """Return the cases without an answer, and why."""
-    messages = _of_rows(run, "message")
+    messages = of_rows(run, "message")
 
     def words(row: int) -> str:
         lines = str(messages.values[row]).strip().splitlines() or [""]
         return lines[-1] if lines[0].startswith("Traceback") else lines[0].rstrip(":")
 
     rows = [entry.number for entry in run if entry.row and entry.row.has_failed]
-    return Sheet("cases without an answer", [*_head(run), replace(messages, words=words)], rows)
+    keys, ending = keys_and_status(run)
+    return Sheet("cases without an answer", [*keys, *ending, replace(messages, words=words)], rows)
 
 
 def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | None) -> Sheet:
     """Return one figure by two axes; further axes become rows, and seeds are averaged."""
-    series = comparable(run, value, is_numeric=False)
+    return _pivot(run, rows, columns, comparable(run, value, is_numeric=False), None)
+
+
+def _pivot(
+    run: "StudyRun", rows: str | None, columns: str | None, series: Series, baseline: Series | None
+) -> Sheet:
     named = [_axis(run, rows)] if rows else []
     others = [name for name in run.axes if name not in (rows, columns, "seed")]
     top = _axis(run, columns) if columns else None
@@ -128,18 +110,17 @@ def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | N
     if top in named:
         raise CapabilityError(f"`{top}` cannot be both rows and columns; leave out one.")
     lines = ordered(run, down)
-    found = [
-        Column(name, [key[at] for key in lines], label=run.titles[name], role="key")
-        for at, name in enumerate(down)
-    ]
+    firsts = [line[0].number for line in lines.values()]
+    found = [axis_column(run, name).picked(firsts) for name in down]
     parts = [grouped(line, [top] if top else []) for line in lines.values()]
     for label in run.study.axes[top] if top else [series.name]:
-        cells = [_mean(part.get((label,) if top else (), []), series) for part in parts]
+        cells = [_mean(part.get((label,) if top else (), []), series, baseline) for part in parts]
         values, texts = zip(*cells, strict=True)
-        found.append(
-            Column(label, values, series.unit, texts.__getitem__, None if top else series.label)
-        )
+        heading = readable_label(label, is_failure=top in run.intact) if top else series.label
+        found.append(Column(label, values, series.unit, texts.__getitem__, heading))
     title = series.label + (f" by {run.titles[top]}" if top else "") + error_remark(series)
+    if baseline is not None and any(value is not None for value in baseline.values):
+        title += f"; in brackets: {baseline.label}"
     if "seed" in run.axes and "seed" not in (rows, columns):
         title += "; mean over seeds (5th to 95th percentile, seeds with a plan)"
     if any(entry.holds and not is_proved(entry) for entry in run):
@@ -149,7 +130,7 @@ def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | N
 
 def best(run: "StudyRun", by: str | None, value: str | None) -> Sheet:
     """Return the best cases, of all or by the values of an axis; the closest if none is valid."""
-    series, rows = comparable(run, value), []
+    series, rows = comparable(run, value or "figure"), []
     cost, any_cost = eligible_costs(run, series), costs(run, series)
     for group in grouped(run, [_axis(run, by)] if by else []).values():
         least = min(cost[entry.number] for entry in group)
@@ -157,7 +138,7 @@ def best(run: "StudyRun", by: str | None, value: str | None) -> Sheet:
         rows += ties if least < math.inf else [min(ties, key=any_cost.__getitem__)]
     title = better(series) + (f" for each {run.titles[by]}" if by else "") + error_remark(series)
     groups = [entry.labels[by] for entry in run] if by else None
-    return Sheet(title, _columns(run, [series]), rows, groups)
+    return with_answers(run, Sheet(title, [], rows, groups), [series])
 
 
 def pareto(run: "StudyRun", x: str, y: str, by: str | None) -> Sheet:
@@ -173,7 +154,7 @@ def pareto(run: "StudyRun", x: str, y: str, by: str | None) -> Sheet:
     title = f"Pareto front of {' and '.join(map(better, both))}"
     title += (f", by {run.titles[by]}" if by else "") + error_remark(*both)
     groups = [entry.labels[by] for entry in run] if by else None
-    return Sheet(title, _columns(run, both), rows, groups)
+    return with_answers(run, Sheet(title, [], rows, groups), both)
 
 
 def baselines(
@@ -227,7 +208,7 @@ def against(run: "StudyRun", case: int | Mapping[str, Any] | None, value: str | 
     methods = [entry.labels["method"] for entry in run]
 
     def harm(row: int) -> tuple[int, bool, bool, float]:
-        loss = _rounded(sign * (shares[row] or steps[row] or 0.0))
+        loss = rounded(sign * (shares[row] or steps[row] or 0.0))
         method = run.study.axes["method"].index(methods[row])
         return method, run[row].row is None, run[row].holds, -loss
 
@@ -236,79 +217,9 @@ def against(run: "StudyRun", case: int | Mapping[str, Any] | None, value: str | 
         Column("change", shares, words=share_words),
     ]
     title = f"{series.label} against {name}, the worst first{error_remark(series)}"
-    return Sheet(title, _columns(run, [series], more), sorted(range(len(run)), key=harm), methods)
-
-
-def _head(run: "StudyRun") -> list[Column]:
-    """Return the columns that say which case a row is, and how it ended."""
-    columns = [Column("case", range(len(run)), words=str, role="key")]
-    columns += [axis_column(run, name) for name in run.axes if name != "method"]
-
-    def status(number: int) -> str:
-        row, text = run[number].row, run[number].status.replace("_", " ")
-        is_cut = row is not None and row.stopped_by and text == "feasible"
-        text = f"{text} ({row.stopped_by})" if row and is_cut else text
-        return f"{text} {WARNED}" if run[number].warnings else text
-
-    # `auto` may pick another method next door, and a jump in a curve would look like physics.
-    methods = [entry.row.method if entry.row else entry.labels["method"] for entry in run]
-
-    def method(number: int) -> str:
-        asked = run[number].labels["method"]
-        if asked in run.study.problem.schemes():
-            return asked
-        is_plain = asked == methods[number] or methods[number] not in run.study.axes["method"]
-        return methods[number] if is_plain else f"{asked} ({methods[number]})"
-
-    statuses = Column("status", [entry.status for entry in run], words=status)
-    return [*columns, Column("method", methods, words=method), statuses]
-
-
-def _columns(
-    run: "StudyRun", first: Sequence["Series"], more: Sequence[Column] = ()
-) -> list[Column]:
-    gaps, measures = _of_rows(run, "gap"), shown.measures_of(run.study.problem.name)
-
-    def gap(row: int) -> str:
-        return shown.NOTHING if gaps.values[row] is None else shown.percent(gaps.values[row])
-
-    proofs = [proof(entry) for entry in run]
-    named = {series.name: series for series in first if series.name != "gap"}
-    if len(run.objectives) > 1:
-        named.pop("objective", None)
-        named |= {each.name: run.series(each.name) for each in run.objectives}
-    always = [name for name in ("tokens_per_second", *run_totals(run)) if name in run.metrics]
-    named |= {name: run.series(name) for name in always if name not in named}
-    main = (name for name in run.metrics if name in measures and measures[name].is_main)
-    others = (run.series(name) for name in main if name not in named)
-    varying = [each for each in others if len(set(map(_rounded, each.values)) - {None}) > 1]
-    return [
-        *_head(run),
-        *(
-            each.column()
-            for name, each in named.items()
-            if name in run.metrics or name not in run.axes
-        ),
-        *more,
-        replace(gaps, words=gap, role="detail"),
-        Column("proof", proofs, words=lambda row: _PROOFS[proofs[row]], role="detail"),
-        *(replace(each.column(), role="detail") for each in varying[:METRICS]),
-    ]
-
-
-def _warning_codes(entry: "Entry") -> str | None:
-    codes = ["figures-changed"] * entry.is_outdated + [each.code for each in entry.warnings]
-    return " ".join(dict.fromkeys(codes)) or None
-
-
-def proof(entry: "Entry") -> str | None:
-    """Return the source of the bound of a case, or that it has no plan."""
-    row = entry.row
-    if row is None or (row.bound is None and row.status != "infeasible"):
-        return None
-    if row.bound_source == "solver" or (row.status == "infeasible" and not row.verified):
-        return "solver's word"
-    return "re-checked"
+    return with_answers(
+        run, Sheet(title, more, sorted(range(len(run)), key=harm), methods), [series]
+    )
 
 
 def is_proved(entry: "Entry") -> bool:
@@ -316,7 +227,7 @@ def is_proved(entry: "Entry") -> bool:
     return entry.status == "optimal" and proof(entry) == "re-checked"
 
 
-def _mean(entries: Sequence["Entry"], series: "Series") -> tuple[Any, str]:
+def _mean(entries: Sequence["Entry"], series: Series, baseline: Series | None) -> tuple[Any, str]:
     """Return value and text of a cell that holds the seeds of one case."""
     good = [each for each in entries if each.holds and series.values[each.number] is not None]
     if not good:
@@ -325,6 +236,8 @@ def _mean(entries: Sequence["Entry"], series: "Series") -> tuple[Any, str]:
     values = [series.values[each.number] for each in good]
     mark = "" if all(map(is_proved, good)) else "*"
     mark += f" {WARNED}" if any(each.warnings for each in good) else ""
+    if baseline and len(entries) == 1 and (usual := baseline.values[good[0].number]) is not None:
+        return values[0], f"{series.cell(values[0])}{mark} ({series.cell(usual).split()[0]})"
     if len(entries) == 1 or isinstance(values[0], str):
         return values[0], ", ".join(dict.fromkeys(series.cell(each) for each in values)) + mark
     numbers = np.array(values, dtype=float)
@@ -333,7 +246,7 @@ def _mean(entries: Sequence["Entry"], series: "Series") -> tuple[Any, str]:
     return mean, f"{series.cell(mean)}{mark} ({spread}; {len(good)} of {len(entries)})"
 
 
-def comparable(run: "StudyRun", name: str | None, *, is_numeric: bool = True) -> "Series":
+def comparable(run: "StudyRun", name: str | None, *, is_numeric: bool = True) -> Series:
     """Return a metric that cases can be compared by; raises `CapabilityError` for others."""
     series = run.series(name)
     if series.name == "objective" and len(run.objectives) > 1:
@@ -345,15 +258,15 @@ def comparable(run: "StudyRun", name: str | None, *, is_numeric: bool = True) ->
     return series
 
 
-def costs(run: "StudyRun", series: "Series") -> list[float]:
+def costs(run: "StudyRun", series: Series) -> list[float]:
     """Return for each case a number of which less is better; infinity without a plan."""
     return [
-        _rounded(series.sign * value) if entry.holds and value is not None else math.inf
+        rounded(series.sign * value) if entry.holds and value is not None else math.inf
         for entry, value in zip(run, series.values, strict=True)
     ]
 
 
-def eligible_costs(run: "StudyRun", series: "Series") -> list[float]:
+def eligible_costs(run: "StudyRun", series: Series) -> list[float]:
     """Return `costs`, with infinity for a missed requirement and along an ignored axis."""
     pairs = zip(run, costs(run, series), strict=True)
     return [math.inf if x.shortfall or series.name in run.ignored else cost for x, cost in pairs]
@@ -365,11 +278,6 @@ def passed_over(shortfalls: Mapping[str, str]) -> Iterator[str]:
         names = [name for name, own in shortfalls.items() if own == reason]
         more = f"; and {len(names) - NAMED_TIES:,} more" if len(names) > NAMED_TIES else ""
         yield f"Passed over because the plan {reason}: {'; '.join(names[:NAMED_TIES])}{more}."
-
-
-def _rounded(value: Any) -> Any:
-    """Return a figure without the digits in which equal plans differ by rounding."""
-    return float(f"{value:.9g}") if isinstance(value, float) else value
 
 
 def grouped(
@@ -406,7 +314,7 @@ def _axis(run: "StudyRun", name: str) -> str:
     return name
 
 
-def better(series: "Series") -> str:
+def better(series: Series) -> str:
     """Return for example `lowest cost` or `fewest spines`."""
     is_plural = series.label.endswith("s") and not series.label.endswith(("ss", "ius"))
     if is_plural and series.unit == "1":
@@ -414,7 +322,7 @@ def better(series: "Series") -> str:
     return f"{'lowest' if series.sense == 'min' else 'highest'} {series.label}"
 
 
-def error_remark(*compared: "Series") -> str:
+def error_remark(*compared: Series) -> str:
     """Return the range or the error of predictions, as the end of a title."""
     if ranges := {shown.time_range(x) for each in compared for x in each.metrics} - {None}:
         widest = max(filter(None, ranges), key=lambda likely: likely.high)
@@ -422,12 +330,3 @@ def error_remark(*compared: "Series") -> str:
         return f"; {'widest ' * (len(ranges) > 1)}likely range of the {words}"
     errors = sorted({round(100 * error) for each in compared for error in each.errors if error})
     return f"; expected error {'up to ' * (len(errors) > 1)}± {errors[-1]} %" if errors else ""
-
-
-def axis_column(run: "StudyRun", name: str) -> Column:
-    """Return the labels of an axis."""
-    return Column(name, [entry.labels[name] for entry in run], label=run.titles[name], role="key")
-
-
-def _of_rows(run: "StudyRun", name: str) -> Column:
-    return Column(name, [entry.row and getattr(entry.row, name) for entry in run])

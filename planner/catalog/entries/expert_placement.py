@@ -23,6 +23,7 @@ PROBLEM = Problem(
         "cp": "planner.solvers.expert_placement.formulation:CP",
     },
     instances="instances/expert_placement",
+    failure_fields=("failed_gpus",),
     main_exports={"sglang": "placement.json", "eplb": "eplb.json", "exflow": "exflow.csv"},
     scenarios={name: f"planner.models.expert_placement.scenarios:{name}" for name in _SCENARIOS},
 )

@@ -26,5 +26,6 @@ PROBLEM = Problem(
     formulations={"linear": "planner.solvers.flow_splitting.formulation:LINEAR"},
     instances="instances/flow_splitting",
     # `frr-policy` always needs the site's addresses.
+    failure_fields=("failed_links", "failed_core_links", "failed_ports"),
     main_exports={"frr-policy": "routes.txt", "nccl-env": "nccl.sh", "plan-csv": "paths.csv"},
 )

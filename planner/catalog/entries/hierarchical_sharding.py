@@ -16,6 +16,7 @@ PROBLEM = Problem(
     enumerate_optimum="planner.models.hierarchical_sharding.enumeration:optimum",
     report="planner.solvers.hierarchical_sharding.report.report:report",
     scenarios={"node_counts": "planner.models.hierarchical_sharding.scenarios:node_counts"},
+    choice_scenarios=("node_counts",),
     main_exports={"fsdp2": "shard.py", "deepspeed": "ds_config.json", "megatron-fsdp": "shard.py"},
     from_table="planner.models.hierarchical_sharding.from_table:from_table",
     formulations={"linear": "planner.solvers.hierarchical_sharding.formulation:LINEAR"},

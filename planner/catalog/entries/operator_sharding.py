@@ -18,5 +18,6 @@ PROBLEM = Problem(
     formulations={"linear": "planner.solvers.operator_sharding.formulation:LINEAR"},
     instances="instances/operator_sharding",
     scenarios={"mesh_shapes": "planner.models.operator_sharding.scenarios:mesh_shapes"},
+    choice_scenarios=("mesh_shapes",),
     main_exports={"dtensor": "sharding_plan.py"},
 )

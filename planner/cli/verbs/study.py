@@ -122,7 +122,9 @@ def run(
 @click.argument("file", type=FILE)
 @click.option("--rows", metavar="AXIS", help="Axis for the rows of a pivot table.")
 @click.option("--columns", metavar="AXIS", help="Axis for the columns of a pivot table.")
-@click.option("--value", metavar="METRIC", help="Metric to compare; by default the objective.")
+@click.option(
+    "--value", metavar="METRIC", help="Metric to compare, or `figure`, `baseline` or `gain`."
+)
 @click.option("--best", metavar="AXIS", help="Show the best case for each value of this axis.")
 @click.option("--pareto", metavar="X,Y", help="Show the Pareto front of two metrics.")
 @click.option(
@@ -208,6 +210,7 @@ command = click.Group(
 
 def _next_steps(found: "StudyRun", file: Path, again: list[Any]) -> Iterator[tuple[Any, ...]]:
     """Yield the commands for the result of the leading case, and for the failures or the report."""
+    from planner.studies import views
     from planner.studies.headline import leading_case
 
     fields = found.study.fields
@@ -218,6 +221,8 @@ def _next_steps(found: "StudyRun", file: Path, again: list[Any]) -> Iterator[tup
         folder = source.parent if found[case]._base.sidecars else Path()
         output = folder / f"{file.stem}.case-{case}.result.json"
         yield "study", "export", *again, "--case", case, "-o", output
+    if found.rows and views.view(found).for_people().columns[0].name != "case":
+        yield "study", "show", *again, "--cases"
     has_failed = found.tally and found.tally.failed
     yield ("study", "show", *again, "--failed") if has_failed else ("report", *again)
 
@@ -235,7 +240,7 @@ def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
     from planner.cli.result_view import warnings
     from planner.results.shown import quantity
     from planner.results.wording import plans_with
-    from planner.studies.headline import findings
+    from planner.studies.headline import findings, question
 
     tally, versions = found.tally, sorted({row.version for row in found.rows})
     if as_json:
@@ -244,32 +249,38 @@ def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
     show.wrapped(found.headline)
     warnings(found.warnings)
     show.line()
-    show.wrapped(found.study.name)
-    show.wrapped(found.summary)
-    if tally is not None:
-        show.wrapped(f"{_counts(tally)} in {quantity(tally.seconds, 's')}")
-    elif versions:
-        show.wrapped(f"stored by planner {', '.join(versions)}")
-    for scope in sorted({row.bound_scope for row in found.rows if row.bound_scope}):
-        others = any(row.bound is not None and row.bound_scope != scope for row in found.rows)
-        count = sum(row.bound_scope == scope for row in found.rows)
-        cases = f"in {count:,} of {len(found.rows):,} cases, " if others else ""
-        show.wrapped(f"{cases}bounds are valid for {plans_with(scope)}")
+    if found.study.fields.name:
+        show.wrapped(found.study.name)
+    show.facts(question(found))
     show_sheet(sheet)
     for topic, lines in findings(found).items():
         show.line()
         show.wrapped(topic)
         for line in lines:
             show.wrapped(line, "  ", indent=4)
+    show.line()
+    if tally is not None:
+        show.wrapped(f"{found.summary}; {_counts(tally)} in {quantity(tally.seconds, 's')}")
+    else:
+        show.wrapped(found.summary + f"; stored by planner {', '.join(versions)}" * bool(versions))
+    for scope in sorted({row.bound_scope for row in found.rows if row.bound_scope}):
+        others = any(row.bound is not None and row.bound_scope != scope for row in found.rows)
+        count = sum(row.bound_scope == scope for row in found.rows)
+        cases = f"in {count:,} of {len(found.rows):,} cases, " if others else ""
+        show.wrapped(f"{cases}bounds are valid for {plans_with(scope)}")
 
 
 def document(found: "StudyRun", sheet: "Sheet") -> dict[str, Any]:
     """Return what `--json` prints."""
+    from planner.studies.headline import question
+
     values: dict[str, Any] = {
         "name": found.study.name,
         "file": found.study.path and str(found.study.path),
         "headline": found.headline,
+        "question": question(found),
         "ignored": found.ignored,
+        "incomparable": found.performances.incomparable,
         "cases": len(found),
         "statuses": found.statuses,
         "warnings": [each.model_dump() for each in found.warnings],
@@ -284,7 +295,8 @@ def document(found: "StudyRun", sheet: "Sheet") -> dict[str, Any]:
 
 
 def show_sheet(sheet: "Sheet") -> None:
-    """Write a table under its title; if it is too wide, say once what all its rows share."""
+    """Write a table under its title."""
+    sheet = sheet.for_people()
     head, lines, left_out = sheet.text()
     show.line()
     show.wrapped(sheet.title + ("" if lines else ": none"))
@@ -292,18 +304,6 @@ def show_sheet(sheet: "Sheet") -> None:
         return
     head = [show.plain(name).strip() or "-" for name in head]
     roles: list[str] = [column.role for column in sheet.columns]
-    same = [
-        at
-        for at in range(1, len(head))
-        if sheet.columns[at].name in ("method", "status", "gap", "proof")
-        and len({line[at] for line in lines}) == 1
-    ]
-    if same and not show.fits(head, lines):
-        show.wrapped("in each row: " + ", ".join(f"{head[at]} {lines[0][at]}" for at in same))
-        head, roles, *lines = (
-            [cell for at, cell in enumerate(line) if at not in same]
-            for line in (head, roles, *lines)
-        )
     if hidden := show.split_table(head, lines, roles):
         left_out = f"Not shown at this width: {', '.join(hidden)}. {left_out}".strip()
     if left_out:

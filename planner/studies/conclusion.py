@@ -1,0 +1,204 @@
+"""The conclusion of a study without `choose`.
+
+It says where a resource stops paying, what a failure costs, or which option wins and by how much.
+"""
+
+from collections.abc import Iterator, Sequence
+from statistics import fmean
+from typing import TYPE_CHECKING, NamedTuple
+
+from planner.models.base.readable import counted
+from planner.results import shown
+from planner.studies import views
+from planner.studies.columns import rounded
+from planner.studies.labels import capitalised
+from planner.studies.series import Series
+
+if TYPE_CHECKING:
+    from planner.studies.run import Entry, StudyRun
+
+NEAR = 0.02
+"""So close to the best value along an axis, more of it does not pay."""
+MOST_SWEEPS = 3
+"""Sweeps of one axis that get a sentence each."""
+FACTOR_FROM = 2
+"""Ratio from which a change is given as a factor."""
+
+
+class Point(NamedTuple):
+    """The mean of a case's seeds. `cost` is the value with a sign that makes less better."""
+
+    cost: float
+    case: int
+    value: float
+
+
+class Conclusion:
+    """The sentences on a series, and the case that they recommend first, if any."""
+
+    def __init__(self, run: "StudyRun", series: Series) -> None:
+        self._run, self._series = run, series
+        axes = [name for name in run.axes if name not in ("seed", *run.ignored)]
+        self._failures = [name for name in axes if name in run.intact]
+        self._unranked = [name for name in axes if name in run.performances.incomparable]
+        self._choices = [name for name in axes if name not in (*self._failures, *self._unranked)]
+        self._named = [name for name in axes if name not in self._failures]
+        self.case: int | None = None
+        self.text = " ".join(map(capitalised, self._sentences()))
+
+    def _sentences(self) -> Iterator[str]:
+        run, label = self._run, self._series.label
+        known = self._points(list(run))
+        valid = [x for x in known if not run[x.case].shortfall]
+        if not known:
+            yield f"No case has a value of {label}."
+        elif self._failures and not self._named:
+            yield self._cost_of_failure(known)
+        elif not valid or self._series.name in run.ignored:
+            reasons = " or ".join(dict.fromkeys(x.shortfall for x in run if x.shortfall))
+            yield self._range(known) + (f", but every plan {reasons}." if reasons else ".")
+        elif self._unranked and not self._choices:
+            yield f"No case is named as the best. {self._range(known)}."
+        else:
+            yield from self._choice()
+
+    def _points(self, entries: Sequence["Entry"]) -> list[Point]:
+        series, points = self._series, []
+        known = (x for x in entries if x.holds and series.values[x.number] is not None)
+        for seeds in views.grouped(known, [*self._named, *self._failures]).values():
+            value = fmean(series.values[each.number] for each in seeds)
+            points.append(Point(rounded(series.sign * value), seeds[0].number, value))
+        return points
+
+    def _choice(self) -> Iterator[str]:
+        """Yield a sentence for each sweep of the longest numeric axis, or else for the winner."""
+        run = self._run
+        numeric = [name for name in self._choices if None not in run.axis_series(name).values]
+        along = max(reversed(numeric), key=lambda name: len(run.study.axes[name]), default=None)
+        others = [name for name in self._named if name != along]
+        if along is None or len(views.grouped(run, others)) > MOST_SWEEPS - bool(self._failures):
+            along, others = None, self._unranked
+        for entries in list(views.grouped(run, others).values())[:MOST_SWEEPS]:
+            for condition, points in self._intact_and_worst(entries):
+                setting = [f"with {run.name_of(entries[0].number, others)}"] if others else []
+                start = "".join(f"{each}, " for each in (*setting, *condition))
+                if points:
+                    case, text = self._sweep(points, along) if along else self._winner(points)
+                    self.case = case if self.case is None else self.case
+                    yield f"{start}{text}."
+
+    def _intact_and_worst(
+        self, entries: Sequence["Entry"]
+    ) -> Iterator[tuple[list[str], list[Point]]]:
+        """Yield the valid choices without a failure, then each with its worst failure."""
+        valid = [entry for entry in entries if not entry.shortfall]
+        if not self._failures:
+            yield [], self._points(valid)
+            return
+        yield ["without a failure"], self._points([x for x in valid if self._is_intact(x.number)])
+        choices = views.grouped(entries, self._named).values()
+        safe = (cases for cases in choices if all(x.holds and not x.shortfall for x in cases))
+        yield ["with the worst failure"], [max(x) for x in map(self._points, safe) if x]
+
+    def _is_intact(self, case: int) -> bool:
+        labels = self._run[case].labels
+        return all(labels[axis] == self._run.intact[axis] for axis in self._failures)
+
+    def _sweep(self, points: list[Point], axis: str) -> tuple[int, str]:
+        """Return the smallest value of an axis that comes near the best, and a clause on it."""
+        if len(points) == 1:
+            return self._winner(points)
+        positions, label = self._run.axis_series(axis).values, self._series.label
+        points = sorted(points, key=lambda point: positions[point.case])
+        first, last, best = points[0], points[-1], min(points)
+        near = [x for x in points if abs(x.value - best.value) <= NEAR * abs(best.value)]
+        knee = near[0]
+
+        def name(point: Point) -> str:
+            return self._run.name_of(point.case, [axis])
+
+        def other(point: Point) -> str:
+            return f"{self._series.text(point.value)} with {name(point)}"
+
+        is_level = all(point.cost == knee.cost for point in near)
+        reached = f"{self._value(knee)} with {name(knee)}"
+        rise = f"the {label} {self._change(first, knee)}, from {other(first)} to"
+        if knee is last:
+            step = f"; in the last step it still {self._change(points[-2], last)}"
+            text = f"{rise} {reached}{step * (len(points) > 2)}"
+        elif knee is not first:
+            gain = "nothing" if best.cost == knee.cost else f"at most {shown.percent(NEAR)}"
+            text = f"{gain} is gained beyond {name(knee)}: {rise} {self._value(knee)}"
+        elif near[-1] is knee:
+            text = f"the {label} is best at {reached}"
+        else:
+            margin = "the same" if is_level else f"within {shown.percent(NEAR)} of that"
+            text = f"the {label} is {reached}, and {margin} up to {name(near[-1])}"
+        if near[-1] is not last:
+            text += f"; it {self._change(knee, last)} to {other(last)}"
+        return knee.case, text
+
+    def _winner(self, points: list[Point]) -> tuple[int, str]:
+        """Return the best case, and a clause on its lead over the next one."""
+        series, (best, *rest) = self._series, sorted(points)
+        tied = [best, *(x for x in rest if x.cost == best.cost)]
+        behind = rest[len(tied) - 1 :]
+        names = [self._name(x) for x in tied]
+        if len(names) > views.NAMED_TIES:
+            names[1:] = [counted(len(names) - 1, "other")]
+        # Names by several axes have commas of their own.
+        winners = (" or " if len(self._choices) == 1 else "; or ").join(names)
+        where = f" with {winners}" if self._choices else ""
+        if not behind:
+            return best.case, f"the {series.label} is {self._value(best)}{where}"
+        second, worst = behind[0], behind[-1]
+        text = f"the {views.better(series)} is {self._value(best)},{where}"
+        text += f". With {self._name(second)} it {self._change(best, second)}"
+        text += f", to {series.text(second.value)}"
+        if series.errors and series.is_close(second.case, best.case):
+            text += ", which is within the expected error"
+        if worst.cost > second.cost:
+            text += f"; the worst is {series.text(worst.value)}, with {self._name(worst)}"
+        return best.case, text
+
+    def _cost_of_failure(self, points: list[Point]) -> str:
+        run, series = self._run, self._series
+        intact = next((x for x in points if self._is_intact(x.case)), None)
+        failures = [x for x in points if x is not intact]
+        if intact is None or not failures:
+            return f"{self._range(points)} in the feasible cases."
+        worst = max(failures, key=lambda point: point.cost)
+        which = "feasible " * any(entry.status == "infeasible" for entry in run)
+        if worst.cost <= intact.cost:
+            return f"No {which}case is worse than the intact {series.label}, {self._value(intact)}."
+        self.case = worst.case
+        name = ", ".join(f"{run.titles[x]} = {run.label(x, worst.case)}" for x in self._failures)
+        if len(failures) > 1:
+            ties = sum(point.cost == worst.cost for point in failures) - 1
+            name += f" ({f'tied with {ties:,} others as ' * bool(ties)}the worst {which}case)"
+        values = f"from {series.text(intact.value)} to {self._value(worst)}"
+        return f"With {name}, the {series.label} {self._change(intact, worst)}, {values}."
+
+    def _range(self, points: list[Point]) -> str:
+        ends = sorted({min(x.value for x in points), max(x.value for x in points)})
+        return f"The {self._series.label} is {' to '.join(map(self._series.text, ends))}"
+
+    def _name(self, point: Point) -> str:
+        return self._run.name_of(point.case, self._choices)
+
+    def _value(self, point: Point) -> str:
+        """Return a value with the likely range of a prediction, unless it is a mean."""
+        is_own = point.value == self._series.values[point.case]
+        return self._series.with_error(point.case) if is_own else self._series.text(point.value)
+
+    @staticmethod
+    def _change(old: Point, new: Point) -> str:
+        """Return for example `falls by 12 %` or `rises 3.1-fold`."""
+        verb = "rises" if new.value > old.value else "falls"
+        if min(old.value, new.value) <= 0:
+            return verb
+        ratio = new.value / old.value
+        if ratio >= FACTOR_FROM:
+            return f"{verb} {shown.number(ratio, 2)}-fold"
+        share = 100 * abs(ratio - 1)
+        return f"{verb} by {shown.number(share, 2 if share < 99 else 4)} %"
