@@ -5,13 +5,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from planner.models.base.errors import CapabilityError, InputError
-from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.messages import range_remark
 from planner.solvers.headline import joined
-from planner.studies import views
 from planner.studies.labels import capitalised
 from planner.studies.series import Series
+from planner.studies.views import NAMED_TIES
 
 if TYPE_CHECKING:
     from planner.studies.decision import Decision
@@ -24,7 +23,7 @@ NOTABLY_MORE = 0.25
 
 
 def against_practice(run: "StudyRun", series: Series, leading: int) -> Iterator[str]:
-    """Yield current practice in the leading case, and the cases in which it beats the plan."""
+    """Yield the leading case's plan and baseline, and the cases in which a baseline is better."""
     performances = run.performances
     if not performances.has_baseline(series):
         return
@@ -39,18 +38,19 @@ def against_practice(run: "StudyRun", series: Series, leading: int) -> Iterator[
         for case, usual in known.items()
         if not usual.is_tie and (usual.gain or 1) < NOTABLY_BETTER
     ]
-    if leading in known and leading not in better:
+    if own := performances[leading]:
         where = f"With {run.name_of(leading)}, " if run.axes else ""
-        yield capitalised(f"{where}{known[leading].name} gives {series.text(values[leading])}.")
+        text = f"{where}the plan is: {own.plan}"
+        if leading in known and leading not in better:
+            text += (
+                f"; current practice ({known[leading].name}) gives {series.text(values[leading])}"
+            )
+        yield f"{capitalised(text)}."
     if better:
         names = joined(list(dict.fromkeys(known[case].name for case in better)))
-        listed = [
-            f"{run.name_of(x)} ({series.text(values[x])})" for x in better[: views.NAMED_TIES]
-        ]
-        more = (
-            [counted(len(better) - len(listed), "more case")] if len(better) > len(listed) else []
-        )
-        yield f"The plan is beaten by {names} with {joined([*listed, *more])}."
+        listed = [f"{run.name_of(x)} ({series.text(values[x])})" for x in better[:NAMED_TIES]]
+        more = f"; and {len(better) - NAMED_TIES:,} more" if len(better) > NAMED_TIES else ""
+        yield f"Current practice ({names}) beats the plan with {'; '.join(listed)}{more}."
 
 
 def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[str]:

@@ -21,8 +21,8 @@ NEAR = 0.02
 """So close to the best value along an axis, more of it does not pay."""
 MOST_SWEEPS = 3
 """Sweeps of one axis that get a sentence each."""
-FACTOR_FROM = 2
-"""Ratio from which a change is given as a factor."""
+FACTORS = (0.1, 1.99)
+"""Ratios beyond which a change is given as a factor, and not in per cent."""
 
 
 class Point(NamedTuple):
@@ -198,7 +198,6 @@ class Conclusion:
         if min(old.value, new.value) <= 0:
             return verb
         ratio = new.value / old.value
-        if ratio >= FACTOR_FROM:
-            return f"{verb} {shown.number(ratio, 2)}-fold"
-        share = 100 * abs(ratio - 1)
-        return f"{verb} by {shown.number(share, 2 if share < 99 else 4)} %"
+        if not FACTORS[0] < ratio < FACTORS[1]:
+            return f"{verb} {shown.number(max(ratio, 1 / ratio), 2)}-fold"
+        return f"{verb} by {shown.number(100 * abs(ratio - 1), 2)} %"

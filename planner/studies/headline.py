@@ -48,7 +48,7 @@ def question(run: "StudyRun") -> list[Row]:
     instance = run.study._instance_of(first._variant)
     with suppress(CapabilityError, InputError):  # A result has the choices of its preparation.
         instance = known_instance(first.result())
-    rows = [*instance._question(), *job_rows(run, instance)] if instance else []
+    rows = (job_rows(run, instance) or list(instance._question())) if instance else []
     if rows and (varied := [name for name in run.axes if name not in ("method", "seed")]):
         setting = ", ".join(f"{run.titles[x]} = {run.label(x, first.number)}" for x in varied)
         rows.append(("varied", f"The above is case {first.number}, with {setting}."))

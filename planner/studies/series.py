@@ -79,10 +79,10 @@ class Series:
 
     @functools.cached_property
     def _scale(self) -> tuple[float, str] | None:
-        """The factor and the name of the unit that suits the smallest value, if it has prefixes."""
+        """The factor and the name of the largest unit that keeps every value above a tenth."""
         dimension = shown.dimension_of(self.unit)
-        sizes = (abs(value) for value in self.values if value and not isinstance(value, str))
-        return dimension and natural_unit(min(sizes, default=0.0), dimension)
+        sizes = [abs(value) for value in self.values if value and not isinstance(value, str)] or [0]
+        return dimension and natural_unit(min(10 * min(sizes), max(sizes)), dimension)
 
     def cell(self, value: Any) -> str:
         """Return a value for a table; all values of a series have the same unit."""
@@ -90,7 +90,9 @@ class Series:
             return self.text(value) if self.errors and value is not None else cell(value, self.unit)
         factor, unit = self._scale
         size = value / factor
-        return f"{shown.rounded(size, None) if self.errors else shown.number(size)} {unit}"
+        return (
+            f"{shown.rounded(size, None) if self.errors else cell(size, '1', shown.DIGITS)} {unit}"
+        )
 
     def column(self) -> Column:
         """Return the values as a column of a table."""

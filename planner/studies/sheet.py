@@ -42,10 +42,12 @@ class Column:
         return replace(self, values=values, words=lambda at: self.text(rows[at]))
 
 
-def cell(value: Any, unit: Unit) -> str:
+def cell(value: Any, unit: Unit, digits: int = shown.DIGITS + 1) -> str:
     """Return a figure with enough digits to tell neighbouring cases apart."""
-    is_number = isinstance(value, int | float) and not isinstance(value, bool)
-    return shown.quantity(value, unit, shown.DIGITS + 1) if is_number else shown.metric(value)
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        return shown.metric(value)
+    # From four digits on, all numbers of a column have separators.
+    return shown.quantity(round(value, 0) if abs(value) >= 10**digits else value, unit, digits)
 
 
 @dataclass(frozen=True, slots=True)

@@ -237,7 +237,7 @@ def _mean(entries: Sequence["Entry"], series: Series, baseline: Series | None) -
     mark = "" if all(map(is_proved, good)) else "*"
     mark += f" {WARNED}" if any(each.warnings for each in good) else ""
     if baseline and len(entries) == 1 and (usual := baseline.values[good[0].number]) is not None:
-        return values[0], f"{series.cell(values[0])}{mark} ({series.cell(usual).split()[0]})"
+        return values[0], f"{series.cell(values[0])} ({series.cell(usual).split()[0]}){mark}"
     if len(entries) == 1 or isinstance(values[0], str):
         return values[0], ", ".join(dict.fromkeys(series.cell(each) for each in values)) + mark
     numbers = np.array(values, dtype=float)

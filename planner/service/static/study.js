@@ -56,9 +56,9 @@ export function Study({ job, path }) {
         }
       </div>
       ${!isOver && html`<progress max=${total} value=${done} aria-label="Cases done"></progress>`}
-      ${decision && !isStale && html`<${Table} table=${{ ...decision, chosen }} label=${decision.title} opener=${opener} />`}
-      ${decision && html`<p class="faint">${capital(decision.title)}.</p>`}
+      ${first.data && !isStale && html`<${Answers} table=${{ ...first.data, chosen }} opener=${opener} />`}
       <${Warnings} list=${warnings} />
+      ${first.data && html`<${Facts} rows=${first.data.question} />`}
       <${Trouble} error=${job.error} />
     </section>
     ${
@@ -68,17 +68,19 @@ export function Study({ job, path }) {
       ${!pictures.data && !pictures.error && html`<div class="blank"><${Waiting}>Plotting<//></div>`}
       <div class="pair plots" aria-busy=${isOver && pictures.isOld}>${pictures.data?.map((drawing) => html`<${Picture} key=${drawing.name} drawing=${drawing} />`)}</div>
       <div aria-busy=${!!isBusy || isStale}>
-        ${[first, isPartial ? cases : {}, failures].map(
-          ({ data }) =>
-            data && data !== decision &&
-            html`<h3>${capital(data.title)}</h3>
-          <${Table} table=${data} label=${data.title} opener=${data.head[0] === "case" && data !== failures.data ? opener : null} />`,
-        )}
+        ${isPartial && cases.data && html`<h3>Cases</h3><${Answers} table=${cases.data} opener=${opener} />`}
+        ${failures.data && html`<h3>Failed cases</h3><${Answers} table=${failures.data} />`}
       </div>
       <${Trouble} error=${error ?? first.error} />
       ${total > limit && html`<button onClick=${() => setLimit(limit * 10)}>Show more rows</button>`}
     </section>`
     }`;
+}
+
+/** A table above its title; a row that is a case opens it. */
+function Answers({ table, opener }) {
+  return html`<${Table} table=${table} label=${table.title} opener=${table.head[0] === "case" ? opener : null} />
+    <p class="faint">${capital(table.title)}.</p>`;
 }
 
 /** Fetch again when `stage` has changed: one request at a time, with rests that leave the cores to the study. */
