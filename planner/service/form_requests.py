@@ -24,6 +24,7 @@ from planner.studies.values import expand_range
 
 MAX_CASES = 100
 """Every case is loaded while the request waits."""
+_RAILS, _NICS = "cluster.fabrics.eth.rails", "cluster.pools[0].nics[0].count"
 
 
 class FormBody(UploadBody):
@@ -93,6 +94,8 @@ def _values(problem: str, case: Case, files: Files) -> dict[str, Any]:
             raise refuse("number-ambiguous", f"{quote(text)} may be one or more values", fix, label)
         if not (text or field.blank):
             raise refuse("missing-key", "there is no value", f"Try `{field.value}`.", label)
+        if field.path.endswith("sequence") and re.fullmatch(r"\d{1,6}[kK]", text):
+            text = str(1024 * int(text[:-1]))  # As in "a 4k context".
         is_number = re.fullmatch(r"\d+(\.\d+)?", text)  # The loader reads all other text.
         value = parse_overrides([f"value={text}"])[0][1] if is_number else choices.get(text, text)
         if value not in (None, ""):
@@ -105,6 +108,8 @@ def _built(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]
     values = _values(problem, case, files)
     if values.get("is_sizing"):
         return sizing_request(arguments(values, files)), ()
+    if _RAILS in values:
+        values[_RAILS] = {"count": values[_NICS]}
     if problem == TRAINING:
         data, notes = training_data(values, files)
     else:

@@ -1,6 +1,10 @@
 # The form of each core problem, by label. `forms.FormField` documents the keys.
 flow_splitting:
-  Servers: {path: "cluster.pools[0].nodes", hint: Each has 8 GPUs and 8 NICs of 400 Gbit/s.}
+  Servers: {path: "cluster.pools[0].nodes", hint: Each has 8 GPUs.}
+  NICs per server: {path: "cluster.pools[0].nics[0].count"}
+  NIC rate:
+    path: cluster.pools[0].nics[0].profile
+    choices: {400 Gbit/s: RoCE-400, 200 Gbit/s: RoCE-200, 100 Gbit/s: RoCE-100}
   Leaves: {path: cluster.fabrics.eth.leaves, hint: The servers fill them in order.}
   Spines: {path: cluster.fabrics.eth.spines, hint: Each has one link to every leaf.}
   Leaf-spine link rate: {path: cluster.fabrics.eth.link_rate}
@@ -10,7 +14,7 @@ flow_splitting:
   Buffer size: {path: workload.collective.size, hint: The full buffer of one GPU.}
   Rails:
     path: cluster.fabrics.eth.rails
-    choices: {None: null, One per NIC: {count: 8}}
+    choices: {None: null, One per NIC: true}
   Failed links:
     path: cluster.fabrics.eth.failed_links
     choices:
