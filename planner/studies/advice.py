@@ -39,7 +39,8 @@ def against_practice(run: "StudyRun", series: Series, leading: int) -> Iterator[
         if not usual.is_tie and (usual.gain or 1) < NOTABLY_BETTER
     ]
     if own := performances[leading]:
-        where = f"With {run.name_of(leading)}, " if run.axes else ""
+        axes = [name for name in run.axes if name not in ("seed", *run.ignored)]
+        where = f"With {run.name_of(leading, axes)}, " if axes else ""
         text = f"{where}the plan is: {own.plan}"
         if leading in known and leading not in better:
             text += (

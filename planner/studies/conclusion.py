@@ -60,7 +60,7 @@ class Conclusion:
         elif self._unranked and not self._choices:
             yield f"No case is named as the best. {self._range(known)}."
         else:
-            yield from self._choice()
+            yield from list(self._choice()) or [f"{self._range(known)}."]
 
     def _points(self, entries: Sequence["Entry"]) -> list[Point]:
         series, points = self._series, []

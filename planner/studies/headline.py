@@ -136,7 +136,8 @@ def _on_ranking(run: "StudyRun") -> Iterator[str]:
         if series.name != "cost" and "cost" in run_totals(run):
             yield Conclusion(run, run.series("cost")).text
         costs = views.costs(run, series)
-        ahead = (x for x in run if costs[x.number] <= costs[leading] and not run.intact)
+        is_choice = any(name not in run.intact for name in run.axes)
+        ahead = (x for x in run if is_choice and costs[x.number] <= costs[leading])
         yield from views.passed_over(
             {run.name_of(x.number): x.shortfall for x in ahead if x.shortfall}
         )

@@ -40,7 +40,7 @@ def test_the_cheapest_cluster_agrees_with_a_hand_calculation(buyer):
     answer = f"Use H100, XDR, 16 nodes: about {days:.1f} days (likely "
     assert f" days), at a cost of {cost} (likely " in buyer.headline
     assert buyer.headline.startswith(answer)
-    assert buyer[cheapest].result().headline in buyer.headline
+    assert buyer[cheapest].result().performance.plan in buyer.headline
     assert "is smaller than the expected error" in buyer.headline
     assert [each.name for each in pictures(buyer)] == ["trade-off"]
 
@@ -190,8 +190,8 @@ def test_each_objective_has_its_own_plots(write):
     run = pl.study(write([10, 20])).run(1)
     other = replace(run.rows[1], objective_name="other", metrics={"other": 7, "total": 1})
     mixed = type(run)(run.study, [run.rows[0], other], Store(None), [None], None)
-    best = {each.name: each.table[0]["best"] for each in pictures(mixed)}
-    assert best == {"lines": "60", "lines-2": "7"}
+    best = {each.name: list(each.figure.axes[0].lines[0].get_ydata()) for each in pictures(mixed)}
+    assert best == {"lines": [60], "lines-2": [7]}
 
 
 def test_a_failure_is_not_something_to_choose(preloaded_workers, tmp_path):

@@ -107,4 +107,4 @@ def test_a_narrow_terminal_keeps_the_verdict_and_the_proof(write, monkeypatch):
     monkeypatch.setenv("COLUMNS", "60")
     done = planner("study", "run", write([10, 40], baseline={"numbers[0]": 10}), "-j", 1)
     assert "50 % worse" in done.output
-    assert "status optimal, gap 0 %, proof verified" in " ".join(done.output.split())
+    assert "status optimal, method moody, gap 0 %, proof verified" in " ".join(done.output.split())

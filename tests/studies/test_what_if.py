@@ -12,6 +12,7 @@ import planner as pl
 from planner.cli.main import main
 from planner.studies.across_cases import UNMET
 from planner.studies.effects import effects
+from planner.studies.headline import leading_case
 from planner.studies.pictures import pictures
 from planner.studies.vary import _axes
 
@@ -78,7 +79,8 @@ def test_what_ifs_share_their_cases_and_keep_the_files_of_the_user():
     assert [each["run"]["reused"] for each in (first, again, more)] == [0, 2, 1]
     assert Path("racks.study-1.yaml").read_text() == "mine"
     # A leaf sends 8 x 40 x 10 MB over links of 50 GB/s.
-    assert first["headline"].startswith("Lowest completion time: 32 ms (spines = 2)")
+    assert first["rows"][1]["completion_time [s]"] == pytest.approx(0.032)
+    assert "to 14.7 GB/s with 2 spines" in first["headline"]  # 47/48 of 480 MB in that time.
     assert pl.study("racks.yaml", axes={SPINES: [1, 2]}).run(1).headline == first["headline"]
     assert answer(f"{first['file']} --vary {SPINES}=1,2,3")["run"]["reused"] == 3
 
@@ -108,15 +110,15 @@ def test_a_result_of_train_is_planned_again_and_ranked_by_throughput():
     axes = {"cluster.pools[0].nodes": [4], "job.global_batch": [128, 512]}
     run = pl.study(result, axes=axes).run(1)
     assert run.series("gpus").values == [32, 32]
-    assert run.headline.index("batch = 512") < run.headline.index("batch = 128")
-    assert "do different work" in run.headline
+    assert run.headline.startswith("The throughput rises")
+    assert leading_case(run) == 1
 
 
 @pytest.mark.exhaustive
 def test_a_training_study_always_shows_throughput():
     pl.train("llama-3.2-1b", gpus="H100:1", batch=2, sequence=512).result.save("one.json")
     done = planner("study run -j1 one.json --vary limits.memory_share=0.8,0.9")
-    assert "tokens per second" in done.stdout
+    assert "tokens/s" in done.stdout
 
 
 @pytest.mark.exhaustive
@@ -176,7 +178,7 @@ def test_a_plan_that_misses_its_own_requirements_is_passed_over():
 
     ranked, decided = run([1, 4]), run([1, 4], choose={})
     assert (decided.decision.eligible, len(ranked.best())) == ([0], 1)
-    assert "(budget node = 1)." in ranked.headline
+    assert "ms with budget node 1." in ranked.headline
     for each in (ranked, decided):
         assert "Passed over because the plan overloads a link: budget node 4." in each.headline
     assert "every plan overloads a link" in run([4]).headline
@@ -214,8 +216,8 @@ def test_a_priced_job_is_compared_by_cost_too():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert text.partition("Lowest cost")[2].partition("price = ")[2].startswith("2)")
-    assert "duration cost" in text
+    assert text.partition("The cost is best at")[2].partition("price ")[2].startswith("2;")
+    assert "in each case: duration" in text
 
 
 @pytest.mark.exhaustive

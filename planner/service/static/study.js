@@ -15,6 +15,7 @@ import {
   Warnings,
 } from "./parts.js";
 import { Stop } from "./solve.js";
+import { Facts } from "./summary.js";
 
 export function Study({ job, path }) {
   const { done, total, failed } = job.cases;

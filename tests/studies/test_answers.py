@@ -1,0 +1,275 @@
+"""A study as a table of answers: its conclusion, its columns, and baselines on demand."""
+
+import json
+import shlex
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+import planner as pl
+from planner.cli.main import main
+from planner.results import performance
+from planner.studies import performances, store, views
+from planner.studies.headline import leading_case
+from planner.studies.labels import readable_label
+from planner.studies.pictures import pictures
+from planner.studies.series import Series
+
+FABRIC = {
+    "problem": "flow_splitting",
+    "schema_version": 2,
+    "topology": {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 2}
+    | {"nic_rate": "100 GB/s", "link_rate": "1 GB/s"},
+    "workload": {"routes": "per_target", "collective": {"operation": "all_to_all", "size": "4 GB"}},
+}
+RING = """problem: flow_splitting
+schema_version: 2
+cluster:
+  pools: [{name: a, nodes: 4, gpu: H100, nics: [{fabric: eth, profile: RoCE-400, count: 8}]}]
+  fabrics: {eth: {kind: leaf_spine, leaves: 2, spines: 8, link_rate: 400 Gbit/s}}
+workload: {routes: per_target, collective: {operation: all_reduce, size: 1 GB}}
+"""
+SPINES, FAILED = "cluster.fabrics.eth.spines", "cluster.fabrics.eth.failed_links"
+DOWN = [[], [["leaf0", "spine0"]]]
+
+
+@pytest.fixture(scope="module")
+def shared(preloaded_workers, tmp_path_factory):
+    return tmp_path_factory.mktemp("answers") / "s.db"
+
+
+@pytest.fixture
+def ring(shared):
+    """Run a study of eight rings of 45 GB/s, which share ceil(8 / spines) to a link."""
+
+    def run(spines, failed=None, file=shared, **keys):
+        axes = {SPINES: spines} | ({FAILED: failed} if failed else {})
+        return pl.study(RING, axes=axes, **keys).run(1, store=file)
+
+    return run
+
+
+@pytest.fixture
+def compared(monkeypatch):
+    """The results whose baselines are run."""
+    seen, original = [], performance._compared
+
+    def spy(result, seconds):
+        seen.append(result)
+        return original(result, seconds)
+
+    monkeypatch.setattr(performance, "_compared", spy)
+    return seen
+
+
+def totals(write, firsts, **keys):
+    """Run a study whose totals are 50 more than the values, up to 110."""
+    return pl.study(write(firsts, **keys)).run(1)
+
+
+@pytest.mark.parametrize(
+    ("firsts", "case", "text"),
+    [
+        ([10, 25], 0, "The total is best at 60 with numbers[0] 10; it rises by 25 % to 75 with"),
+        ([70, 90], 0, "The total is 110 with numbers[0] 70, and the same up to numbers[0] 90."),
+        ([11, 10, 30], 1, "The total is 60 with numbers[0] 10, and within 2 % of that up to"),
+    ],
+)
+def test_a_sweep_that_gains_nothing_names_its_smallest_value(write, firsts, case, text):
+    run = totals(write, firsts)
+    assert (leading_case(run), run.headline[: len(text)]) == (case, text)
+
+
+@pytest.mark.parametrize(
+    ("firsts", "case", "text"),
+    [
+        ([90, 10, 70], 2, "Nothing is gained beyond numbers[0] 70: the total rises by 83 %"),
+        ([10, 59, 60], 1, "At most 2 % is gained beyond numbers[0] 59"),
+        ([0, 30, 50], 2, "in the last step it still rises by 25 %"),
+    ],
+)
+def test_a_sweep_says_where_more_stops_paying(write, firsts, case, text):
+    run = totals(write, firsts, show={"value": "max:total"})
+    assert (leading_case(run), text in run.headline) == (case, True)
+
+
+def test_options_have_a_winner_and_a_margin(write):
+    options = {name: {"numbers[1]": x} for name, x in {"a": 50, "b": 10, "c": 20, "d": 10}.items()}
+    run = totals(write, [10], axes={"option": options})
+    assert run.headline.startswith(
+        "The lowest total is 20, with b or d. With c it rises by 50 %, to 30; "
+        "the worst is 60, with a."
+    )
+
+
+def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
+    run = ring([4, 8, 16])
+    assert run.headline.startswith("Nothing is gained beyond 8 eth spines: the bus bandwidth rises")
+    frame, own = run.to_frame(), run[1].result().performance
+    assert list(frame["figure [B/s]"]) == pytest.approx([180e9, 360e9, 360e9])
+    row = frame.iloc[1]
+    assert (row["baseline [B/s]"], row["gain"]) == (own.baseline.value, own.gain)
+    assert (row["plan"], row["figure_name"]) == ("one path per flow", "bus_bandwidth")
+    sheet = views.view(run).for_people()
+    assert sheet.text()[0][:5] == ["case", "eth spines", "bus bandwidth", "tuned ECMP", "gain"]
+    assert "plan one path per flow" in sheet.title
+    assert str(run).count("all-reduce of 1 GB") == pl.report(run).count("all-reduce of 1 GB") == 1
+    (plot,) = pictures(run)
+    assert list(plot.figure.axes[0].lines[1].get_ydata()) == list(frame["baseline [B/s]"])
+
+
+def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
+    one = ring([8], DOWN)
+    assert one.headline.startswith(
+        "With eth failed links = leaf0 - spine0, the bus bandwidth falls by 50 %"
+    )
+    assert "beats the plan with eth failed links leaf0 - spine0" in one.headline
+    run = ring([4, 8, 9, 16], DOWN)
+    assert "Without a failure, nothing is gained beyond 8 eth spines" in run.headline
+    assert "With the worst failure, nothing is gained beyond 9 eth spines" in run.headline
+    head, lines, _ = views.view(run).for_people().text()
+    assert head == ["eth spines", "intact", "leaf0 - spine0"]
+    assert [cell.partition(" (")[0] for cell in lines[1]] == ["8", "360 GB/s", "180 GB/s"]
+    assert len(views.view(run).records()) == 8
+    assert run.to_frame()[FAILED][0] == "[]"
+
+
+def test_the_worst_of_several_failures_is_named(preloaded_workers):
+    edges = [{"a": a, "b": b} for a, b in ("ab", "bc", "ca", "cd", "da")]
+    gossip = {"problem": "gossip_rates", "topology": {"kind": "graph", "edges": edges}}
+    run = pl.study(gossip, axes={"loss": {"scenario": "link_losses"}}).run(1)
+    figure = run.series("figure")
+    worst = max(figure.sign * value for value in figure.values)
+    assert figure.sign * figure.values[leading_case(run)] == pytest.approx(worst)
+    assert "tied with 3 others as the worst case" in run.headline
+
+
+def test_the_next_commands_of_a_grid_work(tmp_path, monkeypatch, preloaded_workers):
+    monkeypatch.chdir(tmp_path)
+    Path("f.json").write_text(json.dumps(FABRIC))
+    line = "study run f.json -j1 --vary topology.spines=1,2 --vary topology.leaves=2,4"
+    commands = CliRunner().invoke(main, line.split()).stderr.split("next: planner ")[1:]
+    assert "--cases" in commands[1]
+    for command in commands:
+        assert CliRunner().invoke(main, shlex.split(command)).exit_code == 0
+
+
+def test_choose_names_a_cheaper_case_under_current_practice(ring):
+    def decide(spines, limit, failed=None):
+        choose = {"minimise": SPINES, "at_least": {"figure": limit}}
+        return ring(spines, failed, choose=choose | {"worst_over": [FAILED] * bool(failed)})
+
+    # Seven spines carry two pinned rings on one link, while hashing spreads many queue pairs.
+    run = decide([4, 7, 8], "200 GB/s")
+    assert run.decision.chosen == 2
+    assert "meets the limits with less: 7 eth spines, using ECMP" in run.headline
+    assert decide([4, 7], "200 GB/s").headline.startswith("Use 7 eth spines, using ECMP")
+    assert "using ECMP" not in decide([4, 7, 8], "350 GB/s").headline
+    assert "using ECMP" not in decide([4, 7, 8], "100 GB/s").headline
+    intact, down = ring([7], DOWN).series("baseline").values
+    between = f"{(intact + down) / 2:.0f} B/s"
+    assert "7 eth spines, using" in decide([7, 16], between).headline
+    assert "7 eth spines, using" not in decide([7, 16], between, DOWN).headline
+
+
+def test_the_gain_and_the_baseline_can_decide(ring):
+    run = ring([4, 7, 8], choose={"minimise": SPINES, "at_least": {"baseline": "200 GB/s"}})
+    assert run.decision.chosen == 1
+    assert ring([4, 7, 8], choose={"maximise": "gain"}).decision.chosen == 2
+    assert list(run.best(value="min:gain")["case"]) == [1]
+    with pytest.raises(pl.InputError, match=r"choose\.at_least\.figure"):
+        ring([4], choose={"at_least": {"figure": "3 ms"}}).headline  # noqa: B018
+
+
+def test_baselines_run_for_the_rows_shown_and_only_once(ring, compared, tmp_path, monkeypatch):
+    file = tmp_path / "s.db"
+    run = ring([4, 7, 8], file=file)
+    assert compared == []
+    with monkeypatch.context() as patch:
+        patch.setattr(performances, "ROWS", 2)
+        assert run.headline
+        assert len(compared) == 1
+    first = str(run)
+    assert len(compared) == 3
+    assert str(run.study.results(file)) == first
+    choose = {"minimise": SPINES, "at_most": {"completion_time": "6 ms"}}
+    assert pl.report(ring([4, 7, 8], file=file, choose=choose))
+    assert len(compared) == 3
+
+
+def test_an_old_store_that_is_read_only_still_shows(ring, tmp_path, monkeypatch):
+    run = ring([4, 8], file=tmp_path / "s.db")
+    kept = store.Store(run.store)
+    with kept.writing("test"):
+        for row in run.rows:
+            kept.put(replace(kept.row(row.id, with_document=True), performance=None))
+
+    def read_only(path, connect=store._connect):
+        db = connect(path)
+        db.execute("PRAGMA query_only = ON")
+        return db
+
+    with monkeypatch.context() as patch:
+        patch.setattr(store, "_connect", read_only)
+        text = str(run.study.results(run.store))
+        assert run.study.results(run.store).rows[0].performance is None
+    assert text == str(run)
+
+
+def test_a_comparison_is_not_added_to_a_case_that_was_solved_again(ring, tmp_path):
+    stale = ring([4], file=tmp_path / "s.db")
+    stale.study.run(1, store=stale.store, fresh=True)
+    assert stale.series("gain").values[0] > 1
+    assert stale.study.results(stale.store).rows[0].performance.baseline is None
+
+
+def test_a_study_without_plans_says_why_it_has_no_baselines(ring):
+    run = ring([4, 8], file=None, keep="figures", limits={"gap": 1e-5}, methods="routing")
+    assert run.series("figure").values == pytest.approx([180e9, 360e9])
+    assert "the plans are not stored" in str(run)
+
+
+@pytest.mark.exhaustive
+def test_the_name_of_an_axis_does_not_decide_the_ranking(preloaded_workers, tmp_path):
+    job = {"problem": "hierarchical_sharding", "cluster": "frontier:1", "model": "gpt2"}
+    job["job"] = {"sequence": 1024, "global_batch": 8}
+    sizes = {f"{x} nodes": {"cluster.nodes": x, "job.global_batch": 64 * x} for x in (2, 4)}
+    runs = [pl.study(job, axes={x: sizes}).run(1, store=tmp_path / "s.db") for x in ("size", "n")]
+    assert runs[0].headline == runs[1].headline
+    assert leading_case(runs[0]) == runs[0].best()["case"][0] == 1
+    assert runs[0].rows[0].objective < runs[0].rows[1].objective
+
+
+@pytest.mark.exhaustive
+def test_decoding_needs_no_spare_slots_and_no_width_is_named(preloaded_workers):
+    model = {"experts": 32, "experts_per_token": 4, "hidden": 7168, "intermediate": 2048}
+    experts = {
+        "problem": "expert_placement",
+        "model": model | {"layers": 1},
+        "cluster": {"base": "dgx_h100", "nodes": 1},
+        "workload": {"tokens_per_pass": 512, "synthetic": {"skew": 0.3, "drift": 0.2}},
+    }
+    slots = pl.study(experts, axes={"limits.extra_slots": [0, 1]}, methods="eplb").run(1)
+    assert leading_case(slots) == 0
+    assert slots.rows[1].objective < slots.rows[0].objective
+    width = pl.study(experts, axes={"cluster.nodes": [1, 2]}, methods="eplb").run(1)
+    assert leading_case(width) is None
+    assert width.headline.startswith("No case is named as the best.")
+    assert "KV cache" in width.headline
+
+
+def test_a_column_has_one_unit():
+    series = Series("time", "time", "s", "min", [222.0, 108.0, 1800.0])
+    assert [series.cell(value) for value in series.values] == ["3.7 min", "1.8 min", "30 min"]
+    series = replace(series, values=[0.004, 2.5])
+    assert [series.cell(value) for value in series.values] == ["4 ms", "2,500 ms"]
+
+
+@pytest.mark.parametrize(
+    ("label", "text"),
+    [("[]", "none"), ("[[a, b], [c, d]]", "a - b, c - d"), ("[1, 2]", "[1, 2]"), ("x", "x")],
+)
+def test_lists_have_readable_labels(label, text):
+    assert readable_label(label, is_failure=False) == text
