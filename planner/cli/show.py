@@ -108,11 +108,6 @@ def fitted(line: str, stream: TextIO, indent: int = 0) -> str:
     return "\n".join(_wrap(line, width, max(0, min(indent, width - longest))))
 
 
-def fits(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
-    """Return whether `table` would show every column."""
-    return _is_within_width([_Column.of(headings, rows, place) for place in range(len(headings))])
-
-
 def split_table(
     headings: Sequence[str], rows: Sequence[Sequence[str]], roles: Sequence[str]
 ) -> list[str]:

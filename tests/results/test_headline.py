@@ -236,8 +236,8 @@ def test_study_names_its_best_and_worst_case():
     run = study.run(1)
     slowest, _, fastest = (shown.quantity(entry.row.objective, "s") for entry in run)
     assert study.headline.startswith(
-        f"Lowest latency: {fastest} (uplink bandwidth = 1 Gbit/s). "
-        f"Highest: {slowest} (uplink bandwidth = 1 Mbit/s)."
+        f"The latency falls by 99 %, from {slowest} with uplink bandwidth 1 Mbit/s "
+        f"to {fastest} with uplink bandwidth 1 Gbit/s;"
     )
     assert escape(run.headline) in run._repr_html_()
     assert str(run).startswith(run.headline)

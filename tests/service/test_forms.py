@@ -190,16 +190,21 @@ ONE_GPU = {"Model": "llama-3.2-1b", "GPU count": "1", "Second GPU type": "None"}
     ("problem", "values", "metric", "start"),
     [
         # A factor of 0.6 needs 14 rounds, each of two exchanges of 37.6 + 1 ms.
-        (GOSSIP, RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]}, "time to 1e-6", "MSE: 1.08"),
-        (GOSSIP, RING | {"Workers": ["6", "8"]}, "convergence factor", "factor: 0.6 "),
-        (TRAINING, ONE_GPU | {"Sequence length": ["512", "1024"]}, "tokens per second", "Highest"),
+        (
+            GOSSIP,
+            RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]},
+            "time to 1e-6",
+            "to 1.08 s with 10 Gbps",
+        ),
+        (GOSSIP, RING | {"Workers": ["6", "8"]}, "time to 1e-6", "is best at 1.08 s with 6"),
+        (TRAINING, ONE_GPU | {"Sequence length": ["512", "1024"]}, "throughput", "tokens/s"),
     ],
 )
 def test_unequal_steps_are_ranked_and_plotted_by_speed(tmp_path, problem, values, metric, start):
     study = checked_study(problem, values)
     run = study.run(workers=1, store=tmp_path / "study.db")
     assert metric in run.headline
-    assert start in run.headline[:40]
+    assert start in run.headline.partition(". ")[0]
     assert metric in pictures(run)[0].title.lower()
 
 
