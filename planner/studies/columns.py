@@ -40,14 +40,16 @@ def with_answers(run: "StudyRun", sheet: Sheet, first: Sequence[Series]) -> Shee
         run, [*leading, *totals, *others, run.series(), *([] if others else metrics)]
     )
     keys, ending = keys_and_status(run)
+    *practice, baseline_name = performances.columns(basis)
     columns = [
         *keys,
         *(each.column() for each in leading),
         *sheet.columns,
-        *(x for x in performances.columns(basis) if x.name not in {y.name for y in first}),
+        *(x for x in practice if x.name not in {y.name for y in first}),
         *(each.column() for each in values),
         performances.plans(),
         *ending,
+        baseline_name,
         *(replace(x.column(), role="detail") for x in details[len(leading) + len(values) :]),
         *_proof_columns(run),
     ]

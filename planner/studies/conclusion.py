@@ -112,17 +112,15 @@ class Conclusion:
         points = sorted(points, key=lambda point: positions[point.case])
         first, last, best = points[0], points[-1], min(points)
         near = [x for x in points if abs(x.value - best.value) <= NEAR * abs(best.value)]
-        knee = near[0]
+        knee, text_of = near[0], self._series.text
 
         def name(point: Point) -> str:
             return self._run.name_of(point.case, [axis])
 
-        def other(point: Point) -> str:
-            return f"{self._series.text(point.value)} with {name(point)}"
-
         is_level = all(point.cost == knee.cost for point in near)
         reached = f"{self._value(knee)} with {name(knee)}"
-        rise = f"the {label} {self._change(first, knee)}, from {other(first)} to"
+        start = f"{text_of(first.value)} ({name(first)})"
+        rise = f"the {label} {self._change(first, knee)}, from {start} to"
         if knee is last:
             step = f"; in the last step it still {self._change(points[-2], last)}"
             text = f"{rise} {reached}{step * (len(points) > 2)}"
@@ -135,7 +133,7 @@ class Conclusion:
             margin = "the same" if is_level else f"within {shown.percent(NEAR)} of that"
             text = f"the {label} is {reached}, and {margin} up to {name(near[-1])}"
         if near[-1] is not last:
-            text += f"; it {self._change(knee, last)} to {other(last)}"
+            text += f"; it {self._change(knee, last)} to {text_of(last.value)} with {name(last)}"
         return knee.case, text
 
     def _winner(self, points: list[Point]) -> tuple[int, str]:

@@ -30,7 +30,7 @@ class Limits(Record):
     """Limits for each case and for the whole study."""
 
     time: Seconds = 600.0
-    """Time limit of each case, in seconds or with a unit."""
+    """Time limit of each case, in seconds or with a unit. The default adds no effort."""
     gap: Share = 1e-6
     """Relative gap at which a case is finished."""
     threads: Annotated[Count, Field(le=1024)] = 1
@@ -49,7 +49,7 @@ class Show(Record):
     columns: Text | None = None
     """Axis for its columns."""
     value: Text | None = None
-    """Metric to compare; the objective if not given."""
+    """Metric to compare, or `baseline` or `gain`; the problem's `figure` if not given."""
     pareto: tuple[Text, Text] | None = None
     """Two metrics or numeric axes; only the cases on their Pareto front are shown."""
     by: Text | None = None

@@ -45,7 +45,7 @@ def _plots(cases: plots.Cases) -> list[Picture | None]:
         found.append(plots.lines(cases, numeric[0], [name for name in axes if name != numeric[0]]))
     if run.study.fields.baseline:
         found.append(plots.difference(cases))
-    if len(set(axes) - {"method"}) > 1 and not any(found[:1] if numeric else ()):
+    if len(set(axes) - {"method"}) > 1:
         # Of three or more axes the longest gets a side to itself.
         top = axes[-1 if len(axes) == 2 or show.rows or show.columns else 0]
         found.append(plots.heat_map(cases, [name for name in axes if name != top], top))

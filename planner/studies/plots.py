@@ -6,10 +6,13 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import cast
 
 import numpy as np
+from matplotlib.text import Annotation
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.quantities import PERCENT
 from planner.models.base.readable import counted
 from planner.pictures import charts
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
@@ -64,7 +67,9 @@ class Cases:
     def mark_limit(self, draw_line: Callable[..., object]) -> None:
         """Draw the value above which a plan is overloaded, if the cases come near it."""
         measure = measures_of(self.run.study.problem.name).get(self.series.name)
-        limit = measure.limit if measure is not None and self.series.unit == "1" else None
+        limit = (
+            measure.limit if measure is not None and self.series.unit in ("1", PERCENT) else None
+        )
         if limit is not None and np.nanmax(self.values) >= limit / 2:
             draw_line(limit, color=RED, linestyle="--", linewidth=1, label="100 % of capacity")
 
@@ -288,7 +293,10 @@ def _bars(
         axes.plot(
             usual, range(len(ties)), "D", color=INK, fillstyle="none", label=practice.series.label
         )
-        axes.set_xlim(right=max(axes.get_xlim()[1], 1.1 * np.nanmax([0, *usual])))
+        ends = np.fmax(lengths, 1.02 * usual)  # Each figure follows both marks.
+        for place, words in enumerate(cast("list[Annotation]", axes.texts)):
+            words.xy = (np.nan_to_num(ends[place]), place)
+        axes.set_xlim(right=max(axes.get_xlim()[1], 1.3 * np.nanmax([0, *ends])))
     if name == "ranking":
         cases.mark_limit(axes.axvline)
     for words, row, tie in zip(axes.texts, table, ties, strict=False):

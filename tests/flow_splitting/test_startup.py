@@ -79,7 +79,7 @@ def test_a_study_suggests_limiting_the_time_with_startup():
     assert "limit `alpha_beta_time`" in headline("completion_time")
     limited = headline("alpha_beta_time")
     assert limited.startswith("Use 8 eth spines")
-    assert "exclude" not in limited
+    assert "to count that" not in limited
 
 
 def test_compare_states_the_startup_and_adds_it_to_the_mean_of_ecmp(tmp_path):

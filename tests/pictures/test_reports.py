@@ -149,9 +149,8 @@ def test_refusals(result, words, said):
 def test_a_large_study_marks_cases_without_a_plan_and_an_open_end():
     axes = {"name": list("abcdef"), "resources[0].capacity": [1, 2, 4]}
     run = pl.study(PROJECT, axes=axes, show={"columns": "name"}).run(1)
-    lines, heat_map = pictures(run)
-    assert "still improves at the end" in lines.caption
-    assert "4 or beyond" in lines.table[0].values()
+    _, heat_map = pictures(run)
+    assert "to 3 periods with resource capacity 4." in run.headline
     assert heat_map.figure.axes[0].lines[0].get_xydata().tolist() == [[x, 0] for x in range(6)]
     assert "3 solved, 15 the same as another" in pl.report(run)
 
@@ -166,7 +165,8 @@ def test_pictures_of_a_study_hold_its_figures(run):
         np.array([line.get_ydata() for line in axes["lines"].lines[:2]]), expected.T
     )
     assert axes["pareto"].lines[0].get_xydata().tolist() == [[2, 6], [4, 3]]
-    assert "is 4 (<b>), 4 ($x^$);" in found["lines"].caption
+    assert "$x^$" in found["lines"].svg()
+    assert "With <b>, nothing is gained beyond resource capacity 4" in run.headline
     changes = [row["change of makespan"] for row in found["difference"].table]
     assert changes == ["infeasible", "0 %", "-41.7 %", "-50 %"]
     assert all("2 infeasible" in each.caption for each in found.values())

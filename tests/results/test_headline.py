@@ -243,8 +243,9 @@ def test_study_names_its_best_and_worst_case():
     assert study.headline == "The study has not been run."
     run = study.run(1)
     slowest, _, fastest = (shown.quantity(entry.row.objective, "s") for entry in run)
+    ratio = run[0].row.objective / run[2].row.objective
     assert study.headline.startswith(
-        f"The latency falls by 99 %, from {slowest} with uplink bandwidth 1 Mbit/s "
+        f"The latency falls {ratio:.0f}-fold, from {slowest} (uplink bandwidth 1 Mbit/s) "
         f"to {fastest} with uplink bandwidth 1 Gbit/s;"
     )
     assert escape(run.headline) in run._repr_html_()

@@ -194,7 +194,7 @@ ONE_GPU = {"Model": "llama-3.2-1b", "GPU count": "1", "Second GPU type": "None"}
             GOSSIP,
             RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]},
             "time to 1e-6",
-            "to 1.08 s with 10 Gbps",
+            "to 1.08 s with link bandwidth 10 Gbps",
         ),
         (GOSSIP, RING | {"Workers": ["6", "8"]}, "time to 1e-6", "is best at 1.08 s with 6"),
         (TRAINING, ONE_GPU | {"Sequence length": ["512", "1024"]}, "throughput", "tokens/s"),
