@@ -1,13 +1,15 @@
 """Corrections of the predicted time and of the memory limit from an instance's `measurements`.
 
 Searches see one memory limit per `Kind`, and one time factor per `Kind` and `Scaling`. Plans that
-ran are exceptions: each has its own ratio, never above that factor, and may exceed the limit.
-They are few, so searches and certificate checks evaluate them one by one (`measured_plans`).
+ran are exceptions: each has its own ratio, and may exceed the limit. They are few, so searches and
+certificate checks evaluate them one by one (`measured_plans`). The factor never prices one of them
+below the fastest, which would leave a gap in the proof.
+Fitted speeds of pools apply first, and the factors cover only what these leave unexplained.
 """
 
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -15,6 +17,7 @@ from planner.models.base.instance import digest
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.fields import Limits
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
+from planner.models.heterogeneous_training.machines import Cluster
 from planner.models.heterogeneous_training.measurement_fields import MeasuredOn
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
@@ -23,10 +26,14 @@ if TYPE_CHECKING:
 
 NOISE = 0.03
 """The least spread that is assumed between the ratios of runs."""
+LARGEST_NOISE = 2 * NOISE
+"""A run that is further from the others shows an error of the prediction."""
 MEMORY_BACKOFF = 0.95
 """Plans may need this share of the predicted memory of one that ran out of it."""
 LEAST_COMMON_SHARE = 0.75
 """A failure that was predicted to fill less of the GPU is blamed on its kind."""
+SLOW_LINK = 1.25
+"""If the ratio across pools is this many times that within one, the link is suspected."""
 _ROUNDING = 1e-11
 
 Timed = tuple[float, PipelinePlan]
@@ -39,15 +46,41 @@ class Trial(NamedTuple):
     seconds: float
     on: MeasuredOn
     real_routing: bool
+    slowdown: float = 1.0
+    """The factor that the fitted speeds of the pools put on the predicted time."""
 
     @property
     def ratio(self) -> float:
-        """Measured over predicted time."""
-        return self.seconds / self.on.predicted_time
+        """Measured time over that predicted at the fitted speeds."""
+        return self.seconds / (self.slowdown * self.on.predicted_time)
+
+    def under(self, speeds: Mapping[str, float]) -> "Trial":
+        """Return the trial with the slowdown that the speeds of the pools explain."""
+        if self.on.fitted_time and self.on.speeds == speeds:
+            return self._replace(slowdown=self.on.fitted_time / self.on.predicted_time)
+        # The run was not part of this fit, so its slowest pool is taken to have set the pace.
+        return self._replace(slowdown=1 / min(speeds.get(x, 1) for x in self.plan.clusters))
 
     def is_current(self, predicted: float) -> bool:
         """Return whether no change of the instance has affected the plan's predicted time."""
         return math.isclose(predicted, self.on.predicted_time, rel_tol=_ROUNDING)
+
+
+def at_speeds(clusters: Sequence[Cluster], speeds: Mapping[str, float]) -> tuple[Cluster, ...]:
+    """Return the clusters with their `speed` multiplied by the factor under their name."""
+    return tuple(
+        x.model_copy(update={"speed": x.speed * speeds[x.name]}) if x.name in speeds else x
+        for x in clusters
+    )
+
+
+def _last_fit(view: "View", trials: list[Trial]) -> MeasuredOn | None:
+    """Return the record of the last run that has speeds, and used all the pools that they name."""
+    for trial in reversed(trials):
+        pools = trial.plan.clusters & view.index.keys()
+        if len(pools) > 1 and trial.on.speeds and trial.on.speeds.keys() <= pools:
+            return trial.on
+    return None
 
 
 def system_of(view: "View", index: int) -> str:
@@ -79,7 +112,7 @@ def _key(view: "View", plan: PipelinePlan) -> Hashable:
 class Scaling:
     """The time factors from the successful runs inside one cluster, or across several."""
 
-    def __init__(self, view: "View", trials: list[Trial]) -> None:
+    def __init__(self, view: "View", trials: list[Trial], *, is_fitted: bool = False) -> None:
         self.view = view
         by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
@@ -99,7 +132,23 @@ class Scaling:
         ratios = [trial.ratio for trial in self.sample] or [1.0]
         spread = max(max(ratios) / min(ratios) - 1, NOISE)
         self.margin = min(spread, view.search.untried_margin) if rivals else 0.0
+        if is_fitted and rivals:
+            self._remove_noise(rivals)
         self.least_factor = min([self.median, *self._ratios.values()])
+
+    def _remove_noise(self, trials: list[Trial]) -> None:
+        """Give the median to each kind that the speeds explain, or noise would choose among them.
+
+        The factor stays high enough that no plan that ran is priced below the fastest of them.
+        """
+        fastest = min(median(x.seconds for x in self.trials_of(each.plan)) for each in trials)
+        least: dict[Kind, float] = defaultdict(float)
+        for trial in trials:
+            kind = Kind.of(self.view, Degrees.of(trial.plan))
+            least[kind] = max(least[kind], trial.ratio * fastest / trial.seconds, self.median)
+        for kind, factor in least.items():
+            if abs(math.log(self._ratios[kind] / self.median)) < LARGEST_NOISE:
+                self._ratios[kind] = factor
 
     def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
         return [trial for trial in trials if trial.on.gpus == self.view.gpus]
@@ -115,6 +164,10 @@ class Scaling:
         """Return the successful trials of a plan."""
         return self.ran.get(_key(self.view, plan), []) if self.ran else []
 
+    def has_run(self, degrees: Degrees) -> bool:
+        """Return whether a plan of a configuration's kind has run."""
+        return Kind.of(self.view, degrees) in self._ratios
+
     def factor(self, degrees: Degrees) -> float:
         """Return the factor on the predicted time of a configuration's untried plans."""
         return self._ratios.get(Kind.of(self.view, degrees), self.median)
@@ -128,6 +181,11 @@ class Corrections:
         self.unused: dict[int, str] = {}
         """Why a measurement does not apply, by its index."""
         trials = self._applicable_trials() if view.given.measurements else []
+        fit = _last_fit(view, trials)
+        self.speeds = fit.speeds if fit else {}
+        """The fitted factors on the `speed` of the pools, by name."""
+        self.known_speeds = {x: self.speeds[x] for x in self.speeds if fit and x not in fit.unknown}
+        trials = [trial.under(self.speeds) for trial in trials]
         own = [x for x in trials if x.on.parameters == view.transformer.parameters]
         last = {_key(view, trial.plan): trial for trial in own}
         self.failed = {key: x for key, x in last.items() if math.isinf(x.seconds)}
@@ -140,7 +198,8 @@ class Corrections:
             x for x in trials if math.isfinite(x.seconds) and _key(view, x.plan) not in self.failed
         ]
         inside = [x for x in self.timed if len(x.plan.clusters) == 1]
-        self._across = Scaling(view, [x for x in self.timed if len(x.plan.clusters) > 1] or inside)
+        across = [x for x in self.timed if len(x.plan.clusters) > 1]
+        self._across = Scaling(view, across or inside, is_fitted=bool(self.speeds))
         self._alone = [
             Scaling(view, [x for x in inside if system_of(view, index) in x.on.systems])
             for index in range(len(view.clusters))
@@ -178,6 +237,17 @@ class Corrections:
             stage["hosts"][0]["cluster"] = self.view.clusters[0].name
         return PipelinePlan.model_validate(data)
 
+    def pool_speeds(self) -> list[float | None]:
+        """Return the measured over the predicted speed of each cluster, in plans across pools."""
+        relative = (self.known_speeds.get(cluster.name) for cluster in self.view.clusters)
+        return [speed and speed / self._across.median for speed in relative]
+
+    def link_slowdown(self) -> float | None:
+        """Return the median ratio across pools over that within one; `None` without both."""
+        across = [x.ratio for x in self.timed if len(x.plan.clusters) > 1]
+        inside = [x.ratio for x in self.timed if len(x.plan.clusters) == 1]
+        return median(across) / median(inside) if across and inside else None
+
     def scaling(self, places: Sequence[Place]) -> Scaling:
         """Return the factors for the plans on a stage placement."""
         used = {part.cluster for place in places for part in place.parts}
@@ -193,6 +263,8 @@ class Corrections:
         """Return the fastest plan that ran, unless the one found beats it by the margin or ran."""
         seconds, plan = found
         scaling = self.scaling(self.view.places(plan))
+        if self.speeds and scaling.has_run(Degrees.of(plan)):
+            return found  # The trials were made in order to divide the layers anew.
         close = [x for x in measured if x[0] <= seconds * (1 + scaling.margin)]
         return found if scaling.trials_of(plan) else min(close, key=lambda x: x[0], default=found)
 

@@ -8,6 +8,7 @@ from functools import partial
 from html import escape
 from pathlib import Path
 
+from planner.api.fixes import Fix, fixes_of
 from planner.formats.applicable import MainExport, main_export
 from planner.models.base.errors import PlannerError
 from planner.models.base.readable import Aside
@@ -44,6 +45,8 @@ class Answer:
     metrics: Sequence[Row]
     proof: Sequence[Row]
     notes: Sequence[str]
+    fixes: Sequence[Fix] = ()
+    """Without a plan, the nearest changes that have one."""
 
 
 def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -> Answer:
@@ -53,7 +56,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
     """
     warnings = shown_warnings(result)
     is_current = not is_outdated(warnings)
-    is_short &= result.performance is not None and declares_figures(result.problem)
+    is_short &= _is_abridged(result)
     is_closed = is_short and result.is_optimal and result.bound_verified
     proof = verdict(result) if is_closed else proof_line(result)
     listed = _figure_rows(result, with_objective=is_closed) + (
@@ -76,6 +79,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
             ("method", _method(result, result._memo.seconds if is_new else 0.0)),
         ],
         notes=[note for note in result.provenance.notes if not note.startswith("auto picked")],
+        fixes=fixes_of(result),
     )
 
 
@@ -88,6 +92,7 @@ def answer_text(result: Result) -> str:
     if plan.head:  # With `details`, all columns are aligned.
         plan = replace(plan, details=[""] * len(plan.rows))
     why = under("why", (f"{each.where}: {each.message}" for each in reasons_of(result)))
+    why += under("fits", (f"{each.label}: {each.usage}" for each in answer.fixes))
     rest = [*answer.metrics, *answer.proof, *under("notes", answer.notes)]
     sections = [Section("", rows=[*answer.question, *why]), plan, Section("", rows=rest)]
     return text(Outline(answer.headline, answer.warnings, (), (), sections, ())).rstrip()
@@ -95,9 +100,9 @@ def answer_text(result: Result) -> str:
 
 def left_out(result: Result) -> list[Row]:
     """Return the question and the figures in full, if the short answer abridges them."""
-    whole, short = answer_of(result), answer_of(result, is_short=True)
-    if whole == short:
+    if not _is_abridged(result):
         return []
+    whole, short = answer_of(result), answer_of(result, is_short=True)
     overview = (
         [(label, text) for label, text, *_ in whole.plan.rows] if whole.plan != short.plan else []
     )
@@ -134,6 +139,7 @@ def answer_html(result: Result) -> str:
         html.lead(answer.headline, answer.warnings),
         html.facts(answer.question),
         html.failure_tables(result),
+        html.facts([(f"fits {fix.label}", fix.usage) for fix in answer.fixes]),
         html.table(plan.head, plan.rows) if plan.head else html.facts(plan.rows),
         f"<p>{escape(plan.note)}</p>" if plan.note else "",
         html.facts([*answer.metrics, *answer.proof, *under("notes", answer.notes)]),
@@ -156,6 +162,10 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
         for name, text in shown.spreads(baseline.metrics, baseline.objective).items():
             rows.append((f"{method} {shown.label_in(result.problem, name)}", text))
     return rows
+
+
+def _is_abridged(result: Result) -> bool:
+    return result.performance is not None and declares_figures(result.problem)
 
 
 def _figure_rows(result: Result, *, with_objective: bool) -> list[Row]:

@@ -55,6 +55,7 @@ def command(
         has_plan = found.status in ("optimal", "feasible")
         (result_view.binding if has_plan else result_view.reasons)(found.reasons)
         result_view.facts(found.details)
+        result_view.fixes(found.fixes)
         show.line()
         show.wrapped(found.proof)
         if has_plan and isinstance(source, Path):
