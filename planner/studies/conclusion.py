@@ -173,7 +173,8 @@ class Conclusion:
         name = ", ".join(f"{run.titles[x]} = {run.label(x, worst.case)}" for x in self._failures)
         if len(failures) > 1:
             ties = sum(point.cost == worst.cost for point in failures) - 1
-            name += f" ({f'tied with {ties:,} others as ' * bool(ties)}the worst {which}case)"
+            tied = f"tied with {counted(ties, 'other')} as " if ties else ""
+            name += f" ({tied}the worst {which}case)"
         values = f"from {series.text(intact.value)} to {self._value(worst)}"
         return f"With {name}, the {series.label} {self._change(intact, worst)}, {values}."
 
