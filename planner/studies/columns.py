@@ -58,7 +58,8 @@ def with_answers(run: "StudyRun", sheet: Sheet, first: Sequence[Series]) -> Shee
     display = sheet.folded(len(keys) + 1)
     # Programs find the objective and the metrics under their own names.
     names = {each.name for each in columns}
-    named = [x.name for x in (*performances.declared, *metrics) if x.name in run.metrics]
+    named = [x.name for x in performances.declared if x.name in run.metrics]
+    named += [each.name for each in metrics]
     more = [run.series(name).column() for name in dict.fromkeys(named) if name not in names]
     return replace(sheet, columns=[*columns, *more], display=display)
 

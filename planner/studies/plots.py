@@ -136,8 +136,8 @@ def lines(cases: Cases, along: str, others: Sequence[str]) -> Picture | None:
             crosses.set(color=colour(place), markeredgewidth=2, label="no plan", clip_on=False)
     usual = _curves(practice, along, others) if practice else {}
     for place, (xs, mean, _, _) in enumerate(usual.values()):
-        style = {"color": colour(place) if others else GREY, "markerfacecolor": "none"}
-        axes.plot(xs, mean, ":o", linewidth=1.2, markersize=7, **style)
+        paint = colour(place) if others else GREY
+        axes.plot(xs, mean, ":o", color=paint, markerfacecolor="none", linewidth=1.2, markersize=7)
     if practice:
         axes.lines[0].set_label(next(iter(curves)) or "plan")
         axes.plot([], [], ":o", color=GREY, markerfacecolor="none", label=practice.series.label)
@@ -294,8 +294,8 @@ def _bars(
             usual, range(len(ties)), "D", color=INK, fillstyle="none", label=practice.series.label
         )
         ends = np.fmax(lengths, 1.02 * usual)  # Each figure follows both marks.
-        for place, words in enumerate(cast("list[Annotation]", axes.texts)):
-            words.xy = (np.nan_to_num(ends[place]), place)
+        for place, figure_text in enumerate(cast("list[Annotation]", axes.texts)):
+            figure_text.xy = (np.nan_to_num(ends[place]), place)
         axes.set_xlim(right=max(axes.get_xlim()[1], 1.3 * np.nanmax([0, *ends])))
     if name == "ranking":
         cases.mark_limit(axes.axvline)

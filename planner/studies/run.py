@@ -118,7 +118,7 @@ class StudyRun:
         rows = across_cases.with_best_bounds(rows, variants)
         self.study: Study = study
         self.store = store.path
-        self.tally = tally
+        self.tally: Tally | None = tally
         """What this run did; `None` where the store was only read."""
         self.axes: list[str] = [name for name, labels in study.axes.items() if len(labels) > 1]
         """The axes that vary, `method` and `seed` among them."""

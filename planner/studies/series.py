@@ -82,7 +82,8 @@ class Series:
         """The factor and the name of the largest unit that keeps every value above a tenth."""
         dimension = shown.dimension_of(self.unit)
         sizes = [abs(value) for value in self.values if value and not isinstance(value, str)] or [0]
-        return dimension and natural_unit(min(10 * min(sizes), max(sizes)), dimension)
+        size = min(10 * min(sizes), max(sizes))
+        return None if dimension is None else natural_unit(size, dimension)
 
     def cell(self, value: Any) -> str:
         """Return a value for a table; all values of a series have the same unit."""

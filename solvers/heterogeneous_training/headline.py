@@ -71,6 +71,7 @@ def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) ->
     if not isinstance(plan, PipelinePlan):
         return None
     short, metrics = _degrees(plan).removeprefix("TP 1, ").removeprefix("PP 1, "), outcome.metrics
+    short = trainer_settings(instance.view.training, plan) or short
     tokens = metrics.get("tokens_per_second")
     return throughput(short, outcome, tokens, metrics["gpus"], "peak_memory")
 

@@ -130,4 +130,6 @@ def test_more_gpus_are_not_advised_against_failures(preloaded_workers):
 def test_a_trainer_job_has_the_layout_names_of_trainer(preloaded_workers):
     run = size("llama-3-8b", "H100:2", batch=8, sequence=512, lora=16, workers=1).run
     (row,) = run.decision.table().records()
-    assert f"Train on 2 GPUs with {row['layout']}" in run.headline
+    assert f"Train on 2 GPUs with {row['layout']}" in run[0].result().headline
+    assert row["layout"].startswith(("DDP", "FSDP2"))
+    assert row["layout"] in run.headline
