@@ -16,6 +16,7 @@ from planner.studies.headline import leading_case
 from planner.studies.labels import readable_label
 from planner.studies.pictures import pictures
 from planner.studies.series import Series
+from planner.studies.sheet import Column, Sheet
 
 FABRIC = {
     "problem": "flow_splitting",
@@ -168,6 +169,8 @@ def test_choose_names_a_cheaper_case_under_current_practice(ring):
     assert decide([4, 7], "200 GB/s").headline.startswith("Use 7 eth spines, using ECMP")
     assert "using ECMP" not in decide([4, 7, 8], "350 GB/s").headline
     assert "using ECMP" not in decide([4, 7, 8], "100 GB/s").headline
+    largest = ring([7, 8], choose={"maximise": SPINES, "at_least": {"figure": "200 GB/s"}})
+    assert "using ECMP" not in largest.headline
     intact, down = ring([7], DOWN).series("baseline").values
     between = f"{(intact + down) / 2:.0f} B/s"
     assert "7 eth spines, using" in decide([7, 16], between).headline
@@ -197,6 +200,19 @@ def test_baselines_run_for_the_rows_shown_and_only_once(ring, compared, tmp_path
     choose = {"minimise": SPINES, "at_most": {"completion_time": "6 ms"}}
     assert pl.report(ring([4, 7, 8], file=file, choose=choose))
     assert len(compared) == 3
+
+
+def test_a_stopped_run_is_shown_without_solving_baselines(ring, compared, tmp_path):
+    run = ring([4, 8], file=tmp_path / "s.db")
+    run.tally.stopped_by = "interrupt"
+    assert "no baselines, because the run was stopped" in str(run)
+    assert compared == []
+
+
+def test_only_a_column_that_is_constant_in_every_row_becomes_a_line():
+    columns = [Column("a", [1, 1, 1]), Column("b", [2, 2, 3]), Column("c", [4, 4, 4])]
+    folded = Sheet("cases", columns, range(3)).folded(1)
+    assert (folded.title, folded.text(2)[0]) == ("cases; in each case: c 4", ["a", "b"])
 
 
 def test_an_old_store_that_is_read_only_still_shows(ring, tmp_path, monkeypatch):
