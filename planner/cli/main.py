@@ -26,7 +26,7 @@ VERBS = {
     "examples": ("examples", "List the example instances and studies, or copy one."),
     "check": ("check", "Validate an instance file and summarise it."),
     "solve": ("solve", "Find a plan, with a bound on its optimality gap."),
-    "explain": ("explain", "Show a plan's bottlenecks, or why no plan exists."),
+    "explain": ("explain", "Show a plan's bottlenecks and assumptions, or why no plan exists."),
     "compare": ("compare", "Run several methods on one instance, side by side."),
     "evaluate": ("evaluate", "Compute the objective and metrics of a given plan."),
     "verify": ("verify", "Verify a result file and its bound without a solver."),

@@ -33,8 +33,8 @@ _UNTESTED = "This holds for these loads only; record more windows to test it."
 _NO_TRIAL = "This holds for these loads only; no trial plan was scored on held-out steps."
 _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
 _WIDTH = (
-    "The same tokens are divided among more GPUs, so the widest always wins; choosing a width "
-    "needs attention and the KV cache, which are not modelled."
+    "The same tokens are divided among more GPUs, so the figures are not comparable; choosing a "
+    "width needs attention and the KV cache, which are not modelled."
 )
 _PASS = "A pass of fewer tokens takes less time because it does less work."
 _FIGURES = {

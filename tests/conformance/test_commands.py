@@ -76,8 +76,10 @@ def test_from_the_template_to_the_export_and_the_report(problem):
     file = (problem.main_exports or {"table": "plan.csv"})[format]
     options = ("--option", "example=true") if format == "frr-policy" else ()
     steps = [("export", format, RESULT, "-o", file, *options), ("report", RESULT)]
-    for command in (("solve", FILE), ("explain", RESULT)):
-        assert list(commands_in(done[command]))[-2:] == steps
+    assert list(commands_in(done["explain", RESULT]))[-2:] == steps
+    # The short answer of a core problem refers to `explain` for the rest.
+    offered = [steps[0], *[("explain", RESULT)] * (problem.name in CORE), steps[1]]
+    assert list(commands_in(done["solve", FILE]))[-len(offered) :] == offered
     assert Path(file).stat().st_size
 
     for mistake in (
@@ -96,13 +98,18 @@ def test_from_the_template_to_the_export_and_the_report(problem):
     result = pl.Result.load(RESULT)
     answer = answer_of(result)
     page = Path("my file.report.html").read_text(encoding="utf-8")
-    views = [done["solve", FILE], result._repr_html_()]
+    views = [(done["solve", FILE], answer_of(result, is_short=True))]
+    views += [
+        (done["solve", FILE] + done["explain", RESULT], answer),
+        (result._repr_html_(), answer),
+    ]
     # The report of a training job has the longer summary of `planner train`.
-    views += [page] * (problem.name != "heterogeneous_training")
-    rows = [*answer.question, *answer.plan.rows, *answer.metrics, answer.proof[0]]
-    for view in views:
+    views += [(page, answer)] * (problem.name != "heterogeneous_training")
+    for view, shown in views:
         text = html.unescape(re.sub(r"</?code>|`", "", view))
-        for cell in (answer.headline, *(cell for row in rows for cell in row)):
+        rows = [*shown.question, *shown.plan.rows, *shown.metrics]
+        rows += [] if view.endswith(done["explain", RESULT]) else [shown.proof[0]]
+        for cell in (shown.headline, *(cell for row in rows for cell in row)):
             assert cell.replace("`", "") in text
     assert shlex.join(["planner", *steps[0]]) in html.unescape(page)
     assert len(answer.question) >= (2 if problem.name in CORE else 1)
