@@ -57,7 +57,8 @@ METRICS = {
     "radius": Measure(meaning="Convergence factor per step."),
     "steps_per_e": Measure(meaning="Steps in which disagreement falls by a factor of e."),
     "rounds_to_1e-6": Measure(
-        meaning="Rounds until the mean squared error is a millionth.", label="rounds to 1e-6 MSE"
+        meaning="Rounds until the mean squared error is a millionth.",
+        label="averaging rounds to 1e-6 MSE",
     ),
     "smallest_eigenvalue": Measure(meaning="Of the mixing matrix.", sense="max", is_main=True),
     "metropolis_radius": Measure(
@@ -86,7 +87,7 @@ METRICS = {
     "consensus_time": _duration(
         "Time until the expected squared error has fallen to a millionth; at the rate that A2CiD2 "
         "guarantees for `fewest_messages` and `gradient_rate`.",
-        "time to 1e-6 MSE",
+        "averaging time to 1e-6 MSE",
         is_main=True,
     ),
     "seconds_to_1e-3": _duration(

@@ -264,7 +264,7 @@ class Corrections:
         seconds, plan = found
         scaling = self.scaling(self.view.places(plan))
         if self.speeds and scaling.has_run(Degrees.of(plan)):
-            return found  # The trials were made in order to divide the layers anew.
+            return found  # The trials were made in order to repartition the layers.
         factor = 1 + scaling.margin
         if not scaling.sample and {len(x.plan.clusters) > 1 for x in self.timed} == {True}:
             # Until some pool has run alone, this one may be as slow as the runs across pools were.

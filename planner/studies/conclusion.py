@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 NEAR = 0.02
 """So close to the best value along an axis, more of it does not pay."""
+MOST_OF_GAIN = 0.8
+"""Share of the whole gain along an axis from which a smaller value is named too."""
 MOST_SWEEPS = 3
 """Sweeps of one axis that get a sentence each."""
 FACTORS = (0.1, 1.99)
@@ -61,6 +63,23 @@ class Conclusion:
             yield f"No case is named as the best. {self._range(known)}."
         else:
             yield from list(self._choice()) or [f"{self._range(known)}."]
+            yield from self._losses()
+
+    def _losses(self) -> Iterator[str]:
+        """Yield what the worst failure costs each choice that has a plan for every failure."""
+        run, losses = self._run, {}
+        for cases in views.grouped(run, self._named).values() if self._failures else ():
+            points = self._points(cases)
+            intact = next((x for x in points if self._is_intact(x.case)), None)
+            if intact and intact.value and len(points) > 1 and all(x.holds for x in cases):
+                loss = max(max(points).cost - intact.cost, 0) / abs(intact.value)
+                losses[run.name_of(intact.case, self._named)] = loss
+        texts = [f"{shown.number(100 * loss, 2)} % with {name}" for name, loss in losses.items()]
+        if len(texts) > views.NAMED_TIES:
+            ranked = sorted(zip(losses.values(), texts, strict=True))
+            texts = [f"between {ranked[0][1]} and {ranked[-1][1]}"]
+        if texts:
+            yield f"The worst failure costs {'; '.join(texts)}."
 
     def _points(self, entries: Sequence["Entry"]) -> list[Point]:
         series, points = self._series, []
@@ -74,7 +93,7 @@ class Conclusion:
         """Yield a sentence for each sweep of the longest numeric axis, or else for the winner."""
         run = self._run
         numeric = [name for name in self._choices if None not in run.axis_series(name).values]
-        along = max(reversed(numeric), key=lambda name: len(run.study.axes[name]), default=None)
+        along = max(numeric, key=lambda name: len(run.study.axes[name]), default=None)
         others = [name for name in self._named if name != along]
         if along is None or len(views.grouped(run, others)) > MOST_SWEEPS - bool(self._failures):
             along, others = None, self._unranked
@@ -132,8 +151,14 @@ class Conclusion:
         else:
             margin = "the same" if is_level else f"within {shown.percent(NEAR)} of that"
             text = f"the {label} is {reached}, and {margin} up to {name(near[-1])}"
-        if near[-1] is not last:
-            text += f"; it {self._change(knee, last)} to {text_of(last.value)} with {name(last)}"
+        enough = first.cost + MOST_OF_GAIN * (knee.cost - first.cost)
+        if most := next((x for x in points[1 : points.index(knee)] if x.cost <= enough), None):
+            share = (most.cost - first.cost) / (knee.cost - first.cost)
+            text += f"; {100 * share:.0f} % of that gain comes with {name(most)}"
+        if worse := points[points.index(near[-1]) + 1 :]:
+            loss, worst = worse[0], max(worse, key=lambda point: point.cost)
+            text += f"; it {self._change(knee, loss)} to {text_of(loss.value)} with {name(loss)}"
+            text += f", and to {text_of(worst.value)} with {name(worst)}" * (worst is not loss)
         return knee.case, text
 
     def _winner(self, points: list[Point]) -> tuple[int, str]:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from planner.api.request import AUTO
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.readable import counted
 from planner.results.instance import known_instance
@@ -22,6 +23,8 @@ from planner.studies.training import idle_gpus, job_rows, run_totals
 
 if TYPE_CHECKING:
     from planner.studies.run import Entry, StudyRun
+
+NOTABLE_GAP = 0.05
 
 
 def headline(run: "StudyRun") -> str:
@@ -133,6 +136,7 @@ def _on_ranking(run: "StudyRun") -> Iterator[str]:
     if (leading := leading_case(run)) is not None:
         yield from against_practice(run, series, leading)
         yield from _per_resource(run, leading)
+        yield from _large_gap(run)
         if series.name != "cost" and "cost" in run_totals(run):
             yield Conclusion(run, run.series("cost")).text
         costs = views.costs(run, series)
@@ -143,13 +147,21 @@ def _on_ranking(run: "StudyRun") -> Iterator[str]:
         )
 
 
+def _large_gap(run: "StudyRun") -> Iterator[str]:
+    """Yield the largest gap if the search, and not an axis, may explain a notable difference."""
+    gap = max((x.row.gap or 0.0 for x in run if x.holds and x.row), default=0.0)
+    if gap > NOTABLE_GAP and list(run.study.axes["method"]) == [AUTO]:
+        yield f"Some plans are not proved optimal, with a gap of up to {100 * gap:.0f} %."
+
+
 def _per_resource(run: "StudyRun", leading: int) -> Iterator[str]:
     """Yield the best case in a second rate, such as that per GPU, if it is another one."""
     figure, *others = run.performances.figures
     for rate in (each for each in others if each.unit == figure.unit and each.sense == "max"):
         costs = views.eligible_costs(run, rate)
         best = costs.index(min(costs))
-        if rate.values[best] > (1 + NEAR) * rate.values[leading]:
+        # A rate per GPU leaves out the idle ones, and so would favour a case that has some.
+        if rate.values[best] > (1 + NEAR) * rate.values[leading] and not idle_gpus(run[best]):
             highest = f"{rate.text(rate.values[best])} with {run.name_of(best)}"
             own = f"{rate.text(rate.values[leading])} with {run.name_of(leading)}"
             yield f"The {views.better(rate)} is {highest}, against {own}."

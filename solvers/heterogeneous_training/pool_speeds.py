@@ -96,7 +96,7 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
     layout_of = np.array([number for number, runs in enumerate(layouts) for _ in runs], int)
     is_across, sizes = np.array([len(x.clusters) > 1 for x in plans], bool), np.bincount(layout_of)
     if not (is_across & (sizes[layout_of] > 1)).any():
-        return {}, ()  # The errors of the layouts cannot be told from the speeds.
+        return {}, ()  # The errors of the layouts cannot be separated from the speeds.
     pools = sorted({pool for plan in plans if len(plan.clusters) > 1 for pool in plan.clusters})
     measured = np.array([median(times) for runs in layouts for times in runs.values()])
 

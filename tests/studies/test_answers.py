@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from narrow_search import NARROW
 
 import planner as pl
 from planner.cli.main import main
@@ -88,12 +89,41 @@ def test_a_sweep_that_gains_nothing_names_its_smallest_value(write, firsts, case
     [
         ([90, 10, 70], 2, "Nothing is gained beyond numbers[0] 70: the total rises by 83 %"),
         ([10, 59, 60], 1, "At most 2 % is gained beyond numbers[0] 59"),
+        ([0, 45, 50], 2, "90 % of that gain comes with numbers[0] 45"),
         ([0, 30, 50], 2, "in the last step it still rises by 25 %"),
     ],
 )
 def test_a_sweep_says_where_more_stops_paying(write, firsts, case, text):
     run = totals(write, firsts, show={"value": "max:total"})
     assert (leading_case(run), text in run.headline) == (case, True)
+
+
+def test_a_decline_names_the_first_loss_and_where_it_is_complete(write):
+    text = "it rises by 25 % to 75 with numbers[0] 25, and to 110 with numbers[0] 70."
+    assert text in totals(write, [10, 25, 70, 90]).headline
+
+
+def test_of_two_equally_long_axes_the_first_is_swept(write):
+    run = totals(write, [10], axes={"numbers[0]": [10, 25], "numbers[1]": [20, 30]})
+    assert run.headline.startswith("With numbers[1] 20, the total is best at")
+
+
+def test_a_large_gap_is_stated(ring, monkeypatch):
+    def with_gap(self, identity, read=store.Store.row, **options):
+        row = read(self, identity, **options)
+        return row and replace(row, gap=0.12, status="feasible", bound=0.88 * row.objective)
+
+    assert "gap" not in ring([4, 8]).headline
+    monkeypatch.setattr(store.Store, "row", with_gap)
+    assert "with a gap of up to 12 %." in ring([4, 8]).headline
+
+
+def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
+    data = {"problem": "heterogeneous_training", "cluster": "H100:1,A100-80G:1", "model": "gpt2"}
+    data |= {"job": {"sequence": 1024, "global_batch": 64}, "search": NARROW}
+    run = pl.study(data, axes={"cluster.pools[1].speed": [0.001, 1]}).run(1)
+    assert [case.row.metrics["idle_gpus"] for case in run] == [1, 0]
+    assert "per GPU" not in run.headline
 
 
 def test_options_have_a_winner_and_a_margin(write):
@@ -130,6 +160,9 @@ def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
     run = ring([4, 8, 9, 16], DOWN)
     assert "Without a failure, nothing is gained beyond 8 eth spines" in run.headline
     assert "With the worst failure, nothing is gained beyond 9 eth spines" in run.headline
+    assert (
+        "The worst failure costs 50 % with 8 eth spines; 0 % with 9" in ring([8, 9], DOWN).headline
+    )
     head, lines, _ = views.view(run).for_people().text()
     assert head == ["eth spines", "intact", "leaf0 - spine0"]
     assert [cell.partition(" (")[0] for cell in lines[1]] == ["8", "360 GB/s", "180 GB/s"]
