@@ -14,6 +14,7 @@ from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
 from planner.models.base.instance import digest
+from planner.models.costs.uncertainty import SLOWEST_UNTUNED
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.fields import Limits
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
@@ -267,8 +268,10 @@ class Corrections:
             return found  # The trials were made in order to repartition the layers.
         factor = 1 + scaling.margin
         if not scaling.sample and {len(x.plan.clusters) > 1 for x in self.timed} == {True}:
-            # Until some pool has run alone, this one may be as slow as the runs across pools were.
-            factor = max(factor, median(x.seconds / x.on.predicted_time for x in self.timed))
+            # Until some pool has run alone, this one may be as slow as the runs across pools were,
+            # unless they were too slow for any cause but the link.
+            ratio = median(x.seconds / x.on.predicted_time for x in self.timed)
+            factor = ratio if factor < ratio <= SLOW_LINK * SLOWEST_UNTUNED else factor
         close = [x for x in measured if x[0] <= seconds * factor]
         return found if scaling.trials_of(plan) else min(close, key=lambda x: x[0], default=found)
 

@@ -295,4 +295,6 @@ def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> F
         return Figures(plan=f"{span(plan.memories)} memories per router")
     mode = "reservations" if isinstance(plan, ReservationPlan) else "timetable"
     short = f"{outcome.metrics['admitted']:,} of {len(instance.view.demands):,} by {mode}"
+    if isinstance(plan, ReservationPlan):
+        short += f", {outcome.metrics['memories_held']:,} memories held"
     return Figures(plan=short, figures=[outcome.objective, "admitted", "goodput"])

@@ -199,9 +199,13 @@ def test_a_drawn_cluster_ends_within_five_percent_of_the_best(seed):
 
 
 def test_an_untried_pool_does_not_win_by_its_uncorrected_time():
-    result = fitted(runs(real(0.4, 0.4), split(19)))
-    assert pl.evaluate(JOB, split(0)).value < result.value  # By the prediction alone, it would.
+    job = JOB | {
+        "cluster": {"pools": [POOL | {"name": "a", "gpu": "A100-80G"}, POOL | {"name": "b"}]}
+    }
+    described = pl.load(job)
+    across = runs(described, pl.solve(job).plan, factors=[1.7])
+    result = fitted(across, job)
+    assert pl.evaluate(job, split(0)).value < result.value  # By the prediction alone, it would.
     assert len(result.plan.clusters) == 2
     # Once a pool has run alone as predicted, the link is to blame.
-    alone = runs(real(1, 1), split(40))
-    assert len(fitted(runs(real(0.4, 0.4), split(19)) + alone).plan.clusters) == 1
+    assert fitted(across + runs(described, split(40)), job).plan.clusters == {"b"}

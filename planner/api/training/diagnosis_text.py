@@ -47,8 +47,10 @@ def verdict(diagnosis: Diagnosis) -> str:
     texts = [each.text for each in diagnosis.remarks if each.is_premise]
     has_times = diagnosis.recommended or diagnosis.remedies or not diagnosis.current.violations
     premises = [f"{x[0].upper()}{x[1:]}." for x in texts if has_times or x != FULL_LENGTH]
-    judgement = _doubtful_fit(diagnosis) or "As priced, " * bool(doubts) + _judgement(diagnosis)
-    return " ".join([*premises, *doubts, judgement])
+    verdicts = list(filter(None, [_doubtful_fit(diagnosis)]))
+    if not verdicts or diagnosis.assumed_settings:  # With these, the file is as it was priced.
+        verdicts.append("As priced, " * bool(doubts) + _judgement(diagnosis))
+    return " ".join([*premises, *doubts, *verdicts])
 
 
 def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
@@ -61,10 +63,11 @@ def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
     most = peak + sum((factor - 1) * figure(current, name) for name, factor in factors)
     if most == peak or (excess := most - _first_stage(current).memory_limit) <= 0:
         return None
+    keeps_doubt = bool(diagnosis.recommended and not diagnosis.assumed_settings)
     return (
         f"{diagnosis.file} may not fit: it is priced at {peak / GIB:.1f} GiB, but may need "
         f"{most / GIB:.1f}, {excess / GIB:.1f} above the safe limit. Try a few steps first."
-    ) + " The changes below do not remove that doubt." * bool(diagnosis.recommended)
+    ) + " The changes below do not remove that doubt." * keeps_doubt
 
 
 def _judgement(diagnosis: Diagnosis) -> str:
