@@ -116,7 +116,7 @@ def _old_gpus(instance: HeterogeneousTraining, outcome: Outcome) -> str:
     if not job.flash_attention:
         return f"FlashAttention is off, because the {old} cannot run it."
     other = outcome.baselines.get(WITHOUT_FLASH_ATTENTION)
-    cost = f", and without it the best plan found takes {other:.3g} s" if other else ""
+    cost = f", and without it a step takes {other:.3g} s, not {outcome.value:.3g}" if other else ""
     return f"The {old} stay idle: they cannot run FlashAttention{cost}."
 
 

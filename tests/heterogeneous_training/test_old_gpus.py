@@ -35,7 +35,7 @@ def test_old_gpus_stay_idle_where_flash_attention_gains_more(long):
     assert (long.plan.clusters, long.status) == ({"a100"}, "optimal")
     assert long.value < without.value
     assert "The 1 V100-32G stay idle: they cannot run FlashAttention" in long.headline
-    assert f"without it the best plan found takes {without.value:.3g} s." in long.headline
+    assert f"without it a step takes {without.value:.3g} s, not {long.value:.3g}." in long.headline
     assert pl.verify(long).ok
 
 
