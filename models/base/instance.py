@@ -175,13 +175,9 @@ class Instance(Record):
         """Whether a bound without a scope also holds for the other variants of the instance."""
         return True
 
-    def _prepared_for(self, plan: Plan) -> Self:
-        """Return the instance with those fields that follow from the plan itself."""
-        return self
-
-    def _other_preparations(self, plan: Plan) -> Iterator[Self]:
-        """Yield the instance with other such fields on which a plan without a result may rest."""
-        yield from ()
+    def _preparations_for(self, plan: Plan) -> Iterator[Self]:
+        """Yield the instance with such fields as a bare plan may rest on, the likeliest first."""
+        yield self
 
     def __eq__(self, other: object) -> bool:
         """Return whether two instances say the same, whatever has been computed from them."""

@@ -151,8 +151,9 @@ class EntanglementScheduling(Fields):
         copy._search = method
         return copy
 
-    def _other_preparations(self, plan: Plan) -> Iterator[Self]:
-        """Yield the timings of named methods; the uniform one is also that of release 0.2.0."""
+    def _preparations_for(self, plan: Plan) -> Iterator[Self]:
+        """Add the timings of named methods; the uniform one is also that of release 0.2.0."""
+        yield self
         if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
             yield from (self._with_uniform_timing(), self._for_search("strict"))
 

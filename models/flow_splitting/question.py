@@ -70,7 +70,7 @@ def question_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
         routing += f"; {reason}, so plan and bound pin every target" if reason else ", or ECMP"
     yield "routing", routing
     if view.unit == "s":
-        yield "assumed", "payload rates; no latency, queueing or computation"
+        yield "assumed", "payload rates; the time excludes latency, queueing and computation"
 
 
 def _wiring(topology: LeafSpine | Graph, fabric: Fabric) -> Iterator[str]:

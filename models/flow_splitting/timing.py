@@ -21,7 +21,7 @@ CORE_HOPS = 2
 INTRA_LEAF_HOPS = 2
 """Links between two hosts of one leaf."""
 STATED_STARTUP = 0.25
-"""Start-up time, as a share of the NICs' time, above which answers state and count it.
+"""Start-up time, as a share of the NICs' time, above which headlines state it.
 
 The NICs' time does not depend on the routing, so all plans of a workload are treated alike."""
 

@@ -120,10 +120,10 @@ class HeterogeneousTraining(Fields):
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         return self._with_flash_attention(stored.get("training", {}).get("flash_attention", True))
 
-    def _prepared_for(self, plan: Plan) -> Self:
+    def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         names = plan.clusters if isinstance(plan, PipelinePlan) else ()
         used = [each for each in self.clusters if each.name in names]
-        return self._with_flash_attention(not needs_fp16(used))
+        yield self._with_flash_attention(not needs_fp16(used))
 
     def _named_figures(self) -> dict[str, Any]:
         clusters = []

@@ -42,7 +42,7 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
     for index, run in enumerate(runs):
         if run.measured_on is not None:
             continue
-        probe = unmeasured._prepared_for(run.plan)
+        [probe] = unmeasured._preparations_for(run.plan)
         evaluation = evaluate(probe, run.plan)
         if cause := next((x for x in evaluation.violations if x.code in _CANNOT_START), None):
             message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"

@@ -8,6 +8,7 @@ import json
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
 from planner.api.request import AUTO, Request
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
 
 MOST_GROWTH = 64
 """Clusters are tried up to this multiple of the given one."""
+TRAINING_SIZES = 4
+"""Larger clusters on which a training plan is sought if nothing else fits."""
 TIME_SHARE = 0.5
 """Of what is left of a time limit; the rest is for starting, loading and printing."""
 TRAINING_FRAMEWORKS = ("megatron", "torchtitan", "transformers")
@@ -65,9 +68,12 @@ def fixes_of(result: Result) -> tuple[Fix, ...]:
     budget = Budget(time_limit=result.provenance.options.get("time_limit"))
     run = Run(budget, elapsed=result.provenance.timing.solve or 0.0).part(TIME_SHARE)
     fixes: list[Fix] = []
+    sharding = cast("HierarchicalSharding", instance)
     with without_notes(), suppress(StoppedError):
         for search in (_other_settings, _more_nodes, _model_parallelism):
-            fixes += search(cast("HierarchicalSharding", instance), run)
+            fixes += search(sharding, run)
+        if not fixes:
+            fixes += islice(_model_parallelism_on_more_nodes(sharding, run), 1)
     return tuple(fixes)
 
 
@@ -98,42 +104,67 @@ def _other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]
                 yield fix
 
 
-def _more_nodes(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
-    """Yield the smallest cluster that fits, by bisection over the sizes that divide the batch."""
+def _resized(instance: "HierarchicalSharding", nodes: int) -> dict[str, Any]:
+    """Return the overrides that set the number of nodes."""
     from planner.models.hierarchical_sharding.scenarios import node_counts
 
+    if (cluster := for_change(instance).get("cluster")) is None:
+        return next(node_counts(instance, counts=(nodes,)))[1]
+    lists_pools = inside(cluster, "pools") and "nodes" not in cluster
+    return {"cluster.pools[*].nodes" if lists_pools else "cluster.nodes": nodes}
+
+
+def _larger_sizes(instance: "HierarchicalSharding") -> list[tuple[int, str]]:
+    """Return the larger numbers of nodes whose devices divide the batch, each with its label."""
     written, devices = for_change(instance), instance.view.machine.devices
-    cluster = written.get("cluster")
+    try:
+        node = load_instance(instance, overrides=_resized(instance, 1)).view.machine.devices
+    except InputError:
+        return []
+    batch = None if given_at(written, "job.pad") else given_at(written, "job.global_batch")
+    larger = range(devices // node + 1, MOST_GROWTH * devices // node + 1)
+    return [
+        (nodes, f"on {counted(nodes * node, 'device')}")
+        for nodes in larger
+        if int(batch or 0) % (nodes * node) == 0
+    ]
 
-    def resized(nodes: int) -> dict[str, Any]:
-        if cluster is None:
-            return next(node_counts(instance, counts=(nodes,)))[1]
-        lists_pools = inside(cluster, "pools") and "nodes" not in cluster
-        return {"cluster.pools[*].nodes" if lists_pools else "cluster.nodes": nodes}
 
-    def is_enough(nodes: int) -> bool:
+def _more_nodes(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
+    """Yield the smallest cluster that fits, by bisection over the sizes that divide the batch."""
+
+    def is_enough(size: tuple[int, str]) -> bool:
         try:
-            return _has_plan(instance, resized(nodes), run)
+            return _has_plan(instance, _resized(instance, size[0]), run)
         except InputError:  # The description has no more nodes, so all larger sizes fail too.
             return True
 
     with suppress(InputError, IndexError):
-        node = load_instance(instance, overrides=resized(1)).view.machine.devices
-        batch = None if given_at(written, "job.pad") else given_at(written, "job.global_batch")
-        larger = range(devices // node + 1, MOST_GROWTH * devices // node + 1)
-        sizes = [nodes for nodes in larger if int(batch or 0) % (nodes * node) == 0]
-        nodes = sizes[bisect.bisect_left(sizes, True, key=is_enough)]
-        if _has_plan(instance, resized(nodes), run):
-            yield Fix(label=f"on {counted(nodes * node, 'device')}", overrides=resized(nodes))
+        sizes = _larger_sizes(instance)
+        nodes, label = sizes[bisect.bisect_left(sizes, True, key=is_enough)]
+        if _has_plan(instance, _resized(instance, nodes), run):
+            yield Fix(label=label, overrides=_resized(instance, nodes))
 
 
-def _model_parallelism(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
-    """Yield the first framework in which `heterogeneous_training` fits the job on the same GPUs."""
+def _model_parallelism_on_more_nodes(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
+    """Yield training plans on the next larger clusters, for a job that no sharding can hold."""
+    for nodes, label in _larger_sizes(instance)[:TRAINING_SIZES]:
+        with suppress(InputError):
+            yield from _model_parallelism(instance, run, _resized(instance, nodes), label)
+
+
+def _model_parallelism(
+    instance: "HierarchicalSharding",
+    run: Run,
+    resized: Mapping[str, Any] | None = None,
+    where: str = "on the same devices",
+) -> Iterator[Fix]:
+    """Yield the first framework in which `heterogeneous_training` fits the job."""
     from planner.api.training.command import command
     from planner.api.training.question import Question
     from planner.solvers.heterogeneous_training.layouts.method import quick_search
 
-    written = for_change(instance)
+    written = for_change(load_instance(instance, overrides=resized) if resized else instance)
     # That problem would ignore what the user says of the machine or of the step.
     if "job" not in written or written.keys() & {"topology", "limits", "training"}:
         return
@@ -149,8 +180,9 @@ def _model_parallelism(instance: "HierarchicalSharding", run: Run) -> Iterator[F
         changes = {"problem": "heterogeneous_training", "job.framework": framework}
         data = {"job": job | {"framework": framework}}
         fix = Fix(
-            label=f"on the same devices, as a training plan for `{framework}`",
-            overrides={} if own_fields else changes,  # An override cannot remove those fields.
+            label=f"{where}, as a training plan for `{framework}`",
+            # An override cannot remove the fields that only sharding has.
+            overrides={} if own_fields else {**changes, **(resized or {})},
             command=command(Question(data, (), (), model_argument=model, cluster_argument=cluster)),
         )
         with suppress(InputError):

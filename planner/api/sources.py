@@ -123,15 +123,16 @@ def prepared_with_plan(source: PlanSource, instance: Instance) -> tuple[Instance
     if isinstance(source, Result) and source.problem == instance.problem:
         instance = instance._prepared_as(source.instance.data)
     plan = plan_of(source, instance)
-    instance = instance._prepared_for(plan)
-    others, defects = list(instance._other_preparations(plan)), []
-    for each in [instance, *others] if others else ():
+    candidates, defects = list(instance._preparations_for(plan)), []
+    if len(candidates) == 1:
+        return candidates[0], plan
+    for each in candidates:
         evaluation = problem_of(instance).model_package().evaluate(each, plan)
         if not evaluation.violations:
             return each, plan
         # A malformed plan has no metrics, and only some of its violations.
         defects.append((not evaluation.metrics, len(evaluation.violations)))
-    return [instance, *others][defects.index(min(defects))] if others else instance, plan
+    return candidates[defects.index(min(defects))], plan
 
 
 def plan_of(source: PlanSource, instance: Instance) -> Plan:

@@ -59,6 +59,8 @@ class Problem:
     """The scenarios that list alternatives; all others list what can go wrong."""
     failure_fields: tuple[str, ...] = ()
     """Names of the fields that list failed parts. A study says what their entries cost."""
+    shortfalls: Mapping[str, str] = field(default_factory=dict)
+    """Code of a warning -> how the plan misses a requirement. A study passes such a plan over."""
     canonical: str | None = None
     """`module:function` `(instance) -> (key, numbering) | None`: instances with one key are equal
     up to names, and a study solves only the first."""

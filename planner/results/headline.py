@@ -20,8 +20,6 @@ from planner.results.records import ResultRecord
 from planner.results.wording import STOPS, no_plan
 from planner.solvers.headline import Headline
 
-__all__ = ["headline", "headline_parts"]
-
 
 def headline(result: ResultRecord, seconds: float | None = None) -> str:
     """Return what a result says to do, or why it has no plan, in one or two sentences.

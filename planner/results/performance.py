@@ -82,12 +82,6 @@ def declares_figures(problem: str) -> bool:
     return _hook(problem, "figures") is not None
 
 
-def parts_of(result: ResultRecord, instance: Instance) -> Headline | None:
-    """Return what the problem's hook says of a feasible plan, before any baseline is run."""
-    parts: Headline | None = _from_hook("headline", result, instance)
-    return parts
-
-
 def _with_advice(
     warnings: tuple[PlanWarning, ...], performance: Performance | None
 ) -> tuple[PlanWarning, ...]:

@@ -21,22 +21,6 @@ WARNINGS = {
     ),
 }
 
-UNMET = {
-    "batch-over-memory": "exceeds the memory",
-    "experts-exceed-memory": "exceeds the memory",
-    "fidelity-missed": "misses the requested fidelity",
-    "framework-out-of-memory": "exceeds the memory in its framework",
-    "gossip-over-capacity": "overloads a link",
-    "heralding-too-slow": "leaves no time for heralding",
-    "link-below-target": "misses the target utilisation",
-    "link-overloaded": "overloads a link",
-    "load-blocked": "cannot load a requested model",
-    "megatron-out-of-memory": "exceeds the memory in Megatron-LM",
-    "node-saturated": "overloads a node",
-    "result-outdated": "fails verification",
-    "success-low": "misses the requested rate",
-}
-"""The warnings of a plan that misses a requirement of its own instance, with what the plan does."""
 ABOUT_INPUT = ("default-replaced", "size-overruled")
 LISTED = 5
 """Cases that a warning lists by number."""

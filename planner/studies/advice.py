@@ -10,7 +10,6 @@ from planner.results.messages import range_remark
 from planner.solvers.headline import joined
 from planner.studies.labels import capitalised
 from planner.studies.series import Series
-from planner.studies.views import NAMED_TIES
 
 if TYPE_CHECKING:
     from planner.studies.decision import Decision
@@ -48,10 +47,10 @@ def against_practice(run: "StudyRun", series: Series, leading: int) -> Iterator[
             )
         yield f"{capitalised(text)}."
     if better:
-        names = joined(list(dict.fromkeys(known[case].name for case in better)))
-        listed = [f"{run.name_of(x)} ({series.text(values[x])})" for x in better[:NAMED_TIES]]
-        more = f"; and {len(better) - NAMED_TIES:,} more" if len(better) > NAMED_TIES else ""
-        yield f"Current practice ({names}) beats the plan with {'; '.join(listed)}{more}."
+        case = min(better, key=lambda case: known[case].gain or 1)
+        where = f"in {len(better):,} cases, most " * (len(better) > 1) + f"with {run.name_of(case)}"
+        both = f"{series.text(values[case])} against {series.text(series.values[case])}"
+        yield f"Current practice ({known[case].name}) beats the plan {where}: {both}."
 
 
 def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[str]:
@@ -72,15 +71,16 @@ def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[
         is_mean, caveat = is_mean or result.value != row.objective, range_remark(result)
     relation = "is judged by its mean over plans like this" if is_mean else "assumes this plan"
     yield f"{subject} {relation}: {performance.plan}.{caveat}"
-    for limit in decision.limits:
-        value = limit.under_practice(run, case)
-        if value is not None and limit.violation(value) > 0:
-            usual = run.performances.practice(case)
-            assert usual is not None
+    values = [(limit, limit.under_practice(run, case)) for limit in decision.limits]
+    known = [(limit, value) for limit, value in values if value is not None]
+    if known and (usual := run.performances.practice(case)):
+        limit, value = max(known, key=lambda pair: pair[0].violation(pair[1]))
+        practice = f"{usual.description} ({limit.series.text(value)})"
+        if limit.violation(value) <= 0:
+            yield f"The limit on the {limit.series.label} is also met by {practice}."
+        else:
             hint = f"; to choose for it, run only `--vary method={usual.method}`"
-            missed = f"The limit is missed by {usual.description} ({limit.series.text(value)})"
-            yield f"{missed}{hint if usual.method else ''}."
-            return
+            yield f"The limit is missed by {practice}{hint if usual.method else ''}."
 
 
 def left_out(run: "StudyRun", compared: Sequence[Series]) -> Iterator[str]:

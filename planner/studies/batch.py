@@ -217,7 +217,7 @@ def _variants(instance: Instance, task: Task) -> list[Instance]:
     if task.rescued is None or task.rescued.answer.plan is None:
         return list(named.values())
     plan = task.rescued.answer.plan
-    return [named.get(plan.kind, instance._prepared_for(plan))]
+    return [named.get(plan.kind, next(instance._preparations_for(plan)))]
 
 
 def _opened(document: bytes | None, base: Base) -> Result | None:

@@ -76,8 +76,7 @@ class Conclusion:
                 losses[run.name_of(intact.case, self._named)] = loss
         texts = [f"{shown.number(100 * loss, 2)} % with {name}" for name, loss in losses.items()]
         if len(texts) > views.NAMED_TIES:
-            ranked = sorted(zip(losses.values(), texts, strict=True))
-            texts = [f"between {ranked[0][1]} and {ranked[-1][1]}"]
+            texts = [f"up to {max(zip(losses.values(), texts, strict=True))[1]}"]
         if texts:
             yield f"The worst failure costs {'; '.join(texts)}."
 
@@ -98,26 +97,26 @@ class Conclusion:
         if along is None or len(views.grouped(run, others)) > MOST_SWEEPS - bool(self._failures):
             along, others = None, self._unranked
         for entries in list(views.grouped(run, others).values())[:MOST_SWEEPS]:
-            for condition, points in self._intact_and_worst(entries):
-                setting = [f"with {run.name_of(entries[0].number, others)}"] if others else []
-                start = "".join(f"{each}, " for each in (*setting, *condition))
-                if points:
-                    case, text = self._sweep(points, along) if along else self._winner(points)
-                    self.case = case if self.case is None else self.case
-                    yield f"{start}{text}."
+            setting = f"with {run.name_of(entries[0].number, others)}, " if others else ""
+            valid = [x for x in entries if not x.shortfall and self._is_intact(x.number)]
+            intact, worst = self._points(valid), self._worst_failures(entries)
+            if intact:
+                case, text = self._sweep(intact, along) if along else self._winner(intact)
+                self.case = case if self.case is None else self.case
+                yield f"{setting}{'without a failure, ' * bool(self._failures)}{text}."
+            if worst:
+                case, text = self._sweep(worst, along) if along else self._winner(worst)
+                self.case = case if self.case is None else self.case
+                if along and intact and len(worst) > 1:  # The shape of the curve is known by now.
+                    knee = next(point for point in worst if point.case == case)
+                    text = f"it takes {run.name_of(case, [along])} to reach {self._value(knee)}"
+                yield f"{setting * (not intact)}with the worst failure, {text}."
 
-    def _intact_and_worst(
-        self, entries: Sequence["Entry"]
-    ) -> Iterator[tuple[list[str], list[Point]]]:
-        """Yield the valid choices without a failure, then each with its worst failure."""
-        valid = [entry for entry in entries if not entry.shortfall]
-        if not self._failures:
-            yield [], self._points(valid)
-            return
-        yield ["without a failure"], self._points([x for x in valid if self._is_intact(x.number)])
-        choices = views.grouped(entries, self._named).values()
+    def _worst_failures(self, entries: Sequence["Entry"]) -> list[Point]:
+        """Return the worst case of each choice that has a valid plan for every failure."""
+        choices = views.grouped(entries, self._named).values() if self._failures else ()
         safe = (cases for cases in choices if all(x.holds and not x.shortfall for x in cases))
-        yield ["with the worst failure"], [max(x) for x in map(self._points, safe) if x]
+        return [max(points) for points in map(self._points, safe) if points]
 
     def _is_intact(self, case: int) -> bool:
         labels = self._run[case].labels

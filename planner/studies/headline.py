@@ -46,8 +46,9 @@ def answer(run: "StudyRun") -> str:
 
 
 def question(run: "StudyRun") -> list[Row]:
-    """Return the system and the workload of the first case with a plan, and what the axes vary."""
-    first = next((entry for entry in run if entry.holds), run[0])
+    """Return the system and the workload of one case with a plan, and what the axes vary."""
+    leading = None if run.intact else leading_case(run)  # With failures, that may be the worst.
+    first = next((x for x in run if x.holds and leading in (None, x.number)), run[0])
     instance = run.study._instance_of(first._variant)
     with suppress(CapabilityError, InputError):  # A result has the choices of its preparation.
         instance = known_instance(first.result())

@@ -14,14 +14,15 @@ if TYPE_CHECKING:
 _PAIRS = re.compile(r"\[(\[[^][,]+, [^][,]+\](, )?)+\]")
 _CONTAINERS = {"cluster", "pool", "fabrics", "topology", "job", "training", "workload"}
 """Parts of a path that add nothing to the name of the field."""
+_FABRIC = re.compile(r"(?<=fabrics\.)\w+\.")
 _ACRONYM = re.compile(r"\b(gpu|cpu|nic|mtbf)(?=s?\b)")
 
 
 def axis_titles(axes: Iterable[str]) -> dict[str, str]:
-    """Return a title for each axis; axes that would share one keep their paths."""
-    titles = {name: _title(name) for name in axes}
-    uses = Counter(titles.values())
-    return {name: title if uses[title] == 1 else name for name, title in titles.items()}
+    """Return for each axis the shortest title that no other axis has, or else its path."""
+    titles = {name: (_title(_FABRIC.sub("", name)), _title(name)) for name in axes}
+    uses = Counter(title for own in titles.values() for title in set(own))
+    return {name: next((x for x in own if uses[x] == 1), name) for name, own in titles.items()}
 
 
 def _title(path: str) -> str:

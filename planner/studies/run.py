@@ -50,6 +50,7 @@ class Entry:
     _store: Store = field(repr=False)
     _base: Base = field(repr=False)
     _variant: Variant = field(repr=False)
+    _shortfalls: Mapping[str, str] = field(repr=False)
     is_outdated: bool = False
     """Whether it was solved with named figures or costs that have changed since."""
 
@@ -62,7 +63,8 @@ class Entry:
     @property
     def shortfall(self) -> str | None:
         """How its plan misses a requirement that is only a warning, as in `overloads a link`."""
-        return next(filter(None, (across_cases.UNMET.get(x.code) for x in self.warnings)), None)
+        words = {**self._shortfalls, "result-outdated": "fails verification"}
+        return next((words[each.code] for each in self.warnings if each.code in words), None)
 
     @property
     def status(self) -> str:
@@ -133,6 +135,7 @@ class StudyRun:
                 store,
                 bases[case.variant.base],
                 case.variant,
+                study.problem.shortfalls,
                 is_outdated=case.number in outdated,
             )
             for case, row in zip(study.cases, rows, strict=True)

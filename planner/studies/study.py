@@ -106,6 +106,8 @@ class Study:
         self.axes = labels_by_axis(self.cases, every)
         """The labels of each axis, `method` and `seed` included."""
         self._check_show()
+        self.thresholds: dict[tuple[str, str], float] = {}
+        """The limits of `choose` on metrics and axes, by `at_most` or `at_least` and name."""
         if self.fields.choose is not None:
             self._read_choose(self.fields.choose)
         if self._findings:
@@ -405,7 +407,7 @@ class Study:
                     self._note("case-unknown", place, message, fix)
                 elif key in ("at_most", "at_least"):
                     with self._noting():
-                        self.threshold(key, name, units.get(name, "1"))
+                        self.thresholds[key, name] = self.threshold(key, name, units.get(name, "1"))
 
     def threshold(self, key: str, name: str, unit: Unit) -> float:
         """Return a limit under `at_most` or `at_least` in base units; raises `InputError`."""

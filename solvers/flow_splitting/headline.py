@@ -52,6 +52,9 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         overview=_overview(instance, plan, flows, outcome),
         exports=["nccl-env" if uses_ecmp(plan) or is_tuned else "plan-csv"],
     )
+    if _bus_bytes(instance) and _startup(outcome) and not stated_startup(outcome.metrics):
+        startup = f"{format_time(instance, _startup(outcome))} more, which the bus bandwidth counts"
+        summary = replace(summary, details=[("start-up", startup)])
     if getattr(instance.topology, "spines", None) == 0:
         return replace(summary, decision="No flow leaves its leaf, so there are no paths to choose")
     # A failure outdates the fabric's own tables, and then they refuse.
@@ -69,20 +72,26 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
 
 
 def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figures:
-    """Return the bus bandwidth of a collective, or else the objective, with any stated start-up."""
-    short, startup = _short_plan(instance, plan, outcome), stated_startup(outcome.metrics)
+    """Return the bus bandwidth of a collective with its start-up, or else the objective."""
+    short = _short_plan(instance, plan, outcome)
     if not (size := _bus_bytes(instance)):
+        stated = stated_startup(outcome.metrics)
         return Figures(
             plan=short,
-            figures=["alpha_beta_time"] if startup else [],
-            convert=lambda time: time + startup,
+            figures=["alpha_beta_time"] if stated else [],
+            convert=lambda time: time + stated,
             is_share=instance.workload.is_steady,
         )
+    startup = _startup(outcome)
     # The plan of the method `ecmp` may be one random sample.
     mean = outcome.baselines.get("ecmp") if outcome.method == "ecmp" else None
     value = size / ((mean or outcome.value) + startup)
     bus = Figure(name="bus_bandwidth", label="bus bandwidth", value=value, unit="B/s", sense="max")
     return Figures(plan=short, figures=[bus], convert=lambda time: size / (time + startup))
+
+
+def _startup(outcome: Outcome) -> float:
+    return float((outcome.metrics.get("alpha_beta_time") or outcome.value) - outcome.value)
 
 
 def _bus_bytes(instance: FlowSplitting) -> float | None:
@@ -191,7 +200,7 @@ def _against_ecmp(
     remark = f"NCCL's default of 1 takes {default}" if count > 1 else "That is NCCL's default"
     if tuning.limit and count == max(tuning.times):
         remark += f" ({tuning.limit})"
-    startup = stated_startup(outcome.metrics)
+    startup = _startup(outcome) if _bus_bytes(instance) else stated_startup(outcome.metrics)
     worthwhile_from = NEGLIGIBLE_RATIO * (outcome.value + startup) - startup
     is_worthwhile = time >= worthwhile_from or instance.pin  # ECMP cannot keep the user's pins.
     baseline = Baseline(name=name, short="tuned ECMP", value=time, method="ecmp_tuned")

@@ -165,9 +165,7 @@ def _baselines(
         return baselines, False
     has_layer_split = not instance.view.training.uses_trainer
     has_pools = len(used) > 1 and not instance.search.every_cluster
-    if has_layer_split and is_quick_to_compare(instance, "uniform"):
-        name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
-        baselines.append(Baseline(name=name, short="even split", method="uniform"))
+    # The pool comes first and wins a tie: the best even split often leaves the other pools idle.
     if has_pools and is_quick_to_compare(instance, "single_cluster"):
         alone = partial(_plan_on_one_pool, instance)
         baselines.append(
@@ -175,6 +173,9 @@ def _baselines(
                 name="the best pool alone", short="best pool", method="single_cluster", plan=alone
             )
         )
+    if has_layer_split and is_quick_to_compare(instance, "uniform"):
+        name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
+        baselines.append(Baseline(name=name, short="even split", method="uniform"))
     return baselines, (has_layer_split or has_pools) and not baselines
 
 

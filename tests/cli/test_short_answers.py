@@ -38,7 +38,7 @@ def exhaustive(*values: object) -> object:
 @pytest.mark.parametrize(
     ("problem", "figure", "left_out"),
     [
-        ("flow_splitting", "bus bandwidth 360 GB/s", "its most loaded link is busy"),
+        ("flow_splitting", "bus bandwidth 311 GB/s", "its most loaded link is busy"),
         ("gossip_rates", "1e-6 MSE after 3.45 s", "uniform rates: 4.10 s"),
         ("hierarchical_sharding", "tokens/s", "bytes per parameter"),
         exhaustive("heterogeneous_training", "tokens/s", "Bytes per parameter"),

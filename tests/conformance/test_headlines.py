@@ -6,8 +6,7 @@ import pytest
 from suite import KINDS, PROBLEMS, SOLVES, result_of, run_with
 
 import planner as pl
-from planner.results.instance import instance_of
-from planner.results.performance import parts_of
+from planner.results.performance import headline_parts
 
 OURS = {each.name for each in PROBLEMS if each.models.startswith("planner.")}
 """Our own problems must have the hook, those of other packages may."""
@@ -25,8 +24,7 @@ def check(result):
     assert headline.startswith("Infeasible: ") == result.is_infeasible
     assert headline.startswith("The plan is not feasible") == bool(result.violations)
     if result.status in ("optimal", "feasible") and result.problem in OURS:
-        parts = parts_of(result, instance_of(result))
-        parts = parts.refined() if parts.refined else parts
+        parts = headline_parts(result)
         assert headline.startswith(f"{parts.decision}: ")
         assert "{}" in parts.outcome
         assert len(headline) <= LONGEST

@@ -6,7 +6,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.results.performance import parts_of
+from planner.results.performance import headline_parts
 from planner.results.run_warnings import input_warnings
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
 
@@ -143,7 +143,7 @@ def test_the_question_names_the_traffic_and_its_default():
 @pytest.mark.parametrize(("rate", "limit", "busy"), [(200, "links", 100), (800, "NICs", 50)])
 def test_the_overview_names_the_bottleneck(rate, limit, busy):
     instance = changed({f"{FABRIC}.link_rate": f"{rate} Gbit/s"})
-    rows = dict(parts_of(pl.solve(instance), instance).overview)
+    rows = dict(headline_parts(pl.solve(instance)).overview)
     assert rows["bottleneck"].startswith(f"the {limit}")
     assert f"{busy} %" in rows["fabric"]
 

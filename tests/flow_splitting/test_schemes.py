@@ -96,7 +96,7 @@ def test_infiniband_refuses_the_schemes_that_hash(name):
 def test_the_fewest_spines(routes, fields, limit, spines):
     choose = {"minimise": SPINES, "at_most": {"completion_time": limit}}
     run = study(template(routes), axes={SPINES: [5, 6, 8, 10, 24]}, choose=choose, **fields)
-    assert run.headline.startswith(f"Use {spines} eth spines")
+    assert run.headline.startswith(f"Use {spines} spines")
 
 
 @pytest.mark.exhaustive

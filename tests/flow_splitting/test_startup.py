@@ -78,7 +78,7 @@ def test_a_study_suggests_limiting_the_time_with_startup():
 
     assert "limit `alpha_beta_time`" in headline("completion_time")
     limited = headline("alpha_beta_time")
-    assert limited.startswith("Use 8 eth spines")
+    assert limited.startswith("Use 8 spines")
     assert "to count that" not in limited
 
 

@@ -11,7 +11,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.models.gossip_rates.fields import OBJECTIVES_OF
 from planner.pictures.gossip_rates import pictures
-from planner.results.performance import parts_of
+from planner.results.performance import headline_parts
 from planner.solvers.gossip_rates.baselines.rules import metropolis_plan
 
 TEMPLATE = Path(__file__).parents[2] / "models/gossip_rates/template.yaml"
@@ -89,7 +89,7 @@ def test_the_baseline_slows_down_only_a_capped_edge():
 
 def test_the_overview_ranks_the_edges():
     result = solve({})
-    rows = dict(parts_of(result, pl.load(TEMPLATE)).overview)
+    rows = dict(headline_parts(result).overview)
     assert rows["highest rate"].startswith(f"{result.plan.rate.max():.3g}/s")
     assert rows["lowest rate"].startswith(f"{result.plan.rate.min():.3g}/s")
 

@@ -50,6 +50,12 @@ CASES = {
         LARGE | {"cluster": "A100-40G:64"},
         [{"cluster.nodes": 16}, TRAIN | {"job.framework": "megatron"}],
     ),
+    # The activations of one sequence exceed a GPU, and its states exceed two nodes.
+    "both": (
+        LARGE
+        | {"cluster": "H100:16", "job": LONGER["job"] | {"sequence": 32768, "global_batch": 64}},
+        [TRAIN | {"cluster.nodes": 4}],
+    ),
     # Two nodes are too few, and three do not divide the batch.
     "own pool": (
         LARGE | {"cluster": {"pools": [POOL]}, "model": "gpt-neox-20b"},

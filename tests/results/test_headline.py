@@ -12,7 +12,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.results import gain, shown
 from planner.results.instance import instance_of
-from planner.results.performance import parts_of
+from planner.results.performance import headline_parts
 from planner.solvers.headline import FASTER, HIGHER, LESS, Baseline, Headline
 
 ROOT = Path(__file__).parents[2]
@@ -59,7 +59,7 @@ def slow(*values):
 def test_gain_is_that_over_the_baseline_method(name, method):
     result = pl.solve(shipped(name))
     instance = instance_of(result)
-    parts = parts_of(result, instance)
+    parts = headline_parts(result)
     (baseline,) = (each for each in parts.baselines if each.method == method)
     other = pl.solve(instance, method=method, options=dict(baseline.options))
     headline = result.headline
@@ -163,7 +163,7 @@ def test_eplb_is_the_baseline_even_with_two_replicas_on_one_gpu():
     eplb, result = pl.solve(file, "eplb"), pl.solve(file)
     assert [each.code for each in eplb.violations] == ["expert-repeated"]
     instance = instance_of(result)
-    first = parts_of(result, instance).baselines[0]
+    first = headline_parts(result).baselines[0]
     assert gain.reached(instance, first) == gain.Reached(eplb.objective.value, None)
 
 

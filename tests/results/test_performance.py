@@ -66,20 +66,21 @@ def path_file(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("instance", "expected"),
+    ("instance", "moved", "rate", "startup"),
     [
-        # Each of a server's 8 NICs carries 90 % of 50 GB/s.
-        (fabric(), 8 * 45 * GB),
+        # Each of a server's 8 NICs carries 90 % of 50 GB/s, and each ring step costs 3.4 us.
+        (fabric(), 2 * 127 / 128 * GB, 8 * 45 * GB, 254 * 3.4e-6),
         # A rank sends 47/48 of its buffer, and 40/48 of it through its NIC.
-        (fabric(6, 2, 24, "all_to_all"), 47 / 40 * 45 * GB),
+        (fabric(6, 2, 24, "all_to_all"), 47 / 48 * GB, 47 / 40 * 45 * GB, (80 + 6 * 3.4) * 1e-6),
     ],
 )
-def test_bus_bandwidth_is_that_of_nccl_tests(instance, expected):
+def test_bus_bandwidth_is_that_of_nccl_tests(instance, moved, rate, startup):
     result = pl.solve(instance)
     found = figures_of(result)
     assert (found.figure.name, found.figure.unit) == ("bus_bandwidth", "B/s")
-    assert found.figure.value == pytest.approx(expected)
+    assert found.figure.value == pytest.approx(moved / (moved / rate + startup))
     assert [(each.name, each.value) for each in found.others] == [("completion_time", result.value)]
+    assert f" {1e6 * startup:.0f} us more, which the bus" in str(result)
 
 
 def test_bus_bandwidth_of_a_small_message_counts_the_start_up_on_any_fabric():
@@ -97,9 +98,9 @@ def test_a_program_gets_the_advice_that_a_person_gets(tmp_path):
     (file := tmp_path / "seven.yaml").write_text(yaml.safe_dump(fabric(spines=7)))
     stored = json.loads(run("solve", str(file), "--json").stdout)
     found = stored["performance"]
-    assert found["figure"]["value"] == pytest.approx(180 * GB)
+    assert found["figure"]["value"] == pytest.approx(1.984375 * GB / (11.024e-3 + 864e-6), rel=1e-3)
     assert found["baseline"]["objective"] == pytest.approx(8.61e-3, rel=0.01)
-    assert found["baseline"]["gain"] == pytest.approx(8.61 / 11.02, rel=0.01)
+    assert found["baseline"]["gain"] == pytest.approx((8.61 + 0.86) / (11.02 + 0.86), rel=0.01)
     assert (found["baseline"]["method"], found["baseline"]["is_advised"]) == ("ecmp_tuned", True)
     assert [each["code"] for each in stored["warnings"]].count("baseline-advised") == 1
     result = pl.solve(file)

@@ -1,6 +1,7 @@
 """A study as a table of answers: its conclusion, its columns, and baselines on demand."""
 
 import json
+import re
 import shlex
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +15,7 @@ from planner.cli.main import main
 from planner.results import performance
 from planner.studies import performances, store, views
 from planner.studies.headline import leading_case
-from planner.studies.labels import readable_label
+from planner.studies.labels import axis_titles, readable_label
 from planner.studies.pictures import pictures
 from planner.studies.series import Series
 from planner.studies.sheet import Column, Sheet
@@ -31,7 +32,10 @@ schema_version: 2
 cluster:
   pools: [{name: a, nodes: 4, gpu: H100, nics: [{fabric: eth, profile: RoCE-400, count: 8}]}]
   fabrics: {eth: {kind: leaf_spine, leaves: 2, spines: 8, link_rate: 400 Gbit/s}}
-workload: {routes: per_target, collective: {operation: all_reduce, size: 1 GB}}
+workload:
+  routes: per_target
+  collective: {operation: all_reduce, size: 1 GB}
+  startup: {ring_step: 0 s}
 """
 SPINES, FAILED = "cluster.fabrics.eth.spines", "cluster.fabrics.eth.failed_links"
 DOWN = [[], [["leaf0", "spine0"]]]
@@ -137,15 +141,16 @@ def test_options_have_a_winner_and_a_margin(write):
 
 def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     run = ring([4, 8, 16])
-    assert run.headline.startswith("Nothing is gained beyond 8 eth spines: the bus bandwidth rises")
+    assert run.headline.startswith("Nothing is gained beyond 8 spines: the bus bandwidth rises")
     frame, own = run.to_frame(), run[1].result().performance
     assert list(frame["figure [B/s]"]) == pytest.approx([180e9, 360e9, 360e9])
     row = frame.iloc[1]
     assert (row["baseline [B/s]"], row["gain"]) == (own.baseline.value, own.gain)
     assert (row["plan"], row["figure_name"]) == ("one path per flow", "bus_bandwidth")
     sheet = views.view(run).for_people()
-    assert sheet.text()[0][:5] == ["case", "eth spines", "bus bandwidth", "tuned ECMP", "gain"]
+    assert sheet.text()[0][:5] == ["case", "spines", "bus bandwidth", "tuned ECMP", "gain"]
     assert "plan one path per flow" in sheet.title
+    assert "The above is case 1, with spines = 8." in str(run)
     assert str(run).count("all-reduce of 1 GB") == pl.report(run).count("all-reduce of 1 GB") == 1
     (plot,) = pictures(run)
     assert list(plot.figure.axes[0].lines[1].get_ydata()) == list(frame["baseline [B/s]"])
@@ -154,20 +159,27 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
 def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
     one = ring([8], DOWN)
     assert one.headline.startswith(
-        "With eth failed links = leaf0 - spine0, the bus bandwidth falls by 50 %"
+        "With failed links = leaf0 - spine0, the bus bandwidth falls by 50 %"
     )
-    assert "beats the plan with eth failed links leaf0 - spine0" in one.headline
+    assert "beats the plan with failed links leaf0 - spine0" in one.headline
     run = ring([4, 8, 9, 16], DOWN)
-    assert "Without a failure, nothing is gained beyond 8 eth spines" in run.headline
-    assert "With the worst failure, nothing is gained beyond 9 eth spines" in run.headline
-    assert (
-        "The worst failure costs 50 % with 8 eth spines; 0 % with 9" in ring([8, 9], DOWN).headline
-    )
+    assert "Without a failure, nothing is gained beyond 8 spines" in run.headline
+    assert "With the worst failure, it takes 9 spines to reach 360 GB/s." in run.headline
+    assert "The worst failure costs 50 % with 8 spines; 0 % with 9" in ring([8, 9], DOWN).headline
+    assert "costs up to 50 % with 8 spines." in run.headline
+    losses = ring([7, 8], DOWN).headline
+    assert re.search(r"beats the plan in 3 cases, most with \d spines, \w.* against 180", losses)
     head, lines, _ = views.view(run).for_people().text()
-    assert head == ["eth spines", "intact", "leaf0 - spine0"]
+    assert head == ["spines", "intact", "leaf0 - spine0"]
     assert [cell.partition(" (")[0] for cell in lines[1]] == ["8", "360 GB/s", "180 GB/s"]
     assert len(views.view(run).records()) == 8
     assert run.to_frame()[FAILED][0] == "[]"
+
+
+def test_only_axes_of_several_fabrics_are_titled_by_their_fabric():
+    ib, leaves = "cluster.fabrics.ib.spines", "cluster.fabrics.ib.leaves"
+    titles = axis_titles([SPINES, ib, leaves])
+    assert list(titles.values()) == ["eth spines", "ib spines", "leaves"]
 
 
 def test_the_worst_of_several_failures_is_named(preloaded_workers):
@@ -198,16 +210,19 @@ def test_choose_names_a_cheaper_case_under_current_practice(ring):
     # Seven spines carry two pinned rings on one link, while hashing spreads many queue pairs.
     run = decide([4, 7, 8], "200 GB/s")
     assert run.decision.chosen == 2
-    assert "meets the limits with less: 7 eth spines, using ECMP" in run.headline
-    assert decide([4, 7], "200 GB/s").headline.startswith("Use 7 eth spines, using ECMP")
-    assert "using ECMP" not in decide([4, 7, 8], "350 GB/s").headline
+    assert "meets the limits with less: 7 spines, using ECMP" in run.headline
+    assert decide([4, 7], "200 GB/s").headline.startswith("Use 7 spines, using ECMP")
+    assert "bus bandwidth is also met by ECMP" in run.headline
+    strict = decide([4, 7, 8], "350 GB/s").headline
+    assert "using ECMP" not in strict
+    assert "The limit is missed by ECMP" in strict
     assert "using ECMP" not in decide([4, 7, 8], "100 GB/s").headline
     largest = ring([7, 8], choose={"maximise": SPINES, "at_least": {"figure": "200 GB/s"}})
     assert "using ECMP" not in largest.headline
     intact, down = ring([7], DOWN).series("baseline").values
     between = f"{(intact + down) / 2:.0f} B/s"
-    assert "7 eth spines, using" in decide([7, 16], between).headline
-    assert "7 eth spines, using" not in decide([7, 16], between, DOWN).headline
+    assert "7 spines, using" in decide([7, 16], between).headline
+    assert "7 spines, using" not in decide([7, 16], between, DOWN).headline
 
 
 def test_the_gain_and_the_baseline_can_decide(ring):

@@ -10,7 +10,6 @@ from click.testing import CliRunner
 
 import planner as pl
 from planner.cli.main import main
-from planner.studies.across_cases import UNMET
 from planner.studies.effects import effects
 from planner.studies.headline import leading_case
 from planner.studies.pictures import pictures
@@ -80,7 +79,8 @@ def test_what_ifs_share_their_cases_and_keep_the_files_of_the_user():
     assert Path("racks.study-1.yaml").read_text() == "mine"
     # A leaf sends 8 x 40 x 10 MB over links of 50 GB/s.
     assert first["rows"][1]["completion_time [s]"] == pytest.approx(0.032)
-    assert "to 14.7 GB/s with 2 spines" in first["headline"]  # 47/48 of 480 MB in that time.
+    # That is 47/48 of 480 MB in that time and a start-up of 0.1 to 0.3 ms.
+    assert "to 14.6 GB/s with 2 spines" in first["headline"]
     assert pl.study("racks.yaml", axes={SPINES: [1, 2]}).run(1).headline == first["headline"]
     assert answer(f"{first['file']} --vary {SPINES}=1,2,3")["run"]["reused"] == 3
 
@@ -188,7 +188,9 @@ def test_a_plan_that_misses_its_own_requirements_is_passed_over():
 
 def test_every_missed_requirement_is_a_documented_warning():
     reference = "".join(x.read_text() for x in (Path(__file__).parents[2] / "docs").rglob("*.md"))
-    assert [code for code in UNMET if f"`{code}`" not in reference] == []
+    codes = [code for problem in pl.problems() for code in problem.shortfalls]
+    assert "link-overloaded" in codes
+    assert [code for code in codes if f"`{code}`" not in reference] == []
 
 
 @pytest.mark.exhaustive

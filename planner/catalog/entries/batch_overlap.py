@@ -16,4 +16,5 @@ PROBLEM = Problem(
     timeline="planner.models.batch_overlap.plan:timeline",
     instances="instances/batch_overlap",
     main_exports={"overlap-flags": "flags.txt"},
+    shortfalls={"batch-over-memory": "exceeds the memory"},
 )

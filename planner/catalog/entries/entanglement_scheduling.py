@@ -25,4 +25,9 @@ PROBLEM = Problem(
     choice_scenarios=("demand_removed",),
     main_exports={"sequence": "run.py", "node-timetable": "timetable.json"},
     instances="instances/entanglement_scheduling",
+    shortfalls={
+        "fidelity-missed": "misses the requested fidelity",
+        "heralding-too-slow": "leaves no time for heralding",
+        "success-low": "misses the requested rate",
+    },
 )

@@ -26,4 +26,5 @@ PROBLEM = Problem(
     failure_fields=("failed_gpus",),
     main_exports={"sglang": "placement.json", "eplb": "eplb.json", "exflow": "exflow.csv"},
     scenarios={name: f"planner.models.expert_placement.scenarios:{name}" for name in _SCENARIOS},
+    shortfalls={"experts-exceed-memory": "exceeds the memory"},
 )

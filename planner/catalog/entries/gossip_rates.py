@@ -23,4 +23,5 @@ PROBLEM = Problem(
     labelled="planner.formats.gossip_rates.gossip.labelled",
     main_exports={"peer-probabilities": "peers.json", "gossip-schedule": "schedule.json"},
     instances="instances/gossip_rates",
+    shortfalls={"gossip-over-capacity": "overloads a link"},
 )

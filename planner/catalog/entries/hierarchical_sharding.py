@@ -21,4 +21,5 @@ PROBLEM = Problem(
     from_table="planner.models.hierarchical_sharding.from_table:from_table",
     formulations={"linear": "planner.solvers.hierarchical_sharding.formulation:LINEAR"},
     instances="instances/hierarchical_sharding",
+    shortfalls={"framework-out-of-memory": "exceeds the memory in its framework"},
 )

@@ -17,4 +17,8 @@ PROBLEM = Problem(
     formulations={"linear": "planner.solvers.model_placement.formulation:LINEAR"},
     instances="instances/model_placement",
     main_exports={"vllm-models": "servers.txt"},
+    shortfalls={
+        "load-blocked": "cannot load a requested model",
+        "node-saturated": "overloads a node",
+    },
 )

@@ -20,4 +20,5 @@ PROBLEM = Problem(
     scenarios={"mesh_shapes": "planner.models.operator_sharding.scenarios:mesh_shapes"},
     choice_scenarios=("mesh_shapes",),
     main_exports={"dtensor": "sharding_plan.py"},
+    shortfalls={"megatron-out-of-memory": "exceeds the memory in Megatron-LM"},
 )

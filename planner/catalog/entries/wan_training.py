@@ -15,4 +15,5 @@ PROBLEM = Problem(
     enumerate_optimum="planner.models.wan_training.verification:optimum",
     instances="instances/wan_training",
     main_exports={"variants-csv": "variants.csv"},
+    shortfalls={"link-below-target": "misses the target utilisation"},
 )

@@ -46,7 +46,7 @@ def mixing_advice(
     gpus = f"{other.view.gpus:,} {fastest} alone"
     if search.solution is None:
         return f"No plan was found on the {gpus}."
-    view = instance._prepared_for(search.solution).view
+    view = next(instance._preparations_for(search.solution)).view
     if view.corrections.ran:  # Which runs take precedence depends on the size of the cluster.
         search.objective = Iteration(view, search.solution).time
     view.best_alone[kept] = search.solution, search.objective  # The headline compares with it too.

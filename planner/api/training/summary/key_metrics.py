@@ -16,6 +16,7 @@ from planner.api.training.summary.words import (
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, readable
 from planner.models.costs.pricing import reserved_bytes
+from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration, StageCosts
 from planner.models.heterogeneous_training.plan import PipelinePlan
@@ -56,7 +57,7 @@ def key_metrics(result: Result, iteration: Iteration | None) -> list[KeyMetric]:
     usage = f"{likely.strip()}, {per_gpu}, MFU {100 * figure(result, 'mfu'):.0f} %"
     step = KeyMetric("step", seconds, [usage])
     memory = _memory(result, iteration)
-    return [_throughput(result, iteration.view), step, *run_metrics(result), memory]
+    return [_throughput(result, iteration), step, *run_metrics(result), memory]
 
 
 def shown_iteration(result: Result, view: View) -> Iteration | None:
@@ -69,10 +70,12 @@ def shown_iteration(result: Result, view: View) -> Iteration | None:
     return Iteration(view, plan, simulate=False) if isinstance(plan, PipelinePlan) else None
 
 
-def _throughput(result: Result, view: View) -> KeyMetric:
+def _throughput(result: Result, iteration: Iteration) -> KeyMetric:
+    view = iteration.view
+    precision = "fp16" if trains_in_fp16(view, iteration) else "bf16"
     per_gpu = tokens_per_second(result, 1 / figure(result, "gpus"))
     teraflops = f"{rounded(result, figure(result, 'flops_per_gpu') / 1e12)} TFLOP/s per GPU"
-    mfu = f"MFU {100 * figure(result, 'mfu'):.0f} % of bf16 peak"
+    mfu = f"MFU {100 * figure(result, 'mfu'):.0f} % of {precision} peak"
     likely = shown.error_words(result.metrics, partial(tokens_per_second, result), is_rate=True)
     details = [f"{likely.strip()}, {per_gpu} per GPU"]
     if view.training.uses_trainer or view.training.adapter:
