@@ -158,9 +158,11 @@ def test_noise_within_a_layout_enters_no_other_plan_and_the_proof_holds(search):
 @pytest.mark.exhaustive
 def test_the_proof_holds_where_the_search_excludes_the_fastest_run():
     wide = JOB | {"search": JOB["search"] | {"micro_batch": [1, 8]}}
-    slower = split(19, micro_batch=8), split(20, micro_batch=8)
-    result = fitted(runs(real(1, 1), *slower, *BALANCED, factors=[1.05, 1.05]), wide)
-    narrow = pl.solve(result.instance, overrides={"search.micro_batch": 8})
+    faster = [split(on_a, micro_batch=8) for on_a in (19, 24, 15)]
+    # The best plans of the narrow search have run, and took longer than their kind's factor says.
+    mirrored = split(20).model_copy(update={"stages": split(20).stages[::-1]})
+    result = fitted(runs(real(1, 1), split(20), mirrored, *faster, factors=[1.04, 1.04]), wide)
+    narrow = pl.solve(result.instance, overrides={"search.micro_batch": 1})
     assert narrow.verified
     assert narrow.bound <= narrow.value
 
