@@ -26,32 +26,39 @@ validation:
 # Paths start at the root of the repository; see docs/site_hooks.py.
 nav:
   - Overview: README.md
+  - First steps: docs/tutorials/first_steps.md
+  - Contents: docs/README.md
+  - Tutorials:
+      - docs/tutorials/fine_tuning.md
+      - docs/tutorials/mixed_clusters.md
+      - docs/tutorials/sharding_on_frontier.md
+      - docs/tutorials/cluster_to_launch.md
+      - docs/tutorials/balancing_experts.md
+      - docs/tutorials/gossip_in_pytorch.md
+      - docs/tutorials/quantum_network_simulation.md
+  - Guides:
+      - docs/guides/writing_input.md
+      - docs/guides/reading_results.md
+      - docs/guides/studies.md
+      - docs/guides/plots_and_reports.md
+      - docs/guides/python.md
+      - docs/guides/formulations.md
+      - docs/guides/planning_training.md
+      - docs/guides/training_launch_files.md
+      - docs/guides/training_costs.md
+      - docs/guides/importing_fabrics.md
+      - docs/guides/path_pinning.md
+      - docs/guides/quantum_memories.md
+      - docs/guides/rules_of_thumb.md
+      - docs/guides/web_service.md
+      - docs/guides/operating_the_service.md
   - Core problems:
-      - Training layouts:
-          - docs/training.md
-          - docs/tutorial_fine_tuning.md
-          - docs/tutorial_mixed.md
-          - docs/training_launch.md
-          - docs/training_costs.md
-          - docs/problems/heterogeneous_training.md
-      - Sharding:
-          - docs/tutorial_frontier.md
-          - docs/problems/hierarchical_sharding.md
-      - Routing:
-          - docs/tutorial.md
-          - docs/path_pinning.md
-          - docs/tutorial_cluster.md
-          - docs/problems/flow_splitting.md
-      - Experts:
-          - docs/tutorial_experts.md
-          - docs/problems/expert_placement.md
-      - Gossip:
-          - docs/problems/gossip_rates.md
-          - docs/gossip_in_pytorch.md
-      - Entanglement:
-          - docs/problems/entanglement_scheduling.md
-          - docs/sequence.md
-          - docs/quantum-memories.md
+      - docs/problems/flow_splitting.md
+      - docs/problems/heterogeneous_training.md
+      - docs/problems/hierarchical_sharding.md
+      - docs/problems/expert_placement.md
+      - docs/problems/gossip_rates.md
+      - docs/problems/entanglement_scheduling.md
   - Other problems:
       - docs/problems/operator_sharding.md
       - docs/problems/rank_placement.md
@@ -64,47 +71,36 @@ nav:
       - docs/problems/rcpsp.md
       - docs/problems/job_scheduling.md
       - docs/problems/passing_order.md
-      - docs/rules-of-thumb.md
-  - Guides:
-      - docs/input.md
-      - docs/clusters.md
-      - docs/models.md
-      - docs/fabrics.md
-      - docs/results.md
-      - docs/studies.md
-      - docs/pictures.md
-      - docs/python.md
-      - docs/formulations.md
-      - docs/service.md
-      - docs/operating.md
   - Reference:
-      - docs/cli.md
-      - docs/api.md
-      - docs/formats.md
-      - docs/errors.md
+      - docs/reference/command_line.md
+      - docs/reference/python_api.md
+      - docs/reference/clusters_and_jobs.md
+      - docs/reference/models.md
+      - docs/reference/file_formats.md
+      - docs/reference/error_codes.md
       - instances/README.md
-      - Input fields:
-          - batch_overlap: docs/instances/batch_overlap.md
-          - checkpoint_resharding: docs/instances/checkpoint_resharding.md
-          - entanglement_scheduling: docs/instances/entanglement_scheduling.md
-          - expert_placement: docs/instances/expert_placement.md
-          - flow_splitting: docs/instances/flow_splitting.md
-          - gossip_rates: docs/instances/gossip_rates.md
-          - gradient_compression: docs/instances/gradient_compression.md
-          - heterogeneous_training: docs/instances/heterogeneous_training.md
-          - hierarchical_sharding: docs/instances/hierarchical_sharding.md
-          - job_scheduling: docs/instances/job_scheduling.md
-          - model_placement: docs/instances/model_placement.md
-          - network_split: docs/instances/network_split.md
-          - operator_sharding: docs/instances/operator_sharding.md
-          - passing_order: docs/instances/passing_order.md
-          - rank_placement: docs/instances/rank_placement.md
-          - rcpsp: docs/instances/rcpsp.md
-          - wan_training: docs/instances/wan_training.md
+      - Fields by problem:
+          - batch_overlap: docs/reference/problems/batch_overlap.md
+          - checkpoint_resharding: docs/reference/problems/checkpoint_resharding.md
+          - entanglement_scheduling: docs/reference/problems/entanglement_scheduling.md
+          - expert_placement: docs/reference/problems/expert_placement.md
+          - flow_splitting: docs/reference/problems/flow_splitting.md
+          - gossip_rates: docs/reference/problems/gossip_rates.md
+          - gradient_compression: docs/reference/problems/gradient_compression.md
+          - heterogeneous_training: docs/reference/problems/heterogeneous_training.md
+          - hierarchical_sharding: docs/reference/problems/hierarchical_sharding.md
+          - job_scheduling: docs/reference/problems/job_scheduling.md
+          - model_placement: docs/reference/problems/model_placement.md
+          - network_split: docs/reference/problems/network_split.md
+          - operator_sharding: docs/reference/problems/operator_sharding.md
+          - passing_order: docs/reference/problems/passing_order.md
+          - rank_placement: docs/reference/problems/rank_placement.md
+          - rcpsp: docs/reference/problems/rcpsp.md
+          - wan_training: docs/reference/problems/wan_training.md
       - Benchmark results: benchmarks/results.md
   - Development:
       - benchmarks/README.md
-      - docs/architecture.md
-      - docs/adding-a-problem.md
+      - docs/development/architecture.md
+      - docs/development/adding_a_problem.md
       - CONTRIBUTING.md
       - CHANGELOG.md

@@ -1,11 +1,11 @@
-"""The bold figures of docs/rules-of-thumb.md follow from the plain ones, to their last digit."""
+"""The bold figures of docs/guides/rules_of_thumb.md follow from the plain ones, to the digit."""
 
 import re
 from fractions import Fraction
 from math import ceil, comb, sqrt
 from pathlib import Path
 
-PAGE = Path(__file__).parents[1] / "docs/rules-of-thumb.md"
+PAGE = Path(__file__).parents[1] / "docs/guides/rules_of_thumb.md"
 
 
 def checkpoint_interval(parameters, bandwidth, hours, nodes):

@@ -88,7 +88,7 @@ def load_instance(
     Raises
     ------
     InputError
-        With all errors, ordered by line; the codes are listed in `docs/errors.md`.
+        With all errors, ordered by line; the codes are listed in `docs/reference/error_codes.md`.
     """
     if isinstance(source, StoredInstance):
         stored, source = source, source._loaded(folder_reader(folder))

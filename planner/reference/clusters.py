@@ -14,7 +14,7 @@ from planner.reference.fields import sections
 def clusters_and_jobs(index: Index) -> Iterator[str]:
     """Yield the Markdown lines."""
     yield "## GPUs\n"
-    yield "[hardware.toml](../models/descriptions/hardware.toml) cites the source of each value.\n"
+    yield "[hardware.toml](../../models/descriptions/hardware.toml) cites the sources.\n"
     yield (
         "| name | dense 16, 8, 4 bit TFLOP/s | memory | memory bandwidth | GPU link, per "
         "direction | node that `train --gpus` assumes |"
@@ -28,7 +28,7 @@ def clusters_and_jobs(index: Index) -> Iterator[str]:
         cells = (", ".join(peaks), gpu["memory"], gpu["memory_bandwidth"], link, node)
         yield f"| `{name}` | {' | '.join(cells)} |"
     yield "\n## Named clusters\n"
-    yield "[clusters.toml](../models/descriptions/clusters.toml) cites the sources.\n"
+    yield "[clusters.toml](../../models/descriptions/clusters.toml) cites the sources.\n"
     yield "| name | size | NICs of a node |"
     yield "|---|---|---|"
     for name, entry in table("clusters").items():
@@ -39,5 +39,5 @@ def clusters_and_jobs(index: Index) -> Iterator[str]:
             spellings = "`, `".join([name, *entry.get("aliases", ())[:1]])
             yield f"| `{spellings}` | {size} | {nics} |"
     yield ""
-    yield from sections(Cluster, "clusters.md", index, "cluster")
-    yield from sections(Job, "clusters.md", index, "job")
+    yield from sections(Cluster, "reference/clusters_and_jobs.md", index, "cluster")
+    yield from sections(Job, "reference/clusters_and_jobs.md", index, "job")

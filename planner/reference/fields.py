@@ -17,7 +17,7 @@ from planner.reference.entries import Index, Section
 from planner.reference.types import words
 
 COMMON = {"problem", "schema_version", "name", "description", "source", "units"}
-"""Fields of every instance, which `input.md` describes."""
+"""Fields of every instance, which `guides/writing_input.md` describes."""
 TOP = "Fields"
 """The heading of a file's top level."""
 
@@ -87,7 +87,7 @@ def _section(record: type[BaseModel], index: Index, replaced: dict[str, str]) ->
 
     def link(kind: type[BaseModel]) -> str:
         if issubclass(kind, Sidecar):
-            return f"[file]({Section('input.md', 'Data files').url(section.page)})"
+            return f"[file]({Section('guides/writing_input.md', 'Data files').url(section.page)})"
         target = index.records[kind]
         name = target.title.split(": ")[-1].split(".")[-1]
         return f"[{name}]({target.url(section.page)})"

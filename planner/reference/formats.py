@@ -8,7 +8,7 @@ from planner.catalog import Problem
 from planner.formats.format import Format
 from planner.reference.entries import Index, Section
 
-PAGE = "formats.md"
+PAGE = "reference/file_formats.md"
 
 
 def format_lines(
@@ -66,7 +66,7 @@ def _export_status(exports: Sequence[Format]) -> Iterator[str]:
 
 
 def _section(kind: Format) -> Section:
-    page = f"instances/{kind.problems[0]}.md" if len(kind.problems) == 1 else PAGE
+    page = f"reference/problems/{kind.problems[0]}.md" if len(kind.problems) == 1 else PAGE
     return Section(page, kind.name)
 
 

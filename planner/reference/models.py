@@ -12,7 +12,7 @@ from planner.reference.fields import sections
 def model_lines(index: Index) -> Iterator[str]:
     """Yield the lines of Markdown."""
     yield "## Catalog\n"
-    yield "[models.toml](../models/descriptions/models.toml) has the dimensions and sources.\n"
+    yield "[models.toml](../../models/descriptions/models.toml) has the dimensions and sources.\n"
     for name, entry in model_catalog().items():
         names = ", ".join(f"`{each}`" for each in (name, *entry.get("aliases", ())))
         if "moe" in entry:
@@ -23,4 +23,4 @@ def model_lines(index: Index) -> Iterator[str]:
         yield f"- {names}: {model.parameters / 1e9:,.2f}B{active}"
     yield "\n## Types of config.json\n"
     yield ", ".join(f"`{name}`" for name in model_types()) + "\n"
-    yield from sections(Transformer, "models.md", index, "model")
+    yield from sections(Transformer, "reference/models.md", index, "model")

@@ -31,17 +31,17 @@ def pages(root: Path) -> Iterator[tuple[Path, str]]:
     own = [problem for problem in problems() if (root / "models" / problem.name).is_dir()]
     docs, index = root / "docs", Index()
     # Shared pages come first, because a record is explained where it first occurs.
-    yield _page(docs / "clusters.md", clusters_and_jobs(index))
-    yield _page(docs / "models.md", model_lines(index))
-    yield _page(docs / "formats.md", format_lines(kinds, own, index))
+    yield _page(docs / "reference/clusters_and_jobs.md", clusters_and_jobs(index))
+    yield _page(docs / "reference/models.md", model_lines(index))
+    yield _page(docs / "reference/file_formats.md", format_lines(kinds, own, index))
     for problem in own:
         lines = _problem(problem, kinds, [code for code in codes if _is_of(code, problem)], index)
-        yield _page(docs / "instances" / f"{problem.name}.md", lines)
+        yield _page(docs / "reference/problems" / f"{problem.name}.md", lines)
     shared = [code for code in codes if not any(_is_of(code, problem) for problem in own)]
-    yield _page(docs / "errors.md", code_lines(shared))
-    yield _page(docs / "cli.md", option_lines())
-    yield _page(docs / "api.md", api_lines(own, index))
-    yield _page(docs / "studies.md", _studies(root, index))
+    yield _page(docs / "reference/error_codes.md", code_lines(shared))
+    yield _page(docs / "reference/command_line.md", option_lines())
+    yield _page(docs / "reference/python_api.md", api_lines(own, index))
+    yield _page(docs / "guides/studies.md", _studies(root, index))
     yield root / "planner" / "types" / "__init__.py", package_source(own)
     for problem in own:
         yield root / "planner" / "types" / f"{problem.name}.py", module_source(problem)
@@ -63,9 +63,9 @@ def _studies(root: Path, index: Index) -> Iterator[str]:
     yield "## Examples\n"
     yield "The `description` of each file gives its finding.\n"
     for path in sorted((root / "instances" / "studies").glob("*.yaml")):
-        yield f"- [{load_document(path).data['name']}](../instances/studies/{path.name})"
+        yield f"- [{load_document(path).data['name']}](../../instances/studies/{path.name})"
     yield ""
-    yield from sections(Fields, "studies.md", index)
+    yield from sections(Fields, "guides/studies.md", index)
 
 
 def _is_of(code: Code, problem: Problem) -> bool:
@@ -76,15 +76,17 @@ def _problem(
     problem: Problem, kinds: Sequence[Format], codes: list[Code], index: Index
 ) -> Iterator[str]:
     name, package = problem.name, problem.model_package()
-    page = f"instances/{name}.md"
+    page = f"reference/problems/{name}.md"
     yield f"# Reference: `{name}`\n"
     yield (
-        f"[Guide](../problems/{name}.md), [notation](../input.md#reading-the-reference), "
-        f"[schema](../schemas/{name}.json), [shared formats](../formats.md#formats-by-problem), "
-        "[shared codes](../errors.md).\n"
+        f"[Guide](../../problems/{name}.md), "
+        "[notation](../../guides/writing_input.md#reading-the-reference), "
+        f"[schema](../../schemas/{name}.json), "
+        "[shared formats](../file_formats.md#formats-by-problem), "
+        "[shared codes](../error_codes.md).\n"
     )
     if problem.expand:
-        yield "A shared [`cluster`, `model` and `job`](../clusters.md) can supply fields.\n"
+        yield "A [`cluster`, `model` and `job`](../clusters_and_jobs.md) can supply fields.\n"
     yield from sections(package.Instance, page, index)
     yield "## Methods\n"
     for method in problem.choices():

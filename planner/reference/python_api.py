@@ -44,7 +44,7 @@ def _class(name: str, value: type, index: Index) -> Iterator[str]:
     yield f"### class {name}\n"
     yield f"{_summary(value)}\n"
     if described := [index.records[base] for base in value.__bases__ if base in index.records]:
-        yield f"It has [the fields of a file]({described[0].url('api.md')}).\n"
+        yield f"It has [the fields of a file]({described[0].url('reference/python_api.md')}).\n"
     else:
         for field, meaning in _fields(value).items():
             yield f"- `{field}`: {' '.join((meaning or '').split())}".removesuffix(": ")
@@ -104,5 +104,5 @@ def _typed_classes(problems: Sequence[Problem]) -> Iterator[str]:
         plans = problem.model_package().PLANS
         parts = [model for model in others if model not in plans]
         cells = (", ".join(f"`{model.__name__}`" for model in group) for group in (plans, parts))
-        module = f"[`{problem.name}`](instances/{problem.name}.md)"
+        module = f"[`{problem.name}`](problems/{problem.name}.md)"
         yield f"| {module} | `{instance.__name__}` | {' | '.join(cells)} |"

@@ -81,7 +81,7 @@ def test_training_notebook() -> None:
 @pytest.mark.exhaustive
 def test_guide() -> None:
     """Its examples assert their own results."""
-    page = (DOCS / "python.md").read_text(encoding="utf-8")
+    page = (DOCS / "guides/python.md").read_text(encoding="utf-8")
     exec("\n".join(re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)), {})
     listed = set(re.findall(r"^\| `(\w+)` \|", page.partition("columns that are read")[2], re.M))
     assert listed == {problem.name for problem in pl.problems() if problem.from_table}

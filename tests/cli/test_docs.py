@@ -1,4 +1,4 @@
-"""`docs/cli.md` and the command line say the same."""
+"""`docs/reference/command_line.md` and the command line say the same."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,7 @@ from planner.cli.main import VERBS
 from planner.reference.command_line import option_lines
 
 DOCS = Path(__file__).parents[2] / "docs"
-PAGE = (DOCS / "cli.md").read_text(encoding="utf-8")
+PAGE = (DOCS / "reference/command_line.md").read_text(encoding="utf-8")
 EXAMPLES = re.findall(r"^planner (.*)$", PAGE, re.MULTILINE)
 COMMON = {"--json", "--verbose", "--debug", "--help"}
 
@@ -32,4 +32,6 @@ def test_the_reference_lists_every_option_of_the_help(planner, name: str) -> Non
 def test_every_exit_code_is_documented() -> None:
     """Each exit code has a row."""
     for code in Exit:
-        assert f"\n| {int(code)} | " in (DOCS / "results.md").read_text(encoding="utf-8")
+        assert f"\n| {int(code)} | " in (DOCS / "guides/reading_results.md").read_text(
+            encoding="utf-8"
+        )

@@ -15,12 +15,12 @@ ROOT = Path(__file__).parents[2]
 PROBLEMS = pl.problems()
 TOLERANCE = 1e-9
 CORE = {
-    "flow_splitting": "tutorial.md",
-    "heterogeneous_training": "tutorial_mixed.md",
-    "hierarchical_sharding": "tutorial_frontier.md",
-    "expert_placement": "tutorial_experts.md",
-    "gossip_rates": "gossip_in_pytorch.md",
-    "entanglement_scheduling": "sequence.md",
+    "flow_splitting": "tutorials/first_steps.md",
+    "heterogeneous_training": "tutorials/mixed_clusters.md",
+    "hierarchical_sharding": "tutorials/sharding_on_frontier.md",
+    "expert_placement": "tutorials/balancing_experts.md",
+    "gossip_rates": "tutorials/gossip_in_pytorch.md",
+    "entanglement_scheduling": "tutorials/quantum_network_simulation.md",
 }
 """The core problems, with their tutorials."""
 

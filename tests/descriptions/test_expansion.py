@@ -14,7 +14,9 @@ from small_instances import small_file
 import planner as pl
 from planner.cli.main import main
 
-GUIDE = (Path(__file__).parents[2] / "docs" / "clusters.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[2] / "docs" / "reference/clusters_and_jobs.md").read_text(
+    encoding="utf-8"
+)
 SMALL = {"model.layers": 2, "cluster.nodes": 1, "search.pipeline": 1}
 CONFIG = {
     "model_type": "llama",

@@ -12,8 +12,16 @@ from suite import folder_of
 import planner as pl
 
 LINKED = sorted({*PAGES, *ROOT.glob("*.md"), *ROOT.glob("benchmarks/*.md")})
-QUICK = ["tutorial_experts.md", "gossip_in_pytorch.md", "sequence.md", "flow_splitting.md"]
+QUICK = [
+    "balancing_experts.md",
+    "gossip_in_pytorch.md",
+    "quantum_network_simulation.md",
+    "flow_splitting.md",
+]
 """Pages whose examples run by default. CI runs those of all pages."""
+CITING_SUFFIXES = {".py", ".js", ".html", ".yaml", ".toml", ".ipynb", ".md"}
+# After a colon, the path is one in another repository: `owner/name@commit:docs/page.md`.
+CITED_PAGE = re.compile(r"(?<![\w:/])(?:\.\./)*((?:docs|benchmarks)/[\w/-]+\.md)(?:#([\w-]+))?")
 
 
 def name_of(page):
@@ -57,7 +65,9 @@ def test_a_wrong_example_fails(tmp_path, block, error):
     "problem", ["heterogeneous_training", "hierarchical_sharding", "operator_sharding"]
 )
 def test_the_training_question_needs_only_another_problem(problem, tmp_path):
-    for block in BLOCK.finditer((ROOT / "docs/clusters.md").read_text(encoding="utf-8")):
+    for block in BLOCK.finditer(
+        (ROOT / "docs/reference/clusters_and_jobs.md").read_text(encoding="utf-8")
+    ):
         if name := FILE_NAME.match(block["body"]):
             (tmp_path / name[1]).write_text(block["body"], encoding="utf-8")
     assert pl.load(tmp_path / "question.yaml", overrides={"problem": problem}).problem == problem
@@ -90,6 +100,26 @@ def test_links_between_pages_lead_somewhere(page: Path) -> None:
         target = (page.parent / file).resolve() if file else page
         assert target.exists(), link
         assert not anchor or anchor in anchors(target), link
+
+
+@pytest.mark.parametrize(
+    "folder", ["planner", "models", "solvers", "instances", "benchmarks", "docs"]
+)
+def test_pages_cited_by_messages_and_examples_exist(folder: str) -> None:
+    """A path such as `docs/guides/studies.md#examples` names a page, and a heading of it."""
+    files = (x for x in (ROOT / folder).rglob("*") if x.suffix in CITING_SUFFIXES)
+    for file in files:
+        for path, anchor in CITED_PAGE.findall(file.read_text(encoding="utf-8")):
+            assert (ROOT / path).is_file(), f"{file} cites {path}"
+            assert not anchor or anchor in anchors(ROOT / path), f"{file} cites {path}#{anchor}"
+
+
+def test_the_index_links_every_page() -> None:
+    index = (ROOT / "docs/README.md").read_text(encoding="utf-8")
+    pages = {page.relative_to(ROOT / "docs").as_posix() for page in ROOT.glob("docs/*/*.md")}
+    assert {page for page in pages if f"({page})" not in index} == {
+        f"problems/{page.name}" for page in ROOT.glob("docs/reference/problems/*.md")
+    }
 
 
 def test_outside_packages_name_their_instances_absolutely(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ import pytest
 import planner as pl
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/gossip_in_pytorch.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/tutorials/gossip_in_pytorch.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"^```\w+\n# (\S+)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
 GEANT = ROOT / "instances/gossip_rates/geant.yaml"
 TARGET = 1e-6

@@ -14,7 +14,9 @@ torch = pytest.importorskip("torch")
 transformers = pytest.importorskip("transformers")
 tokenizers = pytest.importorskip("tokenizers")
 
-PAGE = (Path(__file__).parents[2] / "docs/tutorial_experts.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs/tutorials/balancing_experts.md").read_text(
+    encoding="utf-8"
+)
 (RECIPE,) = re.findall(r"^```python\n(# record\.py\n.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 PROMPTS = ["a b c d e f g h i j k l", "k a a", "l k j i h g f"]
 EXPERTS, TOP_K = 8, 2

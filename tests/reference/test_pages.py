@@ -39,8 +39,8 @@ def test_every_field_format_option_and_code_is_listed(generated: dict[Path, str]
             assert text.count(f"\n### {kind.name}\n") == 1
             names |= kind.options.keys()
     for page in generated:
-        if page.parent.name == "instances":
-            schema = json.loads(generated[page.parents[1] / "schemas" / f"{page.stem}.json"])
+        if page.parent.name == "problems":
+            schema = json.loads(generated[page.parents[2] / "schemas" / f"{page.stem}.json"])
             for record in (schema, *schema["$defs"].values()):
                 fields = record.get("properties", {})
                 names |= {name for name in fields if not fields[name].get("deprecated")}

@@ -167,7 +167,7 @@ def test_compared_plots_share_range_unit_and_colours(times):
 
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="needs curl and jq")
 def test_the_curl_example_of_the_manual_downloads_a_launch_file(client, tmp_path):
-    page = (ROOT / "docs" / "service.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "guides/web_service.md").read_text(encoding="utf-8")
     (script,) = (block["body"] for block in BLOCK.finditer(page) if block["language"] == "bash")
     script, replaced = re.subn(r"(?m)^server=.*", f"server={client.url}", script)
     assert replaced == 1

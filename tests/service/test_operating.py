@@ -196,7 +196,7 @@ def test_a_backup_under_load_restores_every_finished_job(tmp_path, recipe, with_
         try:
             assert is_busy.wait(120)
             finished = list(routes)
-            recipe("operating.md", "backup.py", data, "backup")
+            recipe("guides/operating_the_service.md", "backup.py", data, "backup")
         finally:
             is_over.set()
         loading.result()
@@ -221,7 +221,7 @@ def test_a_backup_under_load_restores_every_finished_job(tmp_path, recipe, with_
     ],
 )
 def test_the_client_of_the_manual_solves_and_verifies(client, recipe, capsys, file):
-    recipe("service.md", "remote.py", client.url, INSTANCES / f"{file}.yaml")
+    recipe("guides/web_service.md", "remote.py", client.url, INSTANCES / f"{file}.yaml")
     assert capsys.readouterr().out.startswith("infeasible" if "disc" in file else "optimal")
 
 
@@ -242,7 +242,7 @@ def test_the_client_rejects_a_wrong_result(
 
     monkeypatch.setattr(httpx, "request", request)
     with pytest.raises(SystemExit, match=complaint):
-        recipe("service.md", "remote.py", client.url, "chain.yaml")
+        recipe("guides/web_service.md", "remote.py", client.url, "chain.yaml")
 
 
 @linux

@@ -33,7 +33,7 @@ FORMAT = Format(
     read="planner.formats.entanglement_scheduling.rigid_tasks:read",
     signature="planner.formats.entanglement_scheduling.rigid_tasks:signature",
 )
-_FORM = "Write the file as `docs/instances/entanglement_scheduling.md#rigid-tasks` shows."
+_FORM = "Write the file as `docs/reference/problems/entanglement_scheduling.md#rigid-tasks` shows."
 _DEFAULTS = {"end_node": "true", "length_km": "5", "rate_hz": "one pair per period"}
 
 

@@ -45,7 +45,7 @@ FORMAT = Format(
         program="SeQUeNCe",
         loaded_in=("SeQUeNCe 0.8.5", "SeQUeNCe 1.3.1"),
         test="test_sequence_script.py::test_plans_are_carried_out",
-        note="1.3.1 [carries out](sequence.md) timetables and reservations; 0.8.5 loads the JSON.",
+        note="1.3.1 carries out timetables and reservations; 0.8.5 loads the JSON.",
     ),
 )
 

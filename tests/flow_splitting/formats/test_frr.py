@@ -281,7 +281,7 @@ def test_a_subnet_is_matched_unless_it_is_shared(format, address, matched, is_sh
 
 
 def test_the_manual_has_the_printed_set_ups(ring, export):
-    manual = (Path(__file__).parents[3] / "docs" / "path_pinning.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs" / "guides/path_pinning.md").read_text()
     blocks = re.findall(r"(?m)(?:^!     .*\n)+", export(ring[1], "frr-policy")["out.txt"])
     assert [block.replace("!     ", "") in manual for block in blocks] == [True, True]
 
