@@ -79,6 +79,11 @@ class Performance(Record):
     """Why baselines were left out. A result stored with `time_limit` is compared on first use."""
 
     @property
+    def is_final(self) -> bool:
+        """Whether all baselines have run that ever will."""
+        return self.skipped in (None, "too_large")
+
+    @property
     def gain(self) -> float | None:
         """The gain over the baseline, above 1 if the plan is better; `None` if it is unknown."""
         return None if self.baseline is None else self.baseline.gain

@@ -45,9 +45,8 @@ def performance_of(result: ResultRecord, seconds: float | None = None) -> Perfor
     """
     memo, stored = result._memo, result.stored_performance
     if memo.performance is None and _is_feasible(result):
-        is_final = stored is not None and stored.skipped in (None, "too_large")
         start = time.perf_counter()
-        memo.performance = stored if is_final else _compared(result, seconds)
+        memo.performance = stored if stored and stored.is_final else _compared(result, seconds)
         memo.seconds = time.perf_counter() - start
     return memo.performance
 

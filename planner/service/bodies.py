@@ -209,6 +209,8 @@ class Table(Record):
     """In a table of a study: those of its cases."""
     question: list[tuple[str, str]] = Field(default=[])
     """In the view `show` of a study: its system and workload, as labels and texts."""
+    conclusion: str = ""
+    """In that view too: the start of its headline, which answers the question."""
 
 
 class Drawing(Record):

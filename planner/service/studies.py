@@ -26,7 +26,7 @@ from planner.solvers.contract import Run
 from planner.studies import present, views
 from planner.studies.columns import everything
 from planner.studies.fields import Fields
-from planner.studies.headline import question
+from planner.studies.headline import answer, question
 from planner.studies.rows import pack
 from planner.studies.run import StudyRun
 from planner.studies.schedule import Tally
@@ -138,12 +138,12 @@ def table(studied: Studied, asked: Asked, most: int) -> Table:
     found = studied.results()
     sheet = asked.sheet(found).for_people()
     head, rows, note = sheet.text(most)
-    if asked.view == "show":
-        note = " ".join([note, *found.notes]).strip()
-    facts = question(found) if asked.view == "show" else []
-    return Table(
-        title=sheet.title, head=head, rows=rows, note=note, warnings=found.warnings, question=facts
-    )
+    table = Table(title=sheet.title, head=head, rows=rows, note=note, warnings=found.warnings)
+    if asked.view != "show":
+        return table
+    note = " ".join([note, *found.notes]).strip()
+    more = {"note": note, "question": question(found), "conclusion": answer(found)}
+    return table.model_copy(update=more)
 
 
 def table_file(studied: Studied, asked: Asked, format: str) -> bytes:
@@ -156,9 +156,9 @@ def table_file(studied: Studied, asked: Asked, format: str) -> bytes:
 
 def pictures(studied: Studied) -> list[Drawing]:
     """Return the pictures of the cases so far."""
-    from planner.studies.pictures import pictures
+    from planner.studies.pictures import beside_tables
 
-    return drawings(pictures(studied.results()))
+    return drawings(beside_tables(studied.results()))
 
 
 def report(studied: Studied) -> str:

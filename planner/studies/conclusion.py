@@ -4,9 +4,11 @@ It says where a resource stops paying, what a failure costs, or which option win
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from statistics import fmean
 from typing import TYPE_CHECKING, NamedTuple
 
+from planner.api.request import AUTO
 from planner.models.base.readable import counted
 from planner.results import shown
 from planner.studies import views
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
 
 NEAR = 0.02
 """So close to the best value along an axis, more of it does not pay."""
+NOTABLE_GAP = 0.05
+"""Optimality gap above which it is stated, instead of taking the place of `NEAR`."""
 MOST_OF_GAIN = 0.8
 """Share of the whole gain along an axis from which a smaller value is named too."""
 MOST_SWEEPS = 3
@@ -35,28 +39,36 @@ class Point(NamedTuple):
     value: float
 
 
+def largest_gap(run: "StudyRun") -> float:
+    """Return the largest optimality gap of the plans, unless the study asks for a named method."""
+    is_auto = list(run.study.axes["method"]) == [AUTO]
+    return max((x.row.gap or 0.0 for x in run if is_auto and x.holds and x.row), default=0.0)
+
+
 class Conclusion:
     """The sentences on a series, and the case that they recommend first, if any."""
 
     def __init__(self, run: "StudyRun", series: Series) -> None:
-        self._run, self._series = run, series
+        self._run, self.series = run, series
         axes = [name for name in run.axes if name not in ("seed", *run.ignored)]
         self._failures = [name for name in axes if name in run.intact]
         self._unranked = [name for name in axes if name in run.performances.incomparable]
         self._choices = [name for name in axes if name not in (*self._failures, *self._unranked)]
         self._named = [name for name in axes if name not in self._failures]
+        # A difference within the optimality gaps may come from the search, and not from an axis.
+        self._near = max(NEAR, min(round(largest_gap(run), 3), NOTABLE_GAP))
         self.case: int | None = None
         self.text = " ".join(map(capitalised, self._sentences()))
 
     def _sentences(self) -> Iterator[str]:
-        run, label = self._run, self._series.label
+        run, label = self._run, self.series.label
         known = self._points(list(run))
         valid = [x for x in known if not run[x.case].shortfall]
         if not known:
             yield f"No case has a value of {label}."
         elif self._failures and not self._named:
             yield self._cost_of_failure(known)
-        elif not valid or self._series.name in run.ignored:
+        elif not valid or self.series.name in run.ignored:
             reasons = " or ".join(dict.fromkeys(x.shortfall for x in run if x.shortfall))
             yield self._range(known) + (f", but every plan {reasons}." if reasons else ".")
         elif self._unranked and not self._choices:
@@ -81,7 +93,7 @@ class Conclusion:
             yield f"The worst failure costs {'; '.join(texts)}."
 
     def _points(self, entries: Sequence["Entry"]) -> list[Point]:
-        series, points = self._series, []
+        series, points = self.series, []
         known = (x for x in entries if x.holds and series.values[x.number] is not None)
         for seeds in views.grouped(known, [*self._named, *self._failures]).values():
             value = fmean(series.values[each.number] for each in seeds)
@@ -90,7 +102,7 @@ class Conclusion:
 
     def _choice(self) -> Iterator[str]:
         """Yield a sentence for each sweep of the longest numeric axis, or else for the winner."""
-        run = self._run
+        run, leading = self._run, []
         numeric = [name for name in self._choices if None not in run.axis_series(name).values]
         along = max(numeric, key=lambda name: len(run.study.axes[name]), default=None)
         others = [name for name in self._named if name != along]
@@ -101,16 +113,18 @@ class Conclusion:
             valid = [x for x in entries if not x.shortfall and self._is_intact(x.number)]
             intact, worst = self._points(valid), self._worst_failures(entries)
             if intact:
-                case, text = self._sweep(intact, along) if along else self._winner(intact)
-                self.case = case if self.case is None else self.case
+                point, text = self._sweep(intact, along) if along else self._winner(intact)
+                leading.append(point)
                 yield f"{setting}{'without a failure, ' * bool(self._failures)}{text}."
             if worst:
-                case, text = self._sweep(worst, along) if along else self._winner(worst)
-                self.case = case if self.case is None else self.case
+                point, text = self._sweep(worst, along) if along else self._winner(worst)
+                leading += [] if intact else [point]
                 if along and intact and len(worst) > 1:  # The shape of the curve is known by now.
-                    knee = next(point for point in worst if point.case == case)
-                    text = f"it takes {run.name_of(case, [along])} to reach {self._value(knee)}"
+                    name = run.name_of(point.case, [along])
+                    text = f"it takes {name} to reach {self._value(point)}"
                 yield f"{setting * (not intact)}with the worst failure, {text}."
+        if leading:
+            self.case = (leading[0] if self._unranked else min(leading)).case
 
     def _worst_failures(self, entries: Sequence["Entry"]) -> list[Point]:
         """Return the worst case of each choice that has a valid plan for every failure."""
@@ -122,47 +136,54 @@ class Conclusion:
         labels = self._run[case].labels
         return all(labels[axis] == self._run.intact[axis] for axis in self._failures)
 
-    def _sweep(self, points: list[Point], axis: str) -> tuple[int, str]:
-        """Return the smallest value of an axis that comes near the best, and a clause on it."""
+    def _sweep(self, points: list[Point], axis: str) -> tuple[Point, str]:
+        """Return the first value of an axis that comes near the best, and a clause on it."""
         if len(points) == 1:
             return self._winner(points)
-        positions, label = self._run.axis_series(axis).values, self._series.label
-        points = sorted(points, key=lambda point: positions[point.case])
+        run, label, text_of = self._run, self.series.label, self.series.text
+        # Values that are listed in falling order ask what less of something costs or gains.
+        positions = run.axis_series(axis).values
+        is_falling = all(positions[a.case] > positions[b.case] for a, b in pairwise(points))
+        points = sorted(points, key=lambda point: positions[point.case], reverse=is_falling)
         first, last, best = points[0], points[-1], min(points)
-        near = [x for x in points if abs(x.value - best.value) <= NEAR * abs(best.value)]
-        knee, text_of = near[0], self._series.text
+        near = [x for x in points if abs(x.value - best.value) <= self._near * abs(best.value)]
+        knee, margin = near[0], shown.percent(self._near)
 
         def name(point: Point) -> str:
-            return self._run.name_of(point.case, [axis])
+            return run.name_of(point.case, [axis])
 
-        is_level = all(point.cost == knee.cost for point in near)
+        def again(point: Point) -> str:
+            value = run.label(axis, point.case)
+            return value if " " in value else name(point)  # With its unit, a value stands alone.
+
         reached = f"{self._value(knee)} with {name(knee)}"
-        start = f"{text_of(first.value)} ({name(first)})"
+        start = f"{text_of(first.value)} ({again(first)})"
         rise = f"the {label} {self._change(first, knee)}, from {start} to"
         if knee is last:
             step = f"; in the last step it still {self._change(points[-2], last)}"
             text = f"{rise} {reached}{step * (len(points) > 2)}"
         elif knee is not first:
-            gain = "nothing" if best.cost == knee.cost else f"at most {shown.percent(NEAR)}"
-            text = f"{gain} is gained beyond {name(knee)}: {rise} {self._value(knee)}"
+            gain = "nothing" if best.cost == knee.cost else f"at most {margin}"
+            text = f"{gain} is gained beyond {name(knee)}; up to there {rise} {self._value(knee)}"
         elif near[-1] is knee:
             text = f"the {label} is best at {reached}"
         else:
-            margin = "the same" if is_level else f"within {shown.percent(NEAR)} of that"
-            text = f"the {label} is {reached}, and {margin} up to {name(near[-1])}"
+            level = "the same" if near[-1].cost == best.cost == knee.cost else f"within {margin}"
+            direction = "down" if is_falling else "up"
+            text = f"the {label} is {reached}, and stays {level} {direction} to {again(near[-1])}"
         enough = first.cost + MOST_OF_GAIN * (knee.cost - first.cost)
         if most := next((x for x in points[1 : points.index(knee)] if x.cost <= enough), None):
             share = (most.cost - first.cost) / (knee.cost - first.cost)
-            text += f"; {100 * share:.0f} % of that gain comes with {name(most)}"
+            text += f"; {100 * share:.0f} % of that gain comes with {again(most)}"
         if worse := points[points.index(near[-1]) + 1 :]:
             loss, worst = worse[0], max(worse, key=lambda point: point.cost)
-            text += f"; it {self._change(knee, loss)} to {text_of(loss.value)} with {name(loss)}"
-            text += f", and to {text_of(worst.value)} with {name(worst)}" * (worst is not loss)
-        return knee.case, text
+            text += f"; it {self._change(knee, loss)} to {text_of(loss.value)} with {again(loss)}"
+            text += f", and to {text_of(worst.value)} with {again(worst)}" * (worst is not loss)
+        return near[-1] if is_falling and knee is first else knee, text
 
-    def _winner(self, points: list[Point]) -> tuple[int, str]:
+    def _winner(self, points: list[Point]) -> tuple[Point, str]:
         """Return the best case, and a clause on its lead over the next one."""
-        series, (best, *rest) = self._series, sorted(points)
+        series, (best, *rest) = self.series, sorted(points)
         tied = [best, *(x for x in rest if x.cost == best.cost)]
         behind = rest[len(tied) - 1 :]
         names = [self._name(x) for x in tied]
@@ -172,19 +193,22 @@ class Conclusion:
         winners = (" or " if len(self._choices) == 1 else "; or ").join(names)
         where = f" with {winners}" if self._choices else ""
         if not behind:
-            return best.case, f"the {series.label} is {self._value(best)}{where}"
+            return best, f"the {series.label} is {self._value(best)}{where}"
         second, worst = behind[0], behind[-1]
         text = f"the {views.better(series)} is {self._value(best)},{where}"
         text += f". With {self._name(second)} it {self._change(best, second)}"
         text += f", to {series.text(second.value)}"
-        if series.errors and series.is_close(second.case, best.case):
-            text += ", which is within the expected error"
+        is_second_close, is_worst_close = (
+            bool(series.errors) and series.is_close(x.case, best.case) for x in (second, worst)
+        )
+        text += ", which is within the expected error" * is_second_close
         if worst.cost > second.cost:
             text += f"; the worst is {series.text(worst.value)}, with {self._name(worst)}"
-        return best.case, text
+            text += ", and is within that error too" * is_worst_close
+        return best, text
 
     def _cost_of_failure(self, points: list[Point]) -> str:
-        run, series = self._run, self._series
+        run, series = self._run, self.series
         intact = next((x for x in points if self._is_intact(x.case)), None)
         failures = [x for x in points if x is not intact]
         if intact is None or not failures:
@@ -200,19 +224,23 @@ class Conclusion:
             tied = f"tied with {counted(ties, 'other')} as " if ties else ""
             name += f" ({tied}the worst {which}case)"
         values = f"from {series.text(intact.value)} to {self._value(worst)}"
-        return f"With {name}, the {series.label} {self._change(intact, worst)}, {values}."
+        text = f"With {name}, the {series.label} {self._change(intact, worst)}, {values}"
+        if (mildest := min(failures)).cost < worst.cost:
+            text += f"; the mildest case, {run.name_of(mildest.case, self._failures)}, "
+            text += f"gives {series.text(mildest.value)}"
+        return f"{text}."
 
     def _range(self, points: list[Point]) -> str:
         ends = sorted({min(x.value for x in points), max(x.value for x in points)})
-        return f"The {self._series.label} is {' to '.join(map(self._series.text, ends))}"
+        return f"The {self.series.label} is {' to '.join(map(self.series.text, ends))}"
 
     def _name(self, point: Point) -> str:
         return self._run.name_of(point.case, self._choices)
 
     def _value(self, point: Point) -> str:
         """Return a value with the likely range of a prediction, unless it is a mean."""
-        is_own = point.value == self._series.values[point.case]
-        return self._series.with_error(point.case) if is_own else self._series.text(point.value)
+        is_own = point.value == self.series.values[point.case]
+        return self.series.with_error(point.case) if is_own else self.series.text(point.value)
 
     @staticmethod
     def _change(old: Point, new: Point) -> str:

@@ -39,7 +39,8 @@ def effects(run: "StudyRun", series: "Series") -> Iterator[str]:
                     readable_label(x, is_failure=axis in run.intact) for x in (labels[0], label)
                 )
                 name = case_name({axis: new}, [axis], run.titles) if new != "-" else new
-                yield f"{name} instead of {old}: {_effect(pairs, series, error)}"
+                where = ", where both have a plan" * (len(pairs) < max(map(len, means.values())))
+                yield f"{name} instead of {old}: {_effect(pairs, series, error)}{where}"
 
 
 def _effect(pairs: list[tuple[float, float]], series: "Series", error: float) -> str:

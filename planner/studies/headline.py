@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from planner.api.request import AUTO
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.readable import counted
 from planner.results.instance import known_instance
@@ -14,17 +13,14 @@ from planner.results.outline import Row
 from planner.solvers.headline import joined
 from planner.studies import views
 from planner.studies.advice import against_practice, left_out
-from planner.studies.conclusion import NEAR, Conclusion
+from planner.studies.conclusion import NEAR, NOTABLE_GAP, Conclusion, largest_gap
 from planner.studies.effects import effects
 from planner.studies.ignored import sweeps
-from planner.studies.performances import FIGURE
 from planner.studies.series import Series
 from planner.studies.training import idle_gpus, job_rows, run_totals
 
 if TYPE_CHECKING:
     from planner.studies.run import Entry, StudyRun
-
-NOTABLE_GAP = 0.05
 
 
 def headline(run: "StudyRun") -> str:
@@ -40,8 +36,8 @@ def answer(run: "StudyRun") -> str:
         return f"{start}No case has a feasible plan." if run.rows else "The study has not been run."
     if run.decision:
         return start + run.decision.answer()
-    if series := _ranked_by(run):
-        return Conclusion(run, series).text
+    if run.conclusion:
+        return run.conclusion.text
     return "The cases have different objectives, so they are not ranked."
 
 
@@ -55,7 +51,7 @@ def question(run: "StudyRun") -> list[Row]:
     rows = (job_rows(run, instance) or list(instance._question())) if instance else []
     if rows and (varied := [name for name in run.axes if name not in ("method", "seed")]):
         setting = ", ".join(f"{run.titles[x]} = {run.label(x, first.number)}" for x in varied)
-        rows.append(("varied", f"The above is case {first.number}, with {setting}."))
+        rows.append(("varied", f"These rows describe case {first.number}, with {setting}."))
     return rows
 
 
@@ -63,28 +59,31 @@ def leading_case(run: "StudyRun") -> int | None:
     """Return the case that the answer is about, unless there is none to recommend."""
     if run.decision:
         return run.decision.chosen
-    series = _ranked_by(run)
-    return Conclusion(run, series).case if series else None
+    return run.conclusion.case if run.conclusion else None
 
 
 def remarks(run: "StudyRun", *, with_warnings: bool = False) -> list[str]:
     """Return sentences on the decision, and on cases without a plan or with warnings."""
     choice = run.decision.remarks() if run.decision else _on_ranking(run)
     counts = _counts(run, with_warnings=with_warnings)
-    reasons = dict.fromkeys(run.performances.incomparable.values())
-    sentences = (*reasons, *choice, *_without_effect(run), _fatal(run), counts)
+    # A decision for the most or the least of an axis does not rank the cases by their figure.
+    goal = run.decision and run.decision.goal.name
+    reasons = dict.fromkeys(x for axis, x in run.performances.incomparable.items() if axis != goal)
+    sentences = (*reasons, *choice, *_without_effect(run), _infeasible(run), counts)
     return list(filter(None, (*sentences, *left_out(run, _compared(run)))))
 
 
 def _compared(run: "StudyRun") -> list[Series]:
-    return run.decision.compared if run.decision else list(filter(None, [_ranked_by(run)]))
+    if run.decision:
+        return run.decision.compared
+    return [run.conclusion.series] if run.conclusion else []
 
 
 def _without_effect(run: "StudyRun") -> Iterator[str]:
     """Yield a sentence for each axis that the model ignores, or along which nothing changes."""
     names = [x.name for x in run.decision.compared if x.name in run.metrics] if run.decision else []
     metrics = [run.series(name) for name in names if run.decision and run.decision.known]
-    metrics = metrics or list(filter(None, [_ranked_by(run)]))
+    metrics = metrics or ([run.conclusion.series] if run.conclusion else [])
     costs = [views.costs(run, each) for each in metrics]
     is_news = run.decision or len(run.axes) > 1  # The conclusion on one axis says so itself.
     for axis in run.axes:
@@ -114,30 +113,21 @@ def _idle(run: "StudyRun") -> Iterator[str]:
         yield f"{count:,} in {counted(len(cases), 'case')}{which}"
 
 
-def _fatal(run: "StudyRun") -> str:
-    """Return the failures of a scenario that leave no plan: they are worse than any ranked case."""
-    infeasible = [entry for entry in run if entry.status == "infeasible"]
-    if not run.intact or not infeasible or not any(entry.holds for entry in run):
-        return ""
-    return f"Infeasible: {_cases(run, infeasible)}."
-
-
-def _ranked_by(run: "StudyRun") -> Series | None:
-    """Return the metric that the study shows, else the figure; `None` if neither ranks."""
-    for name in filter(None, (run.study.fields.show.value, FIGURE)):
-        with suppress(CapabilityError):
-            return views.comparable(run, name)
-    return None
+def _infeasible(run: "StudyRun") -> str:
+    """Return the cases without a plan, which the conclusion does not rank."""
+    cases = [entry for entry in run if entry.status == "infeasible"]
+    is_news = cases and (run.intact or not run.decision) and any(entry.holds for entry in run)
+    return f"Infeasible: {_cases(run, cases)}." if is_news else ""
 
 
 def _on_ranking(run: "StudyRun") -> Iterator[str]:
     """Yield what qualifies the conclusion: current practice, cost, and cases passed over."""
-    if (series := _ranked_by(run)) is None:
-        return
-    if (leading := leading_case(run)) is not None:
+    if run.conclusion and (leading := run.conclusion.case) is not None:
+        series = run.conclusion.series
         yield from against_practice(run, series, leading)
         yield from _per_resource(run, leading)
-        yield from _large_gap(run)
+        if (gap := largest_gap(run)) > NOTABLE_GAP:
+            yield f"Some plans are not proved optimal, with a gap of up to {100 * gap:.0f} %."
         if series.name != "cost" and "cost" in run_totals(run):
             yield Conclusion(run, run.series("cost")).text
         costs = views.costs(run, series)
@@ -146,13 +136,6 @@ def _on_ranking(run: "StudyRun") -> Iterator[str]:
         yield from views.passed_over(
             {run.name_of(x.number): x.shortfall for x in ahead if x.shortfall}
         )
-
-
-def _large_gap(run: "StudyRun") -> Iterator[str]:
-    """Yield the largest gap if the search, and not an axis, may explain a notable difference."""
-    gap = max((x.row.gap or 0.0 for x in run if x.holds and x.row), default=0.0)
-    if gap > NOTABLE_GAP and list(run.study.axes["method"]) == [AUTO]:
-        yield f"Some plans are not proved optimal, with a gap of up to {100 * gap:.0f} %."
 
 
 def _per_resource(run: "StudyRun", leading: int) -> Iterator[str]:
@@ -168,20 +151,20 @@ def _per_resource(run: "StudyRun", leading: int) -> Iterator[str]:
             yield f"The {views.better(rate)} is {highest}, against {own}."
 
 
-def _cases(run: "StudyRun", tied: Sequence["Entry"]) -> str:
-    """Return the first of equally good cases by its labels, and the count of the others."""
+def _cases(run: "StudyRun", entries: Sequence["Entry"]) -> str:
+    """Return a few cases by their labels, or else the first and the count of the others."""
     axes = [name for name in run.axes if name not in run.ignored]
-    tied = [same[0] for same in views.grouped(tied, axes).values()]
-    first, *others = tied
-    if len(axes) == 1 and 1 < len(tied) <= views.NAMED_TIES:
+    distinct = [same[0] for same in views.grouped(entries, axes).values()]
+    first, *others = distinct
+    if len(axes) == 1 and 1 < len(distinct) <= views.NAMED_TIES:
         [axis] = axes
-        *most, last = (run.label(axis, entry.number) for entry in tied)
+        *most, last = (run.label(axis, entry.number) for entry in distinct)
         return f"{run.titles[axis]} = {', '.join(most)} or {last}"
     labels = [f"{run.titles[axis]} = {run.label(axis, first.number)}" for axis in axes]
     name = ", ".join(labels) or f"case {first.number}"
     if len(labels) > 2:  # Too long to read with the title of each axis.
         name = run.name_of(first.number, axes)
-    return f"{name}; tied with {counted(len(others), 'other')}" if others else name
+    return f"{name}, and {counted(len(others), 'other')}" if others else name
 
 
 def _counts(run: "StudyRun", *, with_warnings: bool) -> str:

@@ -2,9 +2,11 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable, Mapping
+from typing import TYPE_CHECKING, Any
 
+from planner.loading.documents.tree import inside
+from planner.models.descriptions.expansion import given_at
 from planner.studies.axes import UNCHANGED
 from planner.studies.values import magnitude
 
@@ -12,17 +14,29 @@ if TYPE_CHECKING:
     from planner.studies.study import Study
 
 _PAIRS = re.compile(r"\[(\[[^][,]+, [^][,]+\](, )?)+\]")
-_CONTAINERS = {"cluster", "pool", "fabrics", "topology", "job", "training", "workload"}
+_CONTAINERS = {"cluster", "pool", "fabrics", "topology", "hardware"}
+_CONTAINERS |= {"job", "training", "workload", "policy"}
 """Parts of a path that add nothing to the name of the field."""
 _FABRIC = re.compile(r"(?<=fabrics\.)\w+\.")
 _ACRONYM = re.compile(r"\b(gpu|cpu|nic|mtbf)(?=s?\b)")
 
 
-def axis_titles(axes: Iterable[str]) -> dict[str, str]:
+def axis_titles(axes: Iterable[str], written: Mapping[str, Any] | None = None) -> dict[str, str]:
     """Return for each axis the shortest title that no other axis has, or else its path."""
-    titles = {name: (_title(_FABRIC.sub("", name)), _title(name)) for name in axes}
+    named = {name: _with_entry_name(name, written or {}) for name in axes}
+    titles = {name: (_title(_FABRIC.sub("", x)), _title(x)) for name, x in named.items()}
     uses = Counter(title for own in titles.values() for title in set(own))
     return {name: next((x for x in own if uses[x] == 1), name) for name, own in titles.items()}
+
+
+def _with_entry_name(path: str, written: Mapping[str, Any]) -> str:
+    """Return `roce.speed` for `cluster.pools[1].speed`, if the user has named several pools."""
+    if not (found := re.fullmatch(r"([\w.]+)\[(\d+)\](\..+)", path)):
+        return path
+    entries = given_at(written, found[1])
+    name = inside(inside(entries, int(found[2])), "name")
+    is_word = isinstance(name, str) and re.fullmatch(r"[\w-]+", name)
+    return name + found[3] if is_word and len(entries) > 1 else path
 
 
 def _title(path: str) -> str:
@@ -70,8 +84,16 @@ def readable_label(label: str, *, is_failure: bool) -> str:
     return label
 
 
-def case_name(labels: Mapping[str, str], axes: Iterable[str], titles: Mapping[str, str]) -> str:
-    """Return `H200, 16 nodes`: numbers and truth values need the title of their axis."""
+def case_name(
+    labels: Mapping[str, str],
+    axes: Iterable[str],
+    titles: Mapping[str, str],
+    titled: Collection[str] = (),
+) -> str:
+    """Return `H200, 16 nodes`: numbers and truth values need the title of their axis.
+
+    So does any value on the `titled` axes.
+    """
     words = []
     for axis in axes:
         label, title = labels[axis], titles[axis]
@@ -80,6 +102,7 @@ def case_name(labels: Mapping[str, str], axes: Iterable[str], titles: Mapping[st
         elif (
             label in ("true", "false", "null", "none")
             or label[:1] == "["
+            or axis in titled
             or " - " in label
             or magnitude(label)
         ):

@@ -43,7 +43,7 @@ class Performances:
     def compare(self, cases: Iterable[int]) -> None:
         """Run the baselines of those cases that have no stored comparison."""
         for case in () if self._was_stopped else cases:
-            if (known := self[case]) is not None and known.skipped not in (None, "too_large"):
+            if (known := self[case]) is not None and not known.is_final:
                 self._known[case] = _computed(self._run[case], is_compared=True) or known
 
     def compare_if_few(self) -> bool:
@@ -79,6 +79,16 @@ class Performances:
         unit = shown.objective_unit(run.study.problem.name, figure)
         series = Series(name, figure.label, unit, figure.sense, values)
         return series.predicted(run) if is_first or figure.sense == "max" else series
+
+    def in_place_of(self, metric: str) -> list[float | None]:
+        """Return the figure if it has a metric's name: it may be scored on held-out data.
+
+        An objective or a sampled metric stays, as the rows hold its mean over the samples.
+        """
+        run = self._run
+        is_mean = f"{metric}_p5" in run.metrics or any(x.name == metric for x in run.objectives)
+        is_figure = not is_mean and [metric] == [each.name for each in self.declared[:1]]
+        return list(self.figures[0].values) if is_figure else []
 
     def series(self, name: str) -> Series:
         """Return one of `NAMES`; the baseline and the gain are computed for every case."""
@@ -154,7 +164,9 @@ class Performances:
         """The axes along which the figure cannot rank the cases, each with the reason."""
         reasons = {}
         has_conditions = any(known and known.conditions for known in self._known)
-        for axis in self._run.axes if has_conditions else ():
+        # The cost of a failure is asked for, whatever else the failure changes.
+        choices = [axis for axis in self._run.axes if axis not in self._run.intact]
+        for axis in choices if has_conditions else ():
             for cases in sweeps(self._run, axis):
                 first: dict[str, float] = {}
                 for known in filter(None, (self[entry.number] for entry in cases)):

@@ -34,6 +34,14 @@ def pictures(run: StudyRun) -> tuple[Picture, ...]:
     return tuple(filter(None, found))
 
 
+def beside_tables(run: StudyRun) -> list[Picture]:
+    """Return the plots, without what the tables or a plot of lines already say."""
+    found = {each.name: each for each in pictures(run)}
+    for each in found.values():
+        each.table = ()
+    return [each for name, each in found.items() if name != "heat-map" or "lines" not in found]
+
+
 def _plots(cases: plots.Cases) -> list[Picture | None]:
     run = cases.run
     show, labels = run.study.fields.show, run.study.axes

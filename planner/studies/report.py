@@ -10,14 +10,13 @@ from dataclasses import replace
 from planner.formats.yaml_writer import instance_text
 from planner.models.base.errors import CapabilityError, InputError
 from planner.pictures.page import Report, page
-from planner.pictures.picture import Picture
 from planner.results import shown
 from planner.results.outline import Section
 from planner.results.wording import plans_with
 from planner.studies import headline, training, views
 from planner.studies.columns import WARNED, proof
 from planner.studies.labels import capitalised
-from planner.studies.pictures import pictures
+from planner.studies.pictures import beside_tables
 from planner.studies.run import StudyRun
 from planner.studies.sheet import Sheet
 
@@ -62,17 +61,9 @@ def study_report(run: StudyRun, plan_command: str = "") -> Report:
         description=_unbroken(" ".join(filter(None, remarks))),
         leading=[leading, Section("Caveats", rows=caveats), Section("Question", rows=asked)],
         warnings=urgent,
-        draw=lambda: _pictures(run),
+        draw=lambda: beside_tables(run),
         sections=sections,
     )
-
-
-def _pictures(run: StudyRun) -> list[Picture]:
-    """Return the plots, without what the tables or a plot of lines already say."""
-    found = {each.name: each for each in pictures(run)}
-    for each in found.values():
-        each.table = ()
-    return [each for name, each in found.items() if name != "heat-map" or "lines" not in found]
 
 
 def _unbroken(text: str) -> str:

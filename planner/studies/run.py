@@ -4,6 +4,7 @@ import functools
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,11 +19,12 @@ from planner.results.result import Result
 from planner.studies import across_cases, views
 from planner.studies.cases import Base, Variant
 from planner.studies.columns import WARNED, everything
+from planner.studies.conclusion import Conclusion
 from planner.studies.decision import Decision
 from planner.studies.headline import findings, headline, question
 from planner.studies.ignored import sweeps, why_ignored
 from planner.studies.labels import axis_titles, case_name, intact_labels, readable_label
-from planner.studies.performances import NAMES, Performances
+from planner.studies.performances import FIGURE, NAMES, Performances
 from planner.studies.rows import Row, relabelled, unpack
 from planner.studies.schedule import Tally
 from planner.studies.series import Series
@@ -124,7 +126,7 @@ class StudyRun:
         """What this run did; `None` where the store was only read."""
         self.axes: list[str] = [name for name, labels in study.axes.items() if len(labels) > 1]
         """The axes that vary, `method` and `seed` among them."""
-        self.titles: dict[str, str] = axis_titles(study.axes)
+        self.titles: dict[str, str] = axis_titles(study.axes, study.instance._written)
         """The display name of each axis."""
         self.rows = [row for row in rows if row is not None]
         self._entries = [
@@ -190,6 +192,14 @@ class StudyRun:
         return None if choose is None else Decision(self, choose)
 
     @functools.cached_property
+    def conclusion(self) -> Conclusion | None:
+        """The answer by the metric that is shown, or else the figure; `None` if neither ranks."""
+        for name in filter(None, (self.study.fields.show.value, FIGURE)):
+            with suppress(CapabilityError):
+                return Conclusion(self, views.comparable(self, name))
+        return None
+
+    @functools.cached_property
     def ignored(self) -> dict[str, str]:
         """The axes that the model ignores, each with the reason."""
         reasons = {name: why_ignored(self, name, sweeps(self, name)) for name in self.axes}
@@ -213,7 +223,9 @@ class StudyRun:
         """Return the display name of a case, by some axes or all that vary."""
         axes = self.axes if axes is None else axes
         labels = {axis: self.label(axis, case) for axis in (*axes, "method")}
-        return case_name(labels, axes, self.titles)
+        # Without its title, the name of a failed part would read as a part that is present.
+        failed = [x for x in axes if x in self.intact and self[case].labels[x] != self.intact[x]]
+        return case_name(labels, axes, self.titles, failed)
 
     @property
     def statuses(self) -> dict[str, int]:
@@ -278,6 +290,7 @@ class StudyRun:
             )
         if name in self.metrics or (name in measures and name not in self.study.axes):
             values = [entry.row and entry.row.metrics.get(name) for entry in self]
+            values = self.performances.in_place_of(name) or values
             measure = measures.get(name) or measures.get(_SPREAD.sub("", name), _PLAIN)
             unit, sense = measure.unit_in(self.study.instance), measure.sense
             for own in (each for each in self.objectives if each.name == name):

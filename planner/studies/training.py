@@ -78,7 +78,7 @@ def job_rows(run: "StudyRun", instance: Instance) -> list[Row]:
 def remarks(run: "StudyRun") -> Iterator[str]:
     """Yield what a table with `columns` leaves unsaid: prices, failures and idle GPUs."""
     runs = [(x.labels, x.row.metrics) for x in run if x.row and "duration" in x.row.metrics]
-    axis = next((name for name in run.axes if run.titles[name] in ("GPU", "GPUs")), None)
+    axis = next((name for name in run.axes if run.titles[name].endswith(("GPU", "GPUs"))), None)
     prices = {
         (labels[axis].rpartition(" ")[2] if axis else "GPU", f"{x['cost'] / x['gpu_hours']:g}")
         for labels, x in runs

@@ -13,7 +13,7 @@ from narrow_search import NARROW
 import planner as pl
 from planner.cli.main import main
 from planner.results import performance
-from planner.studies import performances, store, views
+from planner.studies import conclusion, performances, store, views
 from planner.studies.headline import leading_case
 from planner.studies.labels import axis_titles, readable_label
 from planner.studies.pictures import pictures
@@ -79,8 +79,8 @@ def totals(write, firsts, **keys):
     ("firsts", "case", "text"),
     [
         ([10, 25], 0, "The total is best at 60 with numbers[0] 10; it rises by 25 % to 75 with"),
-        ([70, 90], 0, "The total is 110 with numbers[0] 70, and the same up to numbers[0] 90."),
-        ([11, 10, 30], 1, "The total is 60 with numbers[0] 10, and within 2 % of that up to"),
+        ([70, 90], 0, "The total is 110 with numbers[0] 70, and stays the same up to"),
+        ([11, 10, 30], 1, "The total is 60 with numbers[0] 10, and stays within 2 % up to"),
     ],
 )
 def test_a_sweep_that_gains_nothing_names_its_smallest_value(write, firsts, case, text):
@@ -91,7 +91,7 @@ def test_a_sweep_that_gains_nothing_names_its_smallest_value(write, firsts, case
 @pytest.mark.parametrize(
     ("firsts", "case", "text"),
     [
-        ([90, 10, 70], 2, "Nothing is gained beyond numbers[0] 70: the total rises by 83 %"),
+        ([90, 10, 70], 2, "Nothing is gained beyond numbers[0] 70; up to there the total rises"),
         ([10, 59, 60], 1, "At most 2 % is gained beyond numbers[0] 59"),
         ([0, 45, 50], 2, "90 % of that gain comes with numbers[0] 45"),
         ([0, 30, 50], 2, "in the last step it still rises by 25 %"),
@@ -107,6 +107,27 @@ def test_a_decline_names_the_first_loss_and_where_it_is_complete(write):
     assert text in totals(write, [10, 25, 70, 90]).headline
 
 
+def test_falling_values_ask_what_less_costs_or_gains(write):
+    run = totals(write, [90, 70, 25, 10], show={"value": "max:total"})
+    assert "stays the same down to numbers[0] 70; it falls by 32 % to 75" in run.headline
+    assert leading_case(run) == 1
+    assert "total falls by 45 %, from 110 (numbers[0] 70) to 60" in totals(write, [70, 10]).headline
+
+
+def test_the_plan_of_several_sweeps_is_the_best_one(write):
+    assert (
+        leading_case(totals(write, [10], axes={"numbers[0]": [10, 25], "numbers[1]": [30, 20]}))
+        == 1
+    )
+
+
+def test_an_entry_of_a_list_is_titled_by_its_name():
+    path, pools = "cluster.pools[1].speed", [{"name": "ib"}, {"name": "roce"}]
+    assert axis_titles([path], {"cluster": {"pools": pools}}) == {path: "roce speed"}
+    first = path.replace("1", "0")
+    assert axis_titles([first], {"cluster": {"pools": pools[:1]}}) == {first: "speed"}
+
+
 def test_of_two_equally_long_axes_the_first_is_swept(write):
     run = totals(write, [10], axes={"numbers[0]": [10, 25], "numbers[1]": [20, 30]})
     assert run.headline.startswith("With numbers[1] 20, the total is best at")
@@ -120,6 +141,14 @@ def test_a_large_gap_is_stated(ring, monkeypatch):
     assert "gap" not in ring([4, 8]).headline
     monkeypatch.setattr(store.Store, "row", with_gap)
     assert "with a gap of up to 12 %." in ring([4, 8]).headline
+
+
+def test_a_difference_within_the_gaps_is_no_trend(write, monkeypatch):
+    assert "is best at 60" in totals(write, [10, 12]).headline
+    monkeypatch.setattr(conclusion, "largest_gap", lambda run: 0.04)
+    assert "stays within 4 % up to" in totals(write, [10, 12]).headline
+    monkeypatch.setattr(conclusion, "largest_gap", lambda run: 0.5)
+    assert "is best at 60" in totals(write, [10, 14]).headline
 
 
 def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
@@ -141,7 +170,9 @@ def test_options_have_a_winner_and_a_margin(write):
 
 def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     run = ring([4, 8, 16])
-    assert run.headline.startswith("Nothing is gained beyond 8 spines: the bus bandwidth rises")
+    assert run.headline.startswith(
+        "Nothing is gained beyond 8 spines; up to there the bus bandwidth"
+    )
     frame, own = run.to_frame(), run[1].result().performance
     assert list(frame["figure [B/s]"]) == pytest.approx([180e9, 360e9, 360e9])
     row = frame.iloc[1]
@@ -150,7 +181,7 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     sheet = views.view(run).for_people()
     assert sheet.text()[0][:5] == ["case", "spines", "bus bandwidth", "tuned ECMP", "gain"]
     assert "plan one path per flow" in sheet.title
-    assert "The above is case 1, with spines = 8." in str(run)
+    assert "These rows describe case 1, with spines = 8." in str(run)
     assert str(run).count("all-reduce of 1 GB") == pl.report(run).count("all-reduce of 1 GB") == 1
     (plot,) = pictures(run)
     assert list(plot.figure.axes[0].lines[1].get_ydata()) == list(frame["baseline [B/s]"])
@@ -337,3 +368,39 @@ def test_a_column_has_one_unit():
 )
 def test_lists_have_readable_labels(label, text):
     assert readable_label(label, is_failure=False) == text
+
+
+EXPERTS = {
+    "problem": "expert_placement",
+    "cluster": "H100:4",
+    "model": {"base": "mixtral-8x7b", "layers": 1},
+    "workload": {"synthetic": {"drift": 0.2, "skew": 1}, "tokens_per_pass": 512},
+    "limits": {"extra_slots": 1},
+}
+
+
+@pytest.mark.exhaustive
+def test_a_failure_has_a_cost_although_it_changes_the_number_of_gpus(preloaded_workers):
+    lost = pl.study(EXPERTS, axes={"failure": {"scenario": "gpu_losses"}}).run(1)
+    assert "With failure GPU " in lost.headline
+    assert "not comparable" not in lost.headline
+
+
+@pytest.mark.exhaustive
+def test_a_limit_applies_to_the_figure_on_held_out_steps(preloaded_workers):
+    axis, choose = "workload.tokens_per_pass", {"at_most": {"layer_time": "1 s"}}
+    run = pl.study(EXPERTS, axes={axis: [256, 512]}, choose=choose | {"maximise": axis}).run(1)
+    shown = [case.result().performance.figure.value for case in run]
+    assert shown != [case.row.metrics["layer_time"] for case in run]
+    assert list(run.decision.limits[0].series.values) == shown
+    assert "less work" not in run.headline
+
+
+@pytest.mark.exhaustive
+def test_an_infeasible_case_is_named_and_close_options_are_called_so(preloaded_workers):
+    job = {"problem": "hierarchical_sharding", "cluster": "H100:8", "model": "llama-3-8b"}
+    job |= {"job": {"sequence": 4096, "global_batch": 8}}
+    memory = {"limits.memory": ["1 GB", "70 GiB"]}
+    frameworks = {"policy.frameworks": [["fsdp2"], ["deepspeed"], ["megatron_fsdp"]]}
+    assert "Infeasible: memory limit = 1 GB." in pl.study(job, axes=memory).run(1).headline
+    assert "is within that error too" in pl.study(job, axes=frameworks).run(1).headline

@@ -161,13 +161,18 @@ def test_the_advice_comes_from_the_deciding_failure():
     Path("s.json").write_text(json.dumps(study))
     planned = answer(f"s.json --vary {SPINES}=4,5")["headline"]
     assert planned.startswith("Use 4 spines: completion time 21.3 ms")
-    for words in ("replanning", "deciding case (one)", "missed by ECMP", "--vary method=ecmp"):
+    for words in (
+        "replanning",
+        "deciding case (failure one)",
+        "missed by ECMP",
+        "--vary method=ecmp",
+    ):
         assert words in planned
     hashed = answer(f"s.json --vary {SPINES}=4,5 --vary method=ecmp")["headline"]
     assert hashed.startswith("Use 5 spines: completion time 19")
     assert "replanning" not in hashed
     tied = answer(f"s.json --vary {SPINES}=5")["headline"]
-    assert "deciding case (one)" in tied
+    assert "deciding case (failure one)" in tied
     assert "missed by" not in tied
 
 
@@ -218,7 +223,7 @@ def test_a_priced_job_is_compared_by_cost_too():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert text.partition("The cost is best at")[2].partition("price ")[2].startswith("2;")
+    assert text.partition("The cost falls")[2].partition("with price ")[2].startswith("2.")
     assert "in each case: duration" in text
 
 

@@ -181,7 +181,7 @@ function studyOf(draft, job, field, values) {
   ];
   const lines = [
     "study: 1",
-    `name: ${quoted(`${job.name} by ${field.isScenario ? field.path.replaceAll("_", " ") : field.path}`)}`,
+    `name: ${quoted(`${job.name} by ${field.path.replaceAll(/[._]/g, " ")}`)}`,
     `instance: ${quoted(file)}`,
     "axes:",
     ...draft.changes.map(split).map(([path, value]) => `  ${quoted(path)}:\n    - ${value}`),

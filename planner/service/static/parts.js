@@ -17,9 +17,12 @@ export function duration(seconds) {
 export const words = (text = "") =>
   text.split(/`([^`]*)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
-/** Return a headline with the decision in its first sentence set apart from the remarks. */
-export function headline(text) {
-  const [decision, remarks] = capital(text).split(/(?<=\.)( .*)/s);
+/** Return a headline with its `lead`, or else its first sentence, set apart from the remarks. */
+export function headline(text, lead) {
+  const [decision, remarks] =
+    lead && text.startsWith(lead)
+      ? [lead, text.slice(lead.length)]
+      : capital(text).split(/(?<=\.)( .*)/s);
   return html`${words(decision)}${remarks && html`<span class="line">${words(remarks)}</span>`}`;
 }
 
@@ -87,7 +90,7 @@ const breakable = (path) => path.split(/(?=\.[a-z])/).map((part) => html`${part}
 /** `opener(row)` may return what a click on that row does. */
 export function Table({ table, label, opener }) {
   const kinds = table.head.map((_, at) =>
-    table.rows.every((row) => /^([-+<\d]|$)/.test(row[at])) ? "number" : "",
+    table.rows.every((row) => /^([-+<\d]|$|infeasible$)/.test(row[at])) ? "number" : "",
   );
   function line(row, position) {
     const open = opener?.(row);
@@ -96,7 +99,7 @@ export function Table({ table, label, opener }) {
         ? html`<button class="quiet">Open ${text}</button>`
         : text;
     return html`<tr class=${open && "opens"} aria-current=${position === table.chosen || null} onClick=${open}>
-      ${row.map((text, at) => html`<td class=${kinds[at]} data-label=${at > 4 ? table.head[at] : null}>${cell(text, at)}</td>`)}
+      ${row.map((text, at) => html`<td class=${kinds[at]} data-label=${at > 3 ? table.head[at] : null}>${cell(text, at)}</td>`)}
     </tr>`;
   }
   return html`<div class="scrolls" tabindex="0" role="group" aria-label=${label}>

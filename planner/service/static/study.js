@@ -45,7 +45,7 @@ export function Study({ job, path }) {
   return html`<section class="panel answer">
       ${isOver && html`<${Status} job=${job} warnings=${warnings} />`}
       <div class="heading">
-        <h2 class=${isOver ? "" : "waiting"}>${job.state === "finished" ? headline(job.headline) : counts}${!isOver && failed > 0 && `, ${failed} failed`}</h2>
+        <h2 class=${isOver ? "" : "waiting"}>${job.state === "finished" ? headline(job.headline, first.data?.conclusion) : counts}${!isOver && failed > 0 && `, ${failed} failed`}</h2>
         ${!isOver && html`<${Stop} job=${job} path=${path}>Stop and keep the cases so far<//>`}
         ${
           isOver &&
@@ -80,8 +80,7 @@ export function Study({ job, path }) {
 
 /** A table above its title; a row that is a case opens it. */
 function Answers({ table, opener }) {
-  return html`<${Table} table=${table} label=${table.title} opener=${table.head[0] === "case" ? opener : null} />
-    <p class="faint">${capital(table.title)}.</p>`;
+  return html`<${Table} table=${{ ...table, note: `${capital(table.title)}. ${table.note}` }} label=${table.title} opener=${table.head[0] === "case" ? opener : null} />`;
 }
 
 /** Fetch again when `stage` has changed: one request at a time, with rests that leave the cores to the study. */
