@@ -3,15 +3,15 @@
 import argparse
 import importlib
 import os
-import pkgutil
 import platform
 import re
 import sys
 import time
 import traceback
 from pathlib import Path
+from types import ModuleType
 
-from benchmarks.driver import REPEATS, ROOT, report
+from benchmarks.support.driver import REPEATS, ROOT, report
 from planner.solvers.warm import cores
 
 RESULTS = "benchmarks/results.md"
@@ -19,12 +19,13 @@ QUOTED = ("carried_out", "expert_replay", "external_tools")
 """The subjects that the README quotes. They come first in the results."""
 FITTED = ("training_accuracy", "fine_tuning_accuracy")
 """The subjects whose constants `--refit` writes."""
+SUBJECTS = {file.stem: file.parent.name for file in ROOT.glob("benchmarks/subjects/*/[!_]*.py")}
+"""The folder of each subject."""
 
 
 def main() -> None:
     """Run the named subjects (all of them without a name); one that fails stops no other."""
-    files = {info.name for info in pkgutil.iter_modules([str(ROOT / "benchmarks")])}
-    names = sorted(name for name in files if name != "driver" and not name.startswith("_"))
+    names = sorted(SUBJECTS)
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     parser.add_argument("subjects", nargs="*", metavar="SUBJECT", help=", ".join(names))
     parser.add_argument("--quick", action="store_true", help="fewer sizes, shorter limits")
@@ -46,7 +47,7 @@ def main() -> None:
         print(f"## {name}\n", flush=True)
         try:
             if options.refit:
-                importlib.import_module(f"benchmarks.{name}").refit()
+                load(name).refit()
             text = run(name, options.quick, options.repeats)
         except Exception:
             traceback.print_exc()
@@ -59,9 +60,14 @@ def main() -> None:
         sys.exit(f"failed: {', '.join(failed)}")
 
 
+def load(name: str) -> ModuleType:
+    """Import a subject."""
+    return importlib.import_module(f"benchmarks.subjects.{SUBJECTS[name]}.{name}")
+
+
 def run(name: str, quick: bool, repeats: int) -> str:
     """Return the Markdown of a subject, under its docstring, with command and machine."""
-    module, begun = importlib.import_module(f"benchmarks.{name}"), time.monotonic()
+    module, begun = load(name), time.monotonic()
     if hasattr(module, "report"):
         text = module.report(quick=quick, repeats=repeats)
     else:

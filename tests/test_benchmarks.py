@@ -5,14 +5,15 @@ import re
 import numpy as np
 import pytest
 
-from benchmarks import carried_out, expert_replay
 from benchmarks.__main__ import QUOTED, RESULTS, main, record
-from benchmarks._balancers import Layout
-from benchmarks._comparisons import Comparison, Pair
-from benchmarks._replay_cases import Replay
-from benchmarks.anytime import Measured, summary
-from benchmarks.driver import ROOT, Case, Figure, Timing, compare, report
-from benchmarks.external_tools import tabulate
+from benchmarks.subjects.general import carried_out
+from benchmarks.subjects.general.anytime import Measured, summary
+from benchmarks.subjects.general.external_tools import tabulate
+from benchmarks.subjects.inference import expert_replay
+from benchmarks.support.balancers import Layout
+from benchmarks.support.comparisons import Comparison, Pair
+from benchmarks.support.driver import ROOT, Case, Figure, Timing, compare, report
+from benchmarks.support.replay_cases import Replay
 
 
 def rows_of(text):
@@ -66,7 +67,9 @@ def test_the_headline_is_the_median_on_the_largest_instance_even_if_it_is_a_loss
         timings = (Timing(Figure(v), (s,), s) for v, s in zip(values, seconds, strict=True))
         return lambda: next(timings)
 
-    monkeypatch.setattr("benchmarks.external_tools.measure", lambda run, repeats: run())
+    monkeypatch.setattr(
+        "benchmarks.subjects.general.external_tools.measure", lambda run, repeats: run()
+    )
     small = Pair("small", runs([1, 1, 1], [1, 1, 1]), runs([2, 2, 2], [2, 2, 2]))
     large = Pair("large", runs([12, None, 8], [9, 1, 4]), runs([10, 10, 10], [7, 2, 2]))
     text = tabulate([Comparison("Tool", "makespan", "Settings.", [small, large])])

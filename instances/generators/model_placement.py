@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Any
 
-from benchmarks.model_placement import fleet
+from benchmarks.subjects.inference.model_placement import fleet
 from planner.formats.yaml_writer import write_instance
 
 FOLDER = Path(__file__).parents[1] / "model_placement"

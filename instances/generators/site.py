@@ -7,7 +7,7 @@ import lzma
 import tempfile
 from pathlib import Path
 
-from benchmarks._fabrics import simulated, site
+from benchmarks.support.fabrics import simulated, site
 
 FOLDER = Path(__file__).parents[1] / "fabrics"
 HEADER = "# A made-up InfiniBand fabric of 32 GPU servers, and its forwarding tables.\n"

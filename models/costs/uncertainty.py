@@ -1,6 +1,6 @@
 """Prediction intervals for step times, which should hold 80 % of comparable runs.
 
-`benchmarks/_training_ranges.py` derives the constants and measures their coverage.
+`benchmarks/support/training_ranges.py` derives the constants and measures their coverage.
 """
 
 import math
@@ -18,7 +18,7 @@ SLOWEST_ON_SLOW_HARDWARE = 1.77
 """The same for older GPUs and slow links."""
 MEASURED_ERROR, SCALED_ERROR = 0.015, 0.075
 """The expected errors of a plan that has run, and of one scaled by trials of its model on its
-network; see `benchmarks/training_trials.py`."""
+network; see `benchmarks/subjects/training/training_trials.py`."""
 
 RANGE_ENDS = ("time_ratio_low", "time_ratio_high")
 RANGE_COVERAGE = "time_range_coverage"

@@ -48,8 +48,8 @@ with which nanotron's runs on AWS were fitted; TCPX's is an eighth of its latenc
 
 SLINGSHOT_RING_STEP = 134e-6
 """Seconds per step of a layer's ring on Slingshot, where RCCL scales poorly (arXiv 2504.18658).
-Fitted to ZeRO-3 on 384 GCDs of Frontier (arXiv 2501.04266) in `benchmarks/frontier.py`. Stored
-results depend on it."""
+Fitted to ZeRO-3 on 384 GCDs of Frontier (arXiv 2501.04266) in
+`benchmarks/subjects/sharding/frontier.py`. Stored results depend on it."""
 
 GPU_SPECIFICATION = (
     "`gpu: {name: A30, memory: 24 GiB, peak: 165 TFLOP/s, memory_bandwidth: 933 GB/s, "

@@ -7,7 +7,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks.batch_overlap import cpsat, drawn
+from benchmarks.subjects.inference.batch_overlap import cpsat, drawn
 from planner.models.batch_overlap import check_certificate, evaluate
 from planner.models.batch_overlap.plan import RhythmPlan
 from planner.models.batch_overlap.samples import draw, optimum

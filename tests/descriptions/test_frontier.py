@@ -9,9 +9,10 @@ from narrow_search import NARROW_OVERRIDES
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks import _mi250, frontier
-from benchmarks._training_fit import mi250_entry
-from benchmarks.frontier import share_of_peak
+from benchmarks.subjects.sharding import frontier
+from benchmarks.subjects.sharding.frontier import share_of_peak
+from benchmarks.support import mi250
+from benchmarks.support.training_fit import mi250_entry
 from planner.models.descriptions.hardware import look_up
 from planner.models.descriptions.shipped import shipped_table
 from planner.models.heterogeneous_training.costs.network import Part, Place
@@ -154,7 +155,7 @@ def test_the_shipped_constants_are_the_fit_to_lumi():
 
 @pytest.mark.exhaustive
 def test_the_held_out_runs_are_the_published_shares_and_are_predicted():
-    runs = [run for source, run in _mi250.runs() if source == _mi250.HELD_OUT]
+    runs = [run for source, run in mi250.runs() if source == mi250.HELD_OUT]
     shares = [share_of_peak(run, run.seconds) for run in runs]
     assert shares == pytest.approx([0.3838, 0.3614, 0.3196], abs=1e-4)
     assert [run.simulate().time for run in runs] == pytest.approx(

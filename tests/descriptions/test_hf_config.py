@@ -8,7 +8,7 @@ import pytest
 from pydantic_core import PydanticCustomError
 
 import planner as pl
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 from planner.models.descriptions.hf_config import is_hf_config, read_hf_config
 from planner.models.descriptions.transformer import Transformer
 

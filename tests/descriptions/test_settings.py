@@ -7,7 +7,7 @@ import pytest
 from tiny_models import TINY_MODELS
 
 import planner as pl
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.hf_config import read_hf_config
 from planner.models.descriptions.names import has_unknown_release

@@ -10,7 +10,7 @@ import yaml
 from repeats import repeated
 
 import planner as pl
-from benchmarks._hashing import deployed, mean_time, seeded
+from benchmarks.support.hashing import deployed, mean_time, seeded
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.plans.hashing import random_bits
 from planner.solvers.contract import Run

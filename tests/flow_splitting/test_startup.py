@@ -8,7 +8,7 @@ import yaml
 from click.testing import CliRunner
 
 import planner as pl
-from benchmarks import collective_accuracy
+from benchmarks.subjects.fabrics import collective_accuracy
 from planner.cli.main import main
 from planner.models.flow_splitting.input.workload import Startup
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from benchmarks.gossip_rates import greedy_star
+from benchmarks.subjects.synchronisation.gossip_rates import greedy_star
 from planner.models.gossip_rates.scenarios import link_losses
 from planner.solvers.gossip_rates.edge_choice.local_search import connectivity_of
 from planner.solvers.gossip_rates.edge_choice.tree_packing import packed_trees

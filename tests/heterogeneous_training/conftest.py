@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 import planner as pl
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 
 ROOT = Path(__file__).parents[2]
 

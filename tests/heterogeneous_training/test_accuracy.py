@@ -265,7 +265,7 @@ def test_ideal_constants_have_no_expected_error_and_a_warning(table):
 
 def test_megatron_reserves_what_its_logs_show():
     """With the share that is common to other frameworks, the mean error is 8.4 %."""
-    from benchmarks import training_accuracy
+    from benchmarks.subjects.training import training_accuracy
 
     logs = training_accuracy.memory_logs()
     fit = shipped(Gpu.model_validate(look_up("gpus", "H100")), "megatron")
@@ -291,7 +291,7 @@ def test_the_fit_to_many_runs_does_not_stop_early(public):
 def test_shipped_constants_against_public_runs(public):
     if not (public.parent / "training_runs").is_dir():
         pytest.skip("public data training_runs is not in PLANNER_DATA")
-    from benchmarks import training_accuracy
+    from benchmarks.subjects.training import training_accuracy
 
     runs = training_accuracy.public_runs()
     played = [run.measurement.simulate() for run in runs]

@@ -151,7 +151,7 @@ def test_common_constants_of_fine_tuning_are_defaults_and_so_in_no_digest(name):
 
 @pytest.mark.slow
 def test_errors_with_groups_left_out():
-    from benchmarks import fine_tuning_accuracy as benchmark
+    from benchmarks.subjects.training import fine_tuning_accuracy as benchmark
 
     if not benchmark.RUNS.is_file():
         pytest.skip("public data fine_tuning_runs is not in PLANNER_DATA")

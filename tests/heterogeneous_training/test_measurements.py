@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks import training_trials
+from benchmarks.subjects.training import training_trials
 from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.purchase import purchase
 from planner.api.training.summary.outline import outline

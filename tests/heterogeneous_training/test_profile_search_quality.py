@@ -11,7 +11,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks.heterogeneous_training import site
+from benchmarks.subjects.training.heterogeneous_training import site
 from planner.models.heterogeneous_training import check_certificate, evaluate
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training import graph, grid

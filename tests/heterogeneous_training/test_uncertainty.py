@@ -158,7 +158,7 @@ def test_the_range_in_errors_is_that_of_the_benchmark():
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["USER_RUNS", "MIXED_RUNS"])
 def test_the_range_holds_nine_in_ten_published_runs(name):
-    from benchmarks import _training_ranges as ranges
+    from benchmarks.support import training_ranges as ranges
 
     if not (file := getattr(ranges, name)).is_file():
         pytest.skip(f"`PLANNER_DATA` lacks `{file.parent.name}`")

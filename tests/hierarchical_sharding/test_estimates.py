@@ -6,7 +6,7 @@ import statistics
 import pytest
 
 import planner as pl
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 
 LLAMA = {
     "problem": "hierarchical_sharding",

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from benchmarks.model_placement import fleet
+from benchmarks.subjects.inference.model_placement import fleet
 from planner.models.model_placement import METRICS, check_certificate, evaluate
 from planner.models.model_placement.certificate import PricesCertificate, optimum, relaxation
 from planner.models.model_placement.plan import Placement

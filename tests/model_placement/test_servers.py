@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 import planner as pl
-from benchmarks.model_placement import fleet
+from benchmarks.subjects.inference.model_placement import fleet
 
 FOLDER = Path(__file__).parents[2] / "instances/model_placement"
 

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 import planner as pl
-from benchmarks._fabrics import simulated, simulator_library, site, three_tiers
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
+from benchmarks.support.fabrics import simulated, simulator_library, site, three_tiers
 from planner.models.topologies.fabrics.cabling import compile_cabling, table_paths
 
 NDR_RAILS = DATA / "clusters" / "ndr_rails.ibnetdiscover"

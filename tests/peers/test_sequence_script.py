@@ -11,9 +11,9 @@ import networkx as nx
 import pytest
 
 import planner as pl
-from benchmarks import _stock_sequence as stock
-from benchmarks.driver import ROOT
-from benchmarks.quantum_simulation import draw, in_stock, plain, simulate
+from benchmarks.subjects.quantum.quantum_simulation import draw, in_stock, plain, simulate
+from benchmarks.support import stock_sequence as stock
+from benchmarks.support.driver import ROOT
 
 with warnings.catch_warnings(action="ignore"):  # Its docstrings have invalid escapes.
     pytest.importorskip("sequence.entanglement_management.swapping.swapping_bds")

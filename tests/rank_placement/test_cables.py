@@ -15,7 +15,7 @@ from repeats import ALL, repeated
 from scipy.optimize import linprog
 
 import planner as pl
-from benchmarks.driver import DATA as PUBLIC_DATA
+from benchmarks.support.driver import DATA as PUBLIC_DATA
 from planner.cli.main import main
 from planner.models.base.errors import InputError
 from planner.models.rank_placement.certificate import counting_bound

@@ -10,7 +10,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks.driver import DATA as PUBLIC_DATA
+from benchmarks.support.driver import DATA as PUBLIC_DATA
 from planner.formats.registry import import_file
 from planner.formats.yaml_writer import write_instance
 from planner.models.rank_placement import group_bound

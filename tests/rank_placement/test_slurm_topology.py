@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 from planner.formats.rank_placement.slurm.switches import read_tree
 from planner.formats.recognition import recognise
 from planner.formats.registry import import_file

@@ -8,7 +8,7 @@ from project_brute_force import has_plan
 from repeats import repeated
 
 import planner as pl
-from benchmarks._projects import building_site
+from benchmarks.support.projects import building_site
 from planner.formats import export_file, import_file
 from planner.models.rcpsp import check_certificate, evaluate, explain, tree
 from planner.models.rcpsp.bounds import find_impossible

@@ -6,7 +6,7 @@ import numpy as np
 from repeats import repeated
 
 import planner as pl
-from benchmarks._projects import job_shop
+from benchmarks.support.projects import job_shop
 from planner.models.rcpsp import check_certificate, evaluate
 from planner.models.rcpsp.certificate import BoundsCertificate, CliqueProof
 from planner.models.rcpsp.cliques import clique_value, one_machine

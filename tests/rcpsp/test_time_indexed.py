@@ -8,8 +8,8 @@ import pytest
 from repeats import repeated
 
 import planner as pl
-from benchmarks._projects import building_site
-from benchmarks.rcpsp_modes import draw
+from benchmarks.subjects.scheduling.rcpsp_modes import draw
+from benchmarks.support.projects import building_site
 from planner.models.rcpsp import check_certificate, evaluate, tardiness
 from planner.models.rcpsp.certificate import BoundsCertificate, OverrunProof, TardinessProof
 from planner.models.rcpsp.enumeration import optimum

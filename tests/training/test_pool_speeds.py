@@ -6,7 +6,7 @@ from narrow_search import NARROW
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks._simulated_pools import NICS, case, drawn, losses_of
+from benchmarks.support.simulated_pools import NICS, case, drawn, losses_of
 from planner.api.training.diagnosis_text import training_instance
 from planner.cli.main import main
 from planner.models.heterogeneous_training.plan import PipelinePlan

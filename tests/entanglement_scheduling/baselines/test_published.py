@@ -8,7 +8,7 @@ import json
 
 import pytest
 
-from benchmarks.driver import DATA as PUBLIC_DATA
+from benchmarks.support.driver import DATA as PUBLIC_DATA
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 
 DATA = PUBLIC_DATA / "entanglement_scheduling/instances"

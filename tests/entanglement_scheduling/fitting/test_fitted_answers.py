@@ -10,7 +10,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks._stock_sequence import campus, imported
+from benchmarks.support.stock_sequence import campus, imported
 from planner.api.answer import answer_of
 from planner.solvers.entanglement_scheduling.answers import plan_of
 from planner.solvers.entanglement_scheduling.search.insertion import warm_start

@@ -4,7 +4,7 @@ from collections import Counter, deque
 import pytest
 from repeats import ALL, repeated
 
-from benchmarks.driver import DATA as PUBLIC_DATA
+from benchmarks.support.driver import DATA as PUBLIC_DATA
 from planner.models.entanglement_scheduling.protocols.chain import chain_of, on_path
 from planner.models.entanglement_scheduling.protocols.occupation import merge_segments, shape_of
 from planner.models.entanglement_scheduling.protocols.published.search import published_protocol

@@ -5,7 +5,7 @@ import json
 import pytest
 
 import planner as pl
-from benchmarks.driver import DATA as PUBLIC_DATA
+from benchmarks.support.driver import DATA as PUBLIC_DATA
 
 DATA = PUBLIC_DATA / "clusters"
 DUMPS = {

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 from planner.loading import load_instance
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.flow_splitting.instance import FlowSplitting

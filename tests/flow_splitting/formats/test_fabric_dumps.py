@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from repeats import ALL, repeated
 
 import planner as pl
-from benchmarks._fabrics import Fabric, site, three_tiers
+from benchmarks.support.fabrics import Fabric, site, three_tiers
 from planner.cli.main import main
 from planner.formats.fabrics import tables
 from planner.models.descriptions.hostlist import expand_hostlist, hostlist

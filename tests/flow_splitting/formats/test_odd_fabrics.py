@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 import planner as pl
-from benchmarks._fabrics import Fabric, site, three_tiers
+from benchmarks.support.fabrics import Fabric, site, three_tiers
 
 
 @pytest.fixture

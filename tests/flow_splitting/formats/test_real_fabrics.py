@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 from planner.formats.fabrics.tables import _PackedSource, _tables
 from planner.models.topologies.fabrics.cabling import compile_cabling, table_paths
 

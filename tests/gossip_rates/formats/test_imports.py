@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 import planner as pl
-from benchmarks.driver import DATA
+from benchmarks.support.driver import DATA
 from planner.formats import import_file, instance_text
 from planner.models.base.errors import InputError
 

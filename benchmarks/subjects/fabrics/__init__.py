@@ -1,0 +1,1 @@
+"""Routes, collectives and rank order on a fabric."""

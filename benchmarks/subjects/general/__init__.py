@@ -1,0 +1,1 @@
+"""Several problems, studies and the service."""

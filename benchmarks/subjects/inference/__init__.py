@@ -1,0 +1,1 @@
+"""Expert placement and other problems of inference."""

@@ -1,0 +1,210 @@
+"""Quantum plans and plain reservations, both carried out by SeQUeNCe 1.3.1.
+
+**Unchanged simulator.** Twelve topology files of seven routers are imported and planned as
+reservations, as is a campus with one far site. Every attempt is simulated, and memories expire.
+Plain reservations take SeQUeNCe's routes in the file's order, each with the fewest memories that
+deliver its rate in a pilot run; all of these count as served. A run has about 100 pairs per demand,
+so a rate is known to about 10 %. Plain reservations can therefore pass with slightly too few
+memories, whereas a plan promises only 95 % of its predicted rate. Seeds 1000 to 1011 were used to
+find errors in the importer; `FIRST_SEED` selects others.
+
+**Adapted simulator**, as in the export `sequence`. Each seed draws a meshed network of 5 to 8
+routers with 6 demands, gate noise and failing swaps, and 2 to 10 memories per router. Plans use the
+defaults, with `objective: demands`. No constant was fitted to seeds 1000 to 1019.
+
+There, plain reservations take the shortest routes in the file's order on even memories, each
+with the fewest memories that our model predicts to be enough, without its 5 % margin.
+
+A demand is served if its rate is at most three standard errors below the request, and its mean
+fidelity at most 0.01 below the minimum. Deviations are delivered less predicted values.
+"""
+
+import math
+import os
+import random
+import runpy
+import tempfile
+from collections import Counter
+from itertools import combinations
+from pathlib import Path
+from statistics import fmean
+from typing import Any, NamedTuple
+
+import planner as pl
+from benchmarks.support import stock_sequence as stock
+from benchmarks.support.driver import table
+from planner.models.entanglement_scheduling.reservations.physics import RATE_SHARE
+from planner.solvers.entanglement_scheduling.reservations.greedy import plain_plan
+
+MEMORIES = (2, 3, 4, 6, 10)
+TIME_SHARE = 0.25
+"""Share of the script's default time that is simulated."""
+
+
+class Outcome(NamedTuple):
+    """What one demand received."""
+
+    demand: dict[str, Any]
+    """Its row in the script's plan."""
+    seconds: float
+    fidelities: list[float]
+
+    @property
+    def rate(self) -> float:
+        return len(self.fidelities) / self.seconds
+
+    @property
+    def fidelity(self) -> float:
+        return fmean(self.fidelities or [0.25])
+
+    def standard_errors(self, key: str) -> float:
+        """Return how far the count of pairs lies above a Poisson mean at one of the row's rates."""
+        expected = self.demand[key] * self.seconds
+        return (len(self.fidelities) - expected) / math.sqrt(expected)
+
+    @property
+    def is_served(self) -> bool:
+        has_rate = self.standard_errors("requested_rate") >= -3
+        return has_rate and self.fidelity >= self.demand["min_fidelity"] - 0.01
+
+
+def simulate(result: pl.Result, share: float = 1.0, seed: int = 0) -> list[Outcome]:
+    """Export a result, and run its script for a share of the default time."""
+    if not result.metrics["admitted"]:
+        return []
+    with tempfile.TemporaryDirectory() as folder:
+        (path,) = pl.export(result, "sequence", Path(folder, "run.py"))
+        script = runpy.run_path(str(path))
+    plan = script["PLAN"]
+    simulation = script["Timetable" if "steps" in plan else "Reservations"](plan, seed)
+    seconds = simulation.run(share * plan["seconds"])
+    return [Outcome(row, seconds, simulation.pairs[row["demand"]]) for row in plan["demands"]]
+
+
+def plain(source: Any) -> pl.Result:
+    """Return plain reservations that are sized without a margin."""
+    instance = pl.load(source, overrides={"mode": "reservations"})
+    demands = range(len(instance.view.demands))
+    return pl.evaluate(instance, plain_plan(instance.view, demands, RATE_SHARE))
+
+
+def draw(seed: int) -> dict[str, Any]:
+    """Return a random tree with up to two further links; odd seeds allocate a budget."""
+    rng = random.Random(seed)
+    names = rng.sample("abcdefgh", rng.randint(5, 8))
+    pairs = list(combinations(names, 2))
+    ends = [(rng.choice(names[:place]), names[place]) for place in range(1, len(names))]
+    ends += rng.sample([pair for pair in pairs if pair not in ends], rng.randint(0, 2))
+    rate, memories = rng.choice([30, 100, 300]), MEMORIES[seed % len(MEMORIES)]
+    links = [
+        {
+            "a": a,
+            "b": b,
+            "length": f"{rng.randint(2, 40)} km",
+            "fidelity": rng.choice([0.95, 0.97, 0.99]),
+            "rate": f"{rate * rng.uniform(0.5, 1.5):.0f} Hz",
+        }
+        for a, b in ends
+    ]
+    load = rate * memories * rng.choice([0.02, 0.05, 0.1])
+    demands = [
+        {
+            "from": a,
+            "to": b,
+            "min_fidelity": rng.choice([0.7, 0.75, 0.8]),
+            "rate": f"{load * rng.uniform(0.5, 1.5):.2g} Hz",
+        }
+        for a, b in rng.sample(pairs, 6)
+    ]
+    budget = {"qubit_budget": memories * len(names)}
+    qubits = budget if seed % 2 else {"communication_qubits": memories}
+    return {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "name": f"seed{seed}",
+        "topology": {"links": links, "storage_qubits": 0, **qubits},
+        "hardware": {
+            "communication_time": f"{rng.choice([60, 150, 600]) / rate:g} s",
+            "swap_success": rng.choice([0.7, 0.85, 1]),
+            "swap_error": rng.choice([0, 0.01, 0.02]),
+        },
+        "objective": "demands",
+        "workload": {"demands": demands},
+    }
+
+
+def in_stock(
+    topology: stock.Json, demands: list[stock.Json], requests: list[stock.Request]
+) -> list[Outcome]:
+    """Return what the demands with reservations receive in the unchanged simulator."""
+    seconds = stock.PAIRS / fmean(demand["rate"] for demand in demands)
+    pairs = stock.run(topology, requests, seconds)
+    return [
+        Outcome(demands[j] | {"requested_rate": demands[j]["rate"]}, seconds, pairs[j])
+        for j in sorted({each.demand for each in requests})
+    ]
+
+
+def report(*, quick: bool, repeats: int) -> str:
+    """Return a table and a summary for each simulator; `repeats` is ignored."""
+    first = int(os.environ.get("FIRST_SEED", 1000))
+    # The exported scripts change SeQUeNCe's protocols, so they run last.
+    unchanged = _unchanged(range(first, first + (3 if quick else 12)))
+    adapted = _adapted(range(first, first + (5 if quick else 20)))
+    return f"### Unchanged simulator\n\n{unchanged}\n\n### Adapted simulator\n\n{adapted}"
+
+
+def _unchanged(seeds: range) -> str:
+    rows, outcomes, signs = [], [], Counter[int]()
+    networks = {str(seed): stock.draw(seed) for seed in seeds} | {"campus": stock.campus()}
+    for name, network in networks.items():
+        requests = stock.planned(*network)
+        ours, parts = in_stock(*network, requests), Counter(each.demand for each in requests)
+        whole = {
+            j for j, own in zip(sorted(parts), ours, strict=True) if own.is_served and parts[j] == 1
+        }
+        served = sum(each.is_served for each in ours)
+        baseline = len(stock.plain(*network, [each for each in requests if each.demand in whole]))
+        rows.append([name, *map(str, (len(ours), served, baseline))])
+        if name != "campus":
+            signs[(served > baseline) - (served < baseline)] += 1
+            outcomes += ours
+    columns = "seed", "admitted", "served", "served by plain"
+    return f"{table(columns, rows)}\n\nWithout the campus, {_summary(outcomes, signs)}"
+
+
+def _summary(outcomes: list[Outcome], signs: Counter[int]) -> str:
+    lowest = min(each.standard_errors("requested_rate") for each in outcomes)
+    return (
+        f"{sum(each.is_served for each in outcomes)} of {len(outcomes)} admitted demands were "
+        f"served; the lowest rate is {lowest:+.1f} standard errors from its request. Wins, ties "
+        f"and losses against plain reservations: {signs[1]}, {signs[0]} and {signs[-1]}."
+    )
+
+
+def _adapted(seeds: range) -> str:
+    rows, outcomes, totals, signs = [], [], [], Counter[int]()
+    for seed in seeds:
+        result = pl.solve(draw(seed))
+        ours, theirs = (simulate(each, TIME_SHARE, seed) for each in (result, plain(draw(seed))))
+        served, baseline = (sum(each.is_served for each in side) for side in (ours, theirs))
+        signs[(served > baseline) - (served < baseline)] += 1
+        outcomes += ours
+        totals.append(sum(each.rate for each in ours) / result.metrics["goodput"] - 1)
+        mode = "reservations" if result.plan.kind == "reservations" else "timetable"
+        counts = len(ours), served, baseline, sum(len(each.fidelities) for each in ours)
+        row = seed, MEMORIES[seed % len(MEMORIES)], mode, *counts, f"{totals[-1]:+.1%}"
+        rows.append([*map(str, row), f"{_lowest_deviation(ours):+.3f}"])
+    columns = (
+        *("seed", "memories per router", "mode", "admitted", "served", "served by plain"),
+        *("pairs", "deviation of total rate", "lowest deviation of fidelity"),
+    )
+    return (
+        f"{table(columns, rows)}\n\n{_summary(outcomes, signs)} Total rates deviate by "
+        f"{min(totals):+.1%} to {max(totals):+.1%}, and the lowest deviation of a mean fidelity "
+        f"is {_lowest_deviation(outcomes):+.3f}."
+    )
+
+
+def _lowest_deviation(outcomes: list[Outcome]) -> float:
+    return min(each.fidelity - each.demand["planned_fidelity"] for each in outcomes)

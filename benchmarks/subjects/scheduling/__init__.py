@@ -1,0 +1,1 @@
+"""Scheduling of projects, jobs and robots."""

@@ -1,0 +1,1 @@
+"""Sharding of model states, operators and checkpoints."""

@@ -1,0 +1,1 @@
+"""Gossip, gradient compression and wide-area training."""

@@ -1,0 +1,1 @@
+"""Layouts for training, and the accuracy of their predictions."""

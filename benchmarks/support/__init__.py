@@ -1,0 +1,1 @@
+"""The driver, and the instances, fits and adapters that subjects share."""
