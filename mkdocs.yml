@@ -23,6 +23,9 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
+# The index of the recorded results links these pages.
+not_in_nav: /benchmarks/results/*.md
+
 # Paths start at the root of the repository; see docs/site_hooks.py.
 nav:
   - Overview: README.md
@@ -97,9 +100,11 @@ nav:
           - rank_placement: docs/reference/problems/rank_placement.md
           - rcpsp: docs/reference/problems/rcpsp.md
           - wan_training: docs/reference/problems/wan_training.md
-      - Benchmark results: benchmarks/results.md
+  - Benchmarks:
+      - Summary: benchmarks/README.md
+      - benchmarks/results/README.md
+      - benchmarks/running.md
   - Development:
-      - benchmarks/README.md
       - docs/development/architecture.md
       - docs/development/adding_a_problem.md
       - CONTRIBUTING.md

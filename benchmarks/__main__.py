@@ -11,16 +11,21 @@ import traceback
 from pathlib import Path
 from types import ModuleType
 
-from benchmarks.support.driver import REPEATS, ROOT, report
+from benchmarks.support.driver import REPEATS, report
+from benchmarks.support.pages import SUBJECTS, describe, record
 from planner.solvers.warm import cores
 
-RESULTS = "benchmarks/results.md"
-QUOTED = ("carried_out", "expert_replay", "external_tools")
-"""The subjects that the README quotes. They come first in the results."""
+QUOTED = (
+    "carried_out",
+    "expert_replay",
+    "external_tools",
+    "frontier",
+    "quantum_simulation",
+    "training_accuracy",
+)
+"""The subjects that the README or the summary of the benchmarks quotes."""
 FITTED = ("training_accuracy", "fine_tuning_accuracy")
 """The subjects whose constants `--refit` writes."""
-SUBJECTS = {file.stem: file.parent.name for file in ROOT.glob("benchmarks/subjects/*/[!_]*.py")}
-"""The folder of each subject."""
 
 
 def main() -> None:
@@ -32,7 +37,7 @@ def main() -> None:
     parser.add_argument(
         "--repeats", type=int, default=REPEATS, metavar="N", help="timed runs; 0 for one cold run"
     )
-    parser.add_argument("--record", action="store_true", help=f"write {RESULTS}")
+    parser.add_argument("--record", action="store_true", help="write pages in benchmarks/results")
     parser.add_argument("--refit", action="store_true", help="fit a subject's constants again")
     options = parser.parse_args()
     if unknown := sorted(set(options.subjects) - set(names)):
@@ -55,14 +60,14 @@ def main() -> None:
             continue
         print(text, end="\n\n", flush=True)
         if options.record:
-            record(ROOT, name, text)
+            record(name, text)
     if failed:
         sys.exit(f"failed: {', '.join(failed)}")
 
 
 def load(name: str) -> ModuleType:
     """Import a subject."""
-    return importlib.import_module(f"benchmarks.subjects.{SUBJECTS[name]}.{name}")
+    return importlib.import_module(f"benchmarks.subjects.{SUBJECTS[name].parent.name}.{name}")
 
 
 def run(name: str, quick: bool, repeats: int) -> str:
@@ -82,18 +87,8 @@ def run(name: str, quick: bool, repeats: int) -> str:
     flags = " --quick" * quick + f" --repeats {repeats}" * (repeats != REPEATS)
     command = f"`{''.join(settings)}python -m benchmarks {name}{flags}`"
     footer = f"Run as {command}: {time.monotonic() - begun:.0f} s on {_machine()}."
-    return f"{module.__doc__}\n{text}\n\n{footer}"
-
-
-def record(root: Path, name: str, text: str) -> None:
-    """Replace one subject's section of the results."""
-    page = root / RESULTS
-    text = re.sub(" +", " ", text)
-    preamble, *parts = re.split(r"(?m)^## (\w+)\n\n", page.read_text("utf-8"))
-    sections = dict(zip(parts[::2], parts[1::2], strict=True)) | {name: text}
-    order = sorted(sections, key=lambda subject: (subject not in QUOTED, subject))
-    body = "".join(f"\n## {subject}\n\n{sections[subject].strip()}\n" for subject in order)
-    page.write_text(f"{preamble.rstrip()}\n{body}", "utf-8")
+    introduction, setup = describe(name)
+    return "\n\n".join([introduction, text.strip(), setup, footer])
 
 
 def _machine() -> str:

@@ -1,19 +1,24 @@
 """Benchmark tables call equal values ties, show losses and keep baselines apart from tools."""
 
 import re
+from collections import Counter
 
 import numpy as np
 import pytest
 
-from benchmarks.__main__ import QUOTED, RESULTS, main, record
-from benchmarks.subjects.general import carried_out
+from benchmarks.__main__ import QUOTED, main
+from benchmarks.subjects.general import anytime, carried_out
 from benchmarks.subjects.general.anytime import Measured, summary
 from benchmarks.subjects.general.external_tools import tabulate
 from benchmarks.subjects.inference import expert_replay
+from benchmarks.support import pages
 from benchmarks.support.balancers import Layout
 from benchmarks.support.comparisons import Comparison, Pair
 from benchmarks.support.driver import ROOT, Case, Figure, Timing, compare, report
+from benchmarks.support.pages import record, recorded
 from benchmarks.support.replay_cases import Replay
+
+NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 
 
 def rows_of(text):
@@ -129,16 +134,36 @@ def test_the_replay_gives_ratios_to_each_peer_with_losses():
     assert mean[4:6] == ["0.900, 0.15, 3", "1.350, 0.3, 6"]
 
 
-@pytest.mark.parametrize("subject", QUOTED)
-def test_recording_keeps_other_sections(subject, tmp_path):
-    (tmp_path / "benchmarks").mkdir()
-    (tmp_path / RESULTS).write_text("# Results\n\n## a\n\nkept\n\n### part\n\n## b\n\nold\n")
-    record(tmp_path, subject, "how\n\n| first |\n\n| second |")
-    record(tmp_path, "b", "| new |")
-    assert (tmp_path / RESULTS).read_text() == (
-        f"# Results\n\n## {subject}\n\nhow\n\n| first |\n\n| second |\n\n"
-        "## a\n\nkept\n\n### part\n\n## b\n\n| new |\n"
+@pytest.fixture
+def results(tmp_path, monkeypatch):
+    """An empty folder that takes the place of the recorded pages."""
+    monkeypatch.setattr(pages, "RESULTS", tmp_path)
+    return tmp_path
+
+
+def test_recording_writes_one_page_and_the_index(results, monkeypatch):
+    record("rcpsp", "kept")
+    monkeypatch.setattr(anytime, "report", lambda quick, repeats: "### part\n\n| new   |")
+    monkeypatch.setattr("sys.argv", ["benchmarks", "anytime", "--record"])
+    main()
+    introduction, setup = pages.describe("anytime")
+    assert setup.startswith("## Running it\n\nEach case")
+    assert recorded("anytime").startswith(
+        f"# anytime\n\n{introduction}\n\n## part\n\n| new |\n\n{setup}\n\nRun as `"
     )
+    assert recorded("rcpsp") == "# rcpsp\n\nkept\n"
+    index = (results / "README.md").read_text("utf-8")
+    assert re.findall(r"\| \[(\w+)\]", index) == ["anytime", "rcpsp"]
+
+
+def test_every_subject_has_a_page_that_says_how_to_run_it():
+    assert len(list(ROOT.glob("benchmarks/subjects/*/[!_]*.py"))) == len(pages.SUBJECTS)
+    names = {page.stem for page in pages.RESULTS.glob("*.md")}
+    assert names == {*pages.SUBJECTS, "model_checks", "README"}
+    assert recorded("README") == pages.index()
+    for name in pages.SUBJECTS:
+        setup = re.sub(" +", " ", pages.describe(name)[1])
+        assert f"{setup}\n\nRun as `" in recorded(name), name
 
 
 @pytest.mark.parametrize("subject", QUOTED)
@@ -149,13 +174,11 @@ def test_a_quick_run_cannot_be_recorded_in_the_readme(subject, monkeypatch, caps
     assert "without --quick" in capsys.readouterr().err
 
 
-def test_problems_of_the_anytime_benchmark_are_recorded_one_at_a_time(tmp_path):
-    (tmp_path / "benchmarks").mkdir()
-    (page := tmp_path / RESULTS).write_text("# Results\n")
+def test_problems_of_the_anytime_benchmark_are_recorded_one_at_a_time(results):
     hit, miss = Measured("a", 0.1, 0.0, 1.0, []), Measured("b", 0.1, 0.02, 1.0, ["- rcpsp, x: 2 %"])
     for measured in ({"rcpsp": [hit, miss]}, {"wan_training": [hit, hit]}, {"wan_training": [hit]}):
-        record(tmp_path, "anytime", summary(measured, 10, page.read_text()))
-    text = page.read_text()
+        record("anytime", summary(measured, 10, recorded("anytime")))
+    text = recorded("anytime")
     assert [row[:4] for row in rows_of(text)] == [
         ["rcpsp", "10", "2", "1"],
         ["wan_training", "10", "1", "1"],
@@ -164,17 +187,39 @@ def test_problems_of_the_anytime_benchmark_are_recorded_one_at_a_time(tmp_path):
     assert "- rcpsp, x: 2 %" in text
 
 
-def recorded(subject):
-    return (ROOT / RESULTS).read_text("utf-8").split(f"\n## {subject}\n")[1].split("\n## ")[0]
-
-
 def test_the_readme_quotes_recorded_figures():
     evidence = (ROOT / "README.md").read_text("utf-8").split("## Evidence")[1].split("\n## ")[0]
-    rows, number = rows_of(evidence), re.compile(r"\d+(?:[.,]\d+)*")
+    rows = rows_of(evidence)
     assert len(rows) == 6
     for link, text in rows:
-        section = recorded(re.search(r"results.md#(\w+)", link)[1])
-        assert set(number.findall(text)) <= set(number.findall(section)), text
+        subject = re.search(r"results/(\w+)\.md", link)[1]
+        assert subject in QUOTED
+        assert set(NUMBER.findall(text)) <= set(NUMBER.findall(recorded(subject))), text
+
+
+def section_at(subject, anchor):
+    """Return the section of a page that a link opens; without an anchor, it is the first one."""
+    first, *others = recorded(subject).split("\n## ")
+    titles = (re.sub(r"[^\w -]", "", text.partition("\n")[0]) for text in others)
+    anchors = (title.lower().replace(" ", "-") for title in titles)
+    return dict(zip(anchors, others, strict=True))[anchor] if anchor else first
+
+
+def test_each_comparison_of_the_summary_is_one_recorded_case():
+    """A case is a line of the linked section, with the rows below it whose first cell is empty."""
+    summary = (ROOT / "benchmarks/README.md").read_text("utf-8")
+    _, *problems, _running = summary.split("\n## ")
+    assert len(problems) == 6
+    for problem in problems:
+        assert rows_of(problem)
+        for link, text, _outcome in rows_of(problem):
+            subject, anchor = re.search(r"\(results/(\w+)\.md#?(.*)\)", link).groups()
+            assert subject in QUOTED
+            cases = re.split(r"\n(?!\| \|)", section_at(subject, anchor))
+            quoted = Counter(NUMBER.findall(text))
+            assert any(quoted <= Counter(NUMBER.findall(case)) for case in cases), text
+        prose = re.sub(r"(?m)^\|.*", "", problem)
+        assert not NUMBER.search(prose), "a figure outside the table would not be checked"
 
 
 def test_carried_out_shows_the_worst_case_and_what_was_not_run():
@@ -212,7 +257,7 @@ def test_carried_out_runs_one_problem_and_keeps_the_recorded_others(monkeypatch)
         ["2.00", "2.50", "5.00 with ECMP, 3.00 with 8 queue pairs"],
         ["2.00", "2.50", ""],
     ]
-    shown = rows_of(recorded("carried_out").split("###")[0])
+    shown = rows_of(section_at("carried_out", ""))
     first = [row[0] for row in shown].index("`flow_splitting`")
     assert rows[:first] == shown[:first]
 

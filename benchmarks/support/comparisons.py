@@ -206,7 +206,7 @@ def project_scheduling(limit: float) -> Comparison:
     settings = (
         "The first instance of each single-mode set of PSPLIB. Both tools use CP-SAT of OR-Tools "
         f"{version('ortools')} and all cores. A search that ends at the limit varies from run to "
-        "run; [rcpsp](#rcpsp) has more projects and longer limits."
+        "run; [rcpsp](rcpsp.md) has more projects and longer limits."
     )
     return Comparison(f"PyJobShop {version('pyjobshop')}", "makespan", settings, pairs)
 

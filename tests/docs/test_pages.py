@@ -11,7 +11,7 @@ from suite import folder_of
 
 import planner as pl
 
-LINKED = sorted({*PAGES, *ROOT.glob("*.md"), *ROOT.glob("benchmarks/*.md")})
+LINKED = sorted({*PAGES, *ROOT.glob("*.md"), *ROOT.glob("benchmarks/**/*.md")})
 QUICK = [
     "balancing_experts.md",
     "gossip_in_pytorch.md",

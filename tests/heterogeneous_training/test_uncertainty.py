@@ -150,7 +150,7 @@ def test_a_rate_has_the_inverse_range():
 
 
 def test_the_range_in_errors_is_that_of_the_benchmark():
-    results = Path(__file__).parents[2] / "benchmarks" / "results.md"
+    results = Path(__file__).parents[2] / "benchmarks/results/training_accuracy.md"
     ends = f"{-uncertainty.ERRORS_BELOW:.2f} to {uncertainty.ERRORS_ABOVE:.2f} errors"
     assert ends in results.read_text("utf-8")
 

@@ -5,6 +5,15 @@ rate. "Transfer" is `completion_time`, and "with start-up" is `alpha_beta_time`.
 out", `network_step` and `tree_efficiency` minimise the mean absolute log error of the other
 sources on a grid; the form of the model was chosen with all of them in view. A cell gives the
 median ratio, and the share of times within 30 %. `simai` is a simulator's tables, not logs.
+
+## Running it
+
+The times are read from `collectives/times.csv` in `PLANNER_DATA`, with the columns `source`, `gpu`,
+`nodes`, `gpus_per_node`, `nodes_per_domain`, `nics`, `nic_gbps`, `operation`, `bytes` and
+`time_us`. Their sources are docs.nebius.com and, on GitHub, coreweave/nccl-tests,
+NVIDIA/nccl-tests#322, NVIDIA/nccl#1218, ROCm/rccl#1490, drmysore/nebius-h100-16gpu-benchmark
+(`acceptance`), aws-samples/awsome-distributed-training, boeschf/nccl-benchmark-on-alps-2025 and
+aliyun/SimAI.
 """
 
 import csv

@@ -3,6 +3,12 @@
 A case misses if its first plan takes over 2 s after loading (at usual sizes), if `auto` is over
 0.5 % behind the best named method, or if a solve passes its limit by over 10 %
 and 1 s. Named methods are not run where a bound for all plans shows that none can be 0.5 % better.
+
+## Running it
+
+Each case is printed as it ends. `PROBLEMS=rcpsp,gossip_rates` selects problems, and `--record`
+keeps the recorded lines of the others, so that a run can be made in parts. `LIMIT` replaces the
+time limit of 10 s.
 """
 
 import math
@@ -18,7 +24,8 @@ from typing import NamedTuple
 
 import planner as pl
 from benchmarks.support.anytime_cases import GENERATORS, Drawn
-from benchmarks.support.driver import ROOT, Figure, table
+from benchmarks.support.driver import Figure, table
+from benchmarks.support.pages import recorded
 from planner.api.anytime import followers
 from planner.api.request import choose_method
 from planner.catalog import get
@@ -66,13 +73,11 @@ def report(*, quick: bool, repeats: int) -> str:
     if unknown := sorted(set(chosen) - set(GENERATORS)):
         raise ValueError(f"no problem {', '.join(unknown)}; there are {', '.join(GENERATORS)}")
     measured = {problem: list(_cases(problem, limit, quick=quick)) for problem in chosen}
-    page = (ROOT / "benchmarks/results.md").read_text("utf-8")
-    return summary(measured, limit, page)
+    return summary(measured, limit, recorded("anytime"))
 
 
 def summary(measured: Mapping[str, list[Measured]], limit: float, page: str) -> str:
     """Return the table and the misses; those of other problems come from the recorded `page`."""
-    recorded = page.partition("\n## anytime\n")[2].partition("\n## ")[0]
     rows: list[list[str]] = []
     misses: list[str] = []
     for problem in GENERATORS:
@@ -80,9 +85,9 @@ def summary(measured: Mapping[str, list[Measured]], limit: float, page: str) -> 
             rows.append(_row(problem, limit, cases))
             misses += [miss for case in cases for miss in case.misses]
         else:
-            lines = re.findall(rf"(?m)^\| ({problem} .*)\|$", recorded)
+            lines = re.findall(rf"(?m)^\| ({problem} .*)\|$", page)
             rows += [[cell.strip() for cell in line.split("|")] for line in lines]
-            misses += re.findall(rf"(?m)^- {problem}, .*$", recorded)
+            misses += re.findall(rf"(?m)^- {problem}, .*$", page)
     count, close = (sum(int(row[COLUMNS.index(name)]) for row in rows) for name in COLUMNS[2:4])
     total = f"`auto` is within 0.5 % in {close} of {count} cases ({close / count:.1%})."
     named = "Misses:\n\n" + "\n".join(misses) if misses else "There is no miss."

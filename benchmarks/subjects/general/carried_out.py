@@ -31,6 +31,26 @@ weights for `algorithm: dsgd`, starting from unit vectors. No model was trained.
 For `entanglement_scheduling`, SeQUeNCe runs the exported script, with competing demands and
 decoherence. `quantum_simulation` defines plain reservations, and when a demand is served. Metro's
 repeaters have one communication qubit, which is too few for any reservation.
+
+## Running it
+
+```sh
+.venv/bin/python -m benchmarks carried_out --record
+```
+
+This runs suites of [`tests/peers/run`](../../CONTRIBUTING.md#tests-against-other-programs). The
+first run installs about 10 GB of packages and downloads a model of 270 MB. If a test fails or is
+skipped, nothing is written. The page of [`expert_replay`](expert_replay.md#running-it) describes
+the recordings of DeepSeek's routing.
+
+- `--quick` runs only the suites of CI.
+- `PROBLEMS=flow_splitting` runs only that problem's suites and keeps the recorded figures of the
+  others. The suites of `flow_splitting` need root, `iproute2`, `frr` and an idle machine.
+- `FIGURES=DIR` runs nothing, and reads what `tests/peers/run SUITE --figures DIR/SUITE.json` saved.
+
+To add a row, give the measured values to the fixture `record_figures` in a peer test. Then write a
+function in `benchmarks/subjects/general/carried_out.py` that turns them into a `Row`, and list it
+with its suite in `CHECKS`.
 """
 
 import contextlib
@@ -46,6 +66,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from benchmarks.support import pages
 from benchmarks.support.driver import ROOT, table
 
 PEERS = ROOT / "tests" / "peers"
@@ -231,10 +252,9 @@ def report(*, quick: bool, repeats: int) -> str:
 
 def recorded() -> dict[str, Figures]:
     """Return each suite's figures as the results page shows them."""
-    page = (ROOT / "benchmarks" / "results.md").read_text("utf-8")
-    section = page.partition("\n## carried_out\n")[2].partition("\n## ")[0]
+    page = pages.recorded("carried_out")
     figures = {}
-    for suite, text in re.findall(r"### (\w+)\n\n((?:\|.*\n)+)", section):
+    for suite, text in re.findall(r"## (\w+)\n\n((?:\|.*\n)+)", page):
         keys, _, *rows = ([x.strip() for x in row.split("|")[1:-1]] for row in text.splitlines())
         figures[suite] = [
             {key.replace(" ", "_"): _value(x) for key, x in zip(keys, row, strict=True) if x}

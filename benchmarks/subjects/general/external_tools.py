@@ -4,6 +4,24 @@ Both sides run in turn from input already in memory, on the same cores, and topo
 default method. Every value and time is the median of three runs, which leaves out the imports of
 the first. Our solves include validation and verification. The first table
 has the largest instance of each comparison, whatever its outcome.
+
+## Running it
+
+```sh
+git clone https://github.com/calculon-ai/calculon ../calculon && git -C ../calculon checkout caa4b11
+export PLANNER_DATA=FOLDER PYTHONPATH=../calculon OPENBLAS_NUM_THREADS=1
+.venv/bin/python -m benchmarks external_tools --record
+```
+
+This takes a few minutes. If a tool or file is missing, it fails and writes nothing. The SNDlib
+networks ship with topoplan; the other public data goes into `FOLDER`:
+
+- `entanglement_scheduling/rcpsp/` holds `j301_1.sm`, `j601_1.sm`, `j901_1.sm` and `j1201_1.sm` of
+  PSPLIB.
+- `heterogeneous_training/amp/` holds data from github.com/DachengLi1/AMP. The trials are
+  `homogeneous_calibration.csv` and `het_cluster_calibration.csv`, with the columns `split`, `mbs`,
+  `tp`, `dp`, `amp_predicted_s` and `measured_s`. The seconds per layer, by node type and tensor
+  degree, are `gpt2_24layer_forward_profile.json`: `{"forward_s": {"P3_1": [...], ...}}`.
 """
 
 import math

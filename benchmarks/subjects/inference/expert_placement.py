@@ -8,6 +8,15 @@ OLMoE's published transitions between layers 0, 7 and 15, if `PLANNER_DATA` has 
 vLLM's EPLB is the default policy of the installed `vllm`. `eplb` is our reimplementation; like the
 original it may put two replicas on one GPU, which these instances forbid. The repair step after
 METIS is ours.
+
+## Running it
+
+vLLM's EPLB is included if the subject runs in the environment of
+[`expert_replay`](expert_replay.md#running-it), and METIS if `pymetis` is installed there.
+
+The file `expert_placement/real_routing_counts.npz` in `PLANNER_DATA` is optional. It holds
+`olmoe_{c4,github}_top1_{L0_L7,L7_L15}` (64 x 64 transitions), the token counts in
+`scripts/routing_output` of github.com/allenai/OLMoE.
 """
 
 import contextlib

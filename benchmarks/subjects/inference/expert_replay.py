@@ -24,6 +24,25 @@ of the same recordings; two rules were also checked on all layers of shifting tr
   Its windows have 16 batches of 4 requests from a drifting mixture of code, licences and Chinese,
   and no request that is planned on is scored. A policy sees the batches, as in SGLang and
   vLLM-Ascend, or their total, as in vLLM.
+
+## Running it
+
+```sh
+tests/peers/run server_flags # builds .peers/vllm, with vLLM, SGLang and vLLM-Ascend
+export PLANNER_DATA=FOLDER OPENBLAS_NUM_THREADS=1
+.peers/vllm/bin/python -m benchmarks expert_replay --record
+```
+
+This needs no GPU and takes about five minutes, half of them in STAIR. It reads two files in
+`FOLDER`:
+
+- `expert_windows/deepseek_windows.npz` holds eight arrays (29 layers x 256 experts), five of
+  prefill and then three of decode. They are the MoE layers 1, 3, ..., 57 of the recordings in
+  `attachment_ep_statistics.zip` (sgl-project/sglang#6353), with each row scaled to 1,000,000
+  tokens. The recordings state no licence.
+- `expert_windows/granite_requests.npz` holds `code`, `legal` and `chinese` (21 requests x 12 layers
+  x 32 experts). They are the top-8 counts of every second router of
+  ibm-granite/granite-3.1-1b-a400m-instruct on prompts of 96 tokens.
 """
 
 import logging

@@ -7,6 +7,16 @@ loads. No GPU was run here.
 Hops are the changes of GPU of a token's first expert over 32 layers. Each of four MT-Bench topics
 is scored under a plan made from the other three. ExFlow's published maps were made for other text,
 so the lead over them is not due to the solver alone.
+
+## Running it
+
+The data is read from the folder `moe_serving` in `PLANNER_DATA`:
+
+- `expert_kernels.csv` holds the kernel times of alibaba/InferSim f2293da, deepseek-ai/DeepGEMM
+  68fc742 and ai-dynamo/aiconfigurator 095f58a, and `all_to_all.csv` holds the latter's times of
+  DeepEP. Their columns are those that `benchmarks/subjects/inference/moe_serving.py` reads.
+- `mixtral_trace.npz` holds expert ids (tokens x 32 x 2) by topic, from angerybob/HD-MoE 66b84d7,
+  and each expert's GPU as `exflow_{4,8}_gpus`, from YJHMITWEB/ExFlow 2696131.
 """
 
 import tempfile

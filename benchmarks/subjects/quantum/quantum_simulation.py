@@ -17,6 +17,13 @@ with the fewest memories that our model predicts to be enough, without its 5 % m
 
 A demand is served if its rate is at most three standard errors below the request, and its mean
 fidelity at most 0.01 below the minimum. Deviations are delivered less predicted values.
+
+## Running it
+
+```sh
+tests/peers/run sequence_script # builds .peers/sequence_1
+.peers/sequence_1/bin/python -m benchmarks quantum_simulation --record
+```
 """
 
 import math

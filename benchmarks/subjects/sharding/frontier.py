@@ -21,6 +21,10 @@ The other ratios come from the same experiment, so they are a weak test. The las
 NICs' latency of 4 us instead: it is the prediction without any fit to this paper, and it misses.
 The fitted step may in part be DeepSpeed's cost of gathering tensor by tensor; other frameworks get
 it too, which errs towards small groups. The ratios to ZeRO-3 are from a summary (sciencestack.ai).
+
+## Running it
+
+No external data is needed: the published runs are in `benchmarks/data/mi250x_runs.csv`.
 """
 
 import planner as pl

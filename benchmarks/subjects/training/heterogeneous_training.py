@@ -4,6 +4,11 @@ On AMP's trials (arXiv 2210.07297) the value is the mean error in % against the 
 AMP is not run: its published predictions are read, so it has no time. Calculon runs from a checkout
 on `PYTHONPATH`. The baselines, including our reimplementation `holmes`, are scored by topoplan's
 own cost model.
+
+## Running it
+
+The page of [`external_tools`](external_tools.md#running-it) says where to get Calculon and AMP's
+trials.
 """
 
 import csv
