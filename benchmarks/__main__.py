@@ -12,7 +12,7 @@ import traceback
 from pathlib import Path
 
 from benchmarks.driver import REPEATS, ROOT, report
-from planner.solvers.warm import cores
+from planner.solvers.resources import cores
 
 RESULTS = "benchmarks/results.md"
 QUOTED = ("carried_out", "expert_replay", "external_tools")

@@ -25,7 +25,7 @@ import planner as pl
 from benchmarks._projects import draw
 from benchmarks.driver import table
 from planner.formats import import_file
-from planner.solvers.warm import cores
+from planner.solvers.resources import cores
 
 LIMITS = (5, 20)
 WORKERS = int(os.environ.get("WORKERS", cores()))

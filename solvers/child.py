@@ -8,6 +8,7 @@ import queue
 import select
 import shutil
 import signal
+import site
 import subprocess
 import sys
 import tempfile
@@ -75,10 +76,11 @@ class Child:
         """Send a packed request that began `elapsed` seconds ago; this never waits."""
         self._is_free, self._last, self.tail = False, None, LogTail("worker")
         self._is_logged.clear()
-        try:
-            here = str(Path.cwd())
-        except FileNotFoundError:
-            here = self._folder
+        here = self._folder
+        with contextlib.suppress(OSError):
+            # The current folder may be deleted, or closed to this user, as after `sudo -u`.
+            if os.access(Path.cwd(), os.X_OK):
+                here = str(Path.cwd())
         folders = tuple(folder or here for folder in sys.path)
         setting = Setting(folders, here, self._environment(), time.monotonic() - elapsed)
         self._outbox.put(pack(setting))
@@ -153,8 +155,9 @@ class Child:
         """
         if self._process.returncode is not None:
             return self._process.returncode
-        # The group exists until its leader is waited for below.
-        with contextlib.suppress(ProcessLookupError):
+        # The group exists until its leader is waited for below. macOS refuses the signal if all
+        # its members have exited.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self._process.pid, signal.SIGKILL)
         code = self._process.wait()
         os.close(self._lifeline)
@@ -193,9 +196,13 @@ class Child:
     def _environment(self) -> dict[str, str]:
         # The folder with the package; not resolved, as `solvers` may be a link inside it.
         root = str(Path(__file__).parents[2])
-        known = os.environ.get("PYTHONPATH")
-        path = root if not known else root + os.pathsep + known
-        threads = dict.fromkeys(_THREADS, str(self._threads)) if self._threads else {}
+        # On PYTHONPATH, site-packages would let old backports shadow the standard library.
+        is_installed = root in (*site.getsitepackages(), site.getusersitepackages())
+        folders = [None if is_installed else root, os.environ.get("PYTHONPATH")]
+        path = os.pathsep.join(filter(None, folders))
+        threads = resources.blas_environment()
+        if self._threads:
+            threads = dict.fromkeys(_THREADS, str(self._threads))
         return {**os.environ, **threads, "PYTHONPATH": path, "TMPDIR": self._folder}
 
     def _hear(self) -> None:

@@ -1,17 +1,71 @@
-"""Memory limit and CPU priority of worker processes, through Linux's `/proc`.
+"""The usable cores, and the memory limit and CPU priority of workers, through Linux's `/proc`.
 
 The limit is on resident memory, and the parent enforces it. `RLIMIT_DATA` would count the unused
 stacks and buffers of each thread, and native code crashes or hangs when an allocation fails.
+The command reads this module before numpy loads, so it imports only the standard library.
 """
 
+import math
 import mmap
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 memory_limit: float | None = None
 """Bytes for each worker of this process; `planner serve` sets it."""
+
+TASKS_PER_CORE = 16
+"""Processes and threads to allow for each core in use. A worker takes up to half as many; the rest
+is left for the user's other programs, which count against the same limit."""
+MOST_BLAS_THREADS = 4
+"""Default size of a BLAS thread pool. Searches use one thread, or as many as `workers` asks for."""
+
+
+def cores() -> int:
+    """Return the cores that this process can use, by its affinity, CPU quota and process limit."""
+    limits = [len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1]
+    quotas = [
+        *_cgroup_limits("", "cpu.max"),
+        *_cgroup_limits("cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us"),
+    ]
+    limits += [math.ceil(quota / period) for quota, period in quotas]
+    # Both systemd's TasksMax and `ulimit -u` count threads as processes.
+    tasks = [*_cgroup_limits("", "pids.max"), *_cgroup_limits("pids", "pids.max")]
+    if os.name == "posix":
+        tasks.append([os.sysconf("SC_CHILD_MAX")])
+    limits += [most // TASKS_PER_CORE for (most,) in tasks if most > 0]
+    return max(1, min(limits))
+
+
+def blas_environment() -> dict[str, str]:
+    """Return the variable that limits the BLAS threads of a process that has yet to load numpy.
+
+    Without it, numpy and scipy each start a thread per core, and crash at a process limit. OpenBLAS
+    and MKL prefer their own variables to this one, so any setting by the user wins.
+    """
+    threads = os.environ.get("OMP_NUM_THREADS") or min(MOST_BLAS_THREADS, cores())
+    return {"OMP_NUM_THREADS": str(threads)}
+
+
+def _cgroup_limits(controller: str, *files: str) -> Iterator[list[int]]:
+    """Yield the numbers in `files` for this process's control group and each group above it.
+
+    `controller` is empty for cgroup v2. Groups without a limit, written `max` or -1, are skipped.
+    """
+    own = Path()
+    with suppress(OSError):
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            _, controllers, group = line.split(":", 2)
+            if controller in controllers.split(","):
+                own = Path(group.lstrip("/"))
+    for folder in (own, *own.parents):
+        with suppress(OSError, ValueError):
+            texts = [Path("/sys/fs/cgroup", controller, folder, x).read_text() for x in files]
+            numbers = [int(word) for text in texts for word in text.split()]
+            if min(numbers) > 0:
+                yield numbers
 
 
 def limit_message() -> str:

@@ -5,13 +5,11 @@ at most, and ends with the process that started it.
 """
 
 import atexit
-import math
 import os
 import sys
 import threading
 from collections.abc import Hashable, Iterator
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from contextlib import contextmanager
 
 from planner.solvers.child import Child
 
@@ -45,18 +43,6 @@ def worker(threads: int | None = None, *, fresh: bool = False) -> Iterator[Child
             timer.start()
         else:
             child.end()
-
-
-def cores() -> int:
-    """Return the processors that this process may use, by its affinity and its control group."""
-    count = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
-    for files in (["cpu.max"], ["cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us"]):
-        with suppress(OSError, ValueError):
-            text = " ".join(Path("/sys/fs/cgroup", name).read_text() for name in files)
-            quota, period = map(int, text.split())
-            if quota > 0:
-                return min(count, math.ceil(quota / period))
-    return count
 
 
 @atexit.register

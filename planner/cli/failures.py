@@ -20,6 +20,11 @@ INPUT_ERRORS = {
         "`planner problems > /dev/full`",
         "Free disk space, or redirect the output.",
     ),
+    "process-limit": (
+        "The system refused another process or thread (exit code 1).",
+        "`-j 64` under `ulimit -u 64`",
+        "Use fewer workers, or end other programs.",
+    ),
 }
 
 ENDS = {
@@ -105,6 +110,12 @@ def describe(error: BaseException) -> tuple[Exit, list[dict[str, Any]]]:
         _silence_stdout()
         message = f"the output cannot be written: {error.strerror}."
         return Exit.INTERNAL, [_entry("output", message)]
+    is_refused_fork = type(error) is BlockingIOError and not hasattr(error, "characters_written")
+    # Python has no exception type for a thread that the system refuses.
+    if is_refused_fork or str(error) == "can't start new thread":
+        message = "the limit on processes and threads (`ulimit -u`) is reached."
+        fix = INPUT_ERRORS["process-limit"][-1]
+        return Exit.INTERNAL, [_entry("process-limit", f"{message} {fix}")]
     summary = f"{type(error).__name__}: {' '.join(str(error).split()) or 'no message'}"
     advice = "This is a bug in planner; run again with --debug for the traceback"
     return Exit.INTERNAL, [_entry("internal", f"{summary}. {advice}.")]

@@ -18,29 +18,40 @@ from planner.cli import failures
 from planner.cli.interrupts import termination
 from planner.cli.options import CONTEXT, say_more
 
-VERBS = {
-    "train": ("train", "Find the best way to train a model on your GPUs."),
-    "trials": ("trials", "Write short trial launches of the best three training layouts."),
-    "measured": ("measured", "Plan a training job again, from its logs or step times."),
-    "new": ("new", "Write a commented instance file to start from."),
-    "examples": ("examples", "List the example instances and studies, or copy one."),
-    "check": ("check", "Validate an instance file and summarise it."),
-    "solve": ("solve", "Find a plan, with a bound on its optimality gap."),
-    "explain": ("explain", "Show a plan's bottlenecks and assumptions, or why no plan exists."),
-    "compare": ("compare", "Run several methods on one instance, side by side."),
-    "evaluate": ("evaluate", "Compute the objective and metrics of a given plan."),
-    "verify": ("verify", "Verify a result file and its bound without a solver."),
-    "recertify": ("recertify", "Check an earlier plan and bound against a changed instance."),
-    "study": ("study", "Run a what-if study: solve and compare many variants."),
-    "plot": ("plot", "Plot a result or a study as SVG, PNG or PDF."),
-    "report": ("report", "Write an HTML report of a result or a study."),
-    "serve": ("serve", "Start the web interface and the HTTP API."),
-    "import": ("import_", "Convert a file of another tool into an instance."),
-    "export": ("export", "Write a result in the format of another program."),
-    "problems": ("problems", "List the problems that can be planned."),
-    "methods": ("methods", "List a problem's methods, their guarantees and options."),
-    "schema": ("schema", "Print a JSON Schema, or list the schemas."),
+SECTIONS = {
+    "Plan": {
+        "new": ("new", "Write a commented instance file to start from."),
+        "examples": ("examples", "List the example instances and studies, or copy one."),
+        "import": ("import_", "Convert a file of another tool into an instance."),
+        "check": ("check", "Validate an instance file and summarise it."),
+        "solve": ("solve", "Find a plan, with a bound on its optimality gap."),
+        "study": ("study", "Run a what-if study: solve and compare many variants."),
+        "serve": ("serve", "Start the web interface and the HTTP API."),
+    },
+    "Plan LLM training": {
+        "train": ("train", "Find the best way to train a model on your GPUs."),
+        "trials": ("trials", "Write short trial launches of the best three training layouts."),
+        "measured": ("measured", "Plan a training job again, from its logs or step times."),
+    },
+    "Use a result": {
+        "explain": ("explain", "Show a plan's bottlenecks and assumptions, or why no plan exists."),
+        "report": ("report", "Write an HTML report of a result or a study."),
+        "plot": ("plot", "Plot a result or a study as SVG, PNG or PDF."),
+        "export": ("export", "Write a result in the format of another program."),
+    },
+    "Compare and verify": {
+        "compare": ("compare", "Run several methods on one instance, side by side."),
+        "evaluate": ("evaluate", "Compute the objective and metrics of a given plan."),
+        "verify": ("verify", "Verify a result file and its bound without a solver."),
+        "recertify": ("recertify", "Check an earlier plan and bound against a changed instance."),
+    },
+    "Look up": {
+        "problems": ("problems", "List the problems that can be planned."),
+        "methods": ("methods", "List a problem's methods, their guarantees and options."),
+        "schema": ("schema", "Print a JSON Schema, or list the schemas."),
+    },
 }
+VERBS = {verb: entry for section in SECTIONS.values() for verb, entry in section.items()}
 """Verb -> (module in `planner.cli.verbs`, one-line help), in the order of the help page."""
 
 EPILOG = (
@@ -80,8 +91,10 @@ class VerbGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the list of verbs without importing any."""
-        with formatter.section("Subcommands"):
-            formatter.write_dl([(verb, line) for verb, (_, line) in VERBS.items()])
+        width = max(map(len, VERBS))
+        for title, verbs in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(verb.ljust(width), line) for verb, (_, line) in verbs.items()])
 
     def main(self, *args: Any, **settings: Any) -> Any:
         """Run the command line and exit; a verb returns its exit code."""
@@ -104,12 +117,14 @@ class VerbGroup(click.Group):
 def _own_process(words: list[str]) -> None:
     """Spare a short command what only a library must do, a good part of its processor time."""
     from planner.models.base import docstrings
+    from planner.solvers.resources import blas_environment
 
     # Imports make many objects and no garbage, and at the end none needs to be looked for.
     gc.set_threshold(500_000 if words[:1] == ["train"] else 50_000)
     atexit.register(gc.freeze)
     # Idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "20")
+    os.environ.update(blas_environment())
     docstrings.deferred.set()
     if words[:1] in (["solve"], ["train"]):
         from planner.solvers import forked
@@ -154,7 +169,10 @@ def main(ctx: click.Context) -> None:
 
     It chooses parallelism and sharding for LLM training, places MoE experts and models for
     serving, routes collective traffic, and schedules jobs, projects and entanglement. It reports
-    how far a plan can be from the optimum. Start with `planner train` or `planner examples`.
+    how far a plan can be from the optimum.
+
+    Start with `planner new flow_splitting -o fabric.yaml` and `planner solve fabric.yaml`, as the
+    page "First steps" of the manual does. `planner train` needs no file.
 
     Results go to stdout (as JSON with --json), progress and logs to stderr.
     """

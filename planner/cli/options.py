@@ -1,7 +1,7 @@
 """Options that several verbs share, so that they read and behave alike everywhere."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
@@ -50,17 +50,36 @@ class Limit(click.FloatRange):
             self.fail(f"{finding.message}. {finding.fix}", param, ctx)
 
 
-def verb(name: str, *examples: str) -> Callable[[Callable[..., Any]], click.Command]:
+class _Command(click.Command):
+    """A command whose help page lists options in sections; the rest come last."""
+
+    sections: Mapping[str, str]
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        options = (each for each in self.get_params(ctx) if isinstance(each, click.Option))
+        records = {each.opts[-1]: row for each in options if (row := each.get_help_record(ctx))}
+        for title, flags in self.sections.items():
+            with formatter.section(title):
+                formatter.write_dl([records.pop(flag) for flag in flags.split()])
+        with formatter.section("Other options" if self.sections else "Options"):
+            formatter.write_dl(list(records.values()))
+
+
+def verb(
+    name: str, *examples: str, sections: Mapping[str, str] | None = None
+) -> Callable[[Callable[..., Any]], click.Command]:
     """Make a function the command of a verb: `--json`, `-v` and `--debug` come with it.
 
-    The examples are what follows `planner` and the verb on the command line.
+    The examples are what follows `planner` and the verb on the command line. `sections` maps
+    headings of the help page to their long options, separated by spaces.
     """
     lines = "".join(f"\n  planner {name} {example}".rstrip() for example in examples)
     # The backspace keeps click from joining the lines.
     epilog = f"\b\nExamples:{lines}"
 
     def decorate(function: Callable[..., Any]) -> click.Command:
-        command = click.command(name, context_settings=CONTEXT, epilog=epilog)(function)
+        command = click.command(name, _Command, context_settings=CONTEXT, epilog=epilog)(function)
+        command.sections = sections or {}
         text = "Print one JSON document on stdout."
         command.params.append(click.Option(["--json", "as_json"], is_flag=True, help=text))
         command.params += say_more()
@@ -130,7 +149,8 @@ def budget_options(function: Function) -> Function:
             type=Limit("time"),
             metavar="S",
             help="Time limit in seconds or with a unit (10m), including loading and "
-            "verification; none by default.",
+            "verification. Without it, `auto` stops its first method after 60 s and each further "
+            "one after 10 s, or later if there is no plan yet; a named method has no limit.",
         ),
     ):
         function = option(function)

@@ -62,6 +62,7 @@ LARGEST = 64 * 2**20
 """Bytes; a topology or plan file above this size is not read."""
 SHOWN = 50
 """Errors reported for one file; the rest are counted."""
+_OTHER_KIND = "Check that this is the right kind of file."
 _MESSAGES = {
     "missing": "this is missing",
     "model_type": "this is not an object",
@@ -102,11 +103,12 @@ class Source:
     """The text of one file; errors are collected and raised all at once.
 
     Raises `InputError` with `import-missing`, `import-size` or `import-encoding` when the file
-    cannot be read.
+    cannot be read. `size_fix` is the advice for a file that is too large.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, size_fix: str = _OTHER_KIND) -> None:
         self.path = path
+        self._size_fix = size_fix
         self.findings: list[Finding] = []
         self.text = self._read()
 
@@ -235,7 +237,7 @@ class Source:
             more = len(self.findings) - SHOWN
             del self.findings[SHOWN:]
             message = f"{more} more errors in this file"
-            self.add_error("import-syntax", message, "Check that this is the right kind of file.")
+            self.add_error("import-syntax", message, _OTHER_KIND)
         if self.findings:
             raise InputError(self.findings)
 
@@ -259,5 +261,5 @@ class Source:
         size = self.path.stat().st_size
         if size > LARGEST:
             message = f"the file has {size} bytes, more than {LARGEST}"
-            self.stop("import-size", message, "Check that this is the right kind of file.")
+            self.stop("import-size", message, self._size_fix)
         return self.path.read_bytes()

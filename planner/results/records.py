@@ -219,7 +219,7 @@ class ResultRecord(Record):
     """The field's figure and the comparison with current practice, as the command line and the
     service store them under the key `performance`. In Python, read `Result.performance`."""
     why: tuple[Reason, ...] = ()
-    """Why there is no plan, or why demands were rejected."""
+    """Why there is no plan. For the demands that a plan rejects, use `explain`."""
     provenance: Provenance
     sha256: str = Field(default="", pattern="^([0-9a-f]{64})?$")
     """Digest of all other keys: it notices an edited file."""

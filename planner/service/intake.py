@@ -43,7 +43,7 @@ from planner.service.bodies import (
 from planner.service.settings import Settings
 from planner.service.training_bodies import SizingBody
 from planner.service.troubles import trouble_of
-from planner.solvers.warm import cores
+from planner.solvers.resources import cores
 from planner.studies.batch import Batch, Task
 from planner.studies.cases import Base
 from planner.studies.fields import Fields

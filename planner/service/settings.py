@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from planner.solvers.warm import cores
+from planner.solvers.resources import cores
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

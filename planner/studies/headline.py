@@ -37,12 +37,26 @@ def answer(run: "StudyRun") -> str:
     is_partial = run.decision and {"not run", "unfinished"} & run.statuses.keys()
     start = "The study is incomplete, so this may change. " if is_partial else ""
     if not any(entry.holds for entry in run):
+        if crash := _crash(run):
+            return crash
         return f"{start}No case has a feasible plan." if run.rows else "The study has not been run."
     if run.decision:
         return start + run.decision.answer()
     if series := _ranked_by(run):
         return Conclusion(run, series).text
     return "The cases have different objectives, so they are not ranked."
+
+
+def _crash(run: "StudyRun") -> str:
+    """Return the commonest error if all cases that ran crashed: feasibility is then unknown."""
+    rows = [entry.row for entry in run if entry.row]
+    if not rows or any(row.outcome != "crashed" for row in rows):
+        return ""
+    errors = Counter(views.error_line(row.message or "") for row in rows)
+    [(error, count)] = errors.most_common(1)
+    which = "Every case" if len(rows) == len(run) else "Every case that ran"
+    share = "" if count == len(rows) else f", {count:,} of them with this error"
+    return f"{which} crashed{share}: {error.rstrip('.')}."
 
 
 def question(run: "StudyRun") -> list[Row]:

@@ -14,8 +14,8 @@ from planner.solvers.child import Child, Gone
 from planner.solvers.contract import Answer, Budget, Listener, Run, StopReason
 from planner.solvers.isolation import ask, crashed, failed, kept
 from planner.solvers.messages import Failure, Part, Report
-from planner.solvers.resources import limit_message
-from planner.solvers.warm import cores, worker
+from planner.solvers.resources import cores, limit_message
+from planner.solvers.warm import worker
 from planner.studies.batch import BEGUN, ENDED, Batch
 from planner.studies.rows import WITHOUT_PLAN, Row
 

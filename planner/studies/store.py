@@ -3,8 +3,10 @@
 import hashlib
 import json
 import os
+import shutil
 import socket
 import sqlite3
+import tempfile
 import threading
 import weakref
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -80,6 +82,7 @@ class Store:
         self._schema = _SCHEMA + schema
         self._checks = {**(checks or {}), **_CHECKS}
         self._readers: dict[int, sqlite3.Connection] = {}
+        self._copies: dict[tuple[int, int], Path] = {}
         if path is None:
             self._shared = self._create(":memory:")
             weakref.finalize(self, self._shared.close)
@@ -90,8 +93,12 @@ class Store:
         return self._readers.get(threading.get_ident()) or self._shared
 
     @contextmanager
-    def writing(self, who: str) -> Iterator[None]:
-        """Open the store, made or repaired if need be; no other process can as the same `who`."""
+    def writing(self, who: str, *, is_durable: bool = False) -> Iterator[None]:
+        """Open the store, made or repaired if need be; no other process can as the same `who`.
+
+        A durable store waits for the disk at each commit. Any other may lose its latest rows in a
+        power cut, but stays intact.
+        """
         with self._errors(sqlite3.DatabaseError), ExitStack() as stack:
             if self.path is not None:
                 with self._errors(OSError):
@@ -103,7 +110,10 @@ class Store:
                         self._shared = stack.enter_context(closing(self._create(self.path)))
                         if self.db.execute("PRAGMA journal_mode = WAL").fetchone() != ("wal",):
                             raise OSError("its file system does not support a write-ahead log")
-                        self.db.execute("PRAGMA synchronous = NORMAL")
+                        level = "FULL" if is_durable else "NORMAL"
+                        self.db.execute(f"PRAGMA synchronous = {level}")
+                        # On macOS, a plain fsync leaves the data in the drive's cache.
+                        self.db.execute(f"PRAGMA fullfsync = {is_durable}")
             yield
 
     @contextmanager
@@ -113,8 +123,8 @@ class Store:
         with self._errors(sqlite3.DatabaseError), ExitStack() as stack:
             if self.path is not None and thread not in self._readers:
                 with self._errors(OSError):
-                    is_there = self._check_head(self.path)
-                    db = _connect(self.path) if is_there else self._create(":memory:")
+                    path = self._readable(self.path)
+                    db = _connect(path) if self._check_head(path) else self._create(":memory:")
                     self._readers[thread] = stack.enter_context(closing(db))
                     stack.callback(self._readers.pop, thread)
                     self._check_format(db)
@@ -192,6 +202,27 @@ class Store:
         query = "SELECT version FROM results GROUP BY version ORDER BY max(finished_at) DESC"
         return [str(version) for (version,) in self.db.execute(query)]
 
+    def _readable(self, path: Path) -> Path:
+        """Return the store's file, or a temporary copy if this user may not write to it.
+
+        A reader creates a log and its index beside the file, unless a writer has them open. That
+        fails in a read-only folder, and in a shared one they would lock the owner out. Opening the
+        file as `immutable` would fail if the owner started a run meanwhile.
+        """
+        path = path.resolve()
+        is_writable = os.access(path, os.W_OK) and os.access(path.parent, os.W_OK)
+        if is_writable or not path.is_file() or Path(f"{path}-shm").exists():
+            return path
+        while (version := _version(path)) not in self._copies:
+            copy = Path(tempfile.mkdtemp(prefix="planner-"), path.name)
+            weakref.finalize(self, shutil.rmtree, copy.parent, ignore_errors=True)
+            shutil.copyfile(path, copy)
+            with suppress(FileNotFoundError):  # The log of a killed run has its latest rows.
+                shutil.copyfile(f"{path}-wal", f"{copy}-wal")
+            # If the file has changed during the copy, the next turn replaces this one.
+            self._copies[version] = copy
+        return self._copies[version]
+
     def _check_head(self, path: Path) -> bool:
         """Return whether the file holds anything; refuse one that is somebody else's."""
         if not path.exists() or (path.is_file() and not path.stat().st_size):
@@ -203,7 +234,8 @@ class Store:
         with path.open("rb") as file:
             head = file.read(100)
         if head[68:72] != _MARK and (any(head) or not path.is_file()):
-            raise refuse("store-format", f"`{path}` is not a result store", "Name another file.")
+            message = f"`{self.path}` is not a result store"
+            raise refuse("store-format", message, "Name another file.")
         return True
 
     def _check_format(self, db: sqlite3.Connection) -> None:
@@ -269,6 +301,11 @@ def _connect(path: Path | str) -> sqlite3.Connection:
     db.create_function("digest", len(_COLUMNS), lambda *values: _digest(values))
     db.create_function("is_json", 1, _is_json)
     return db
+
+
+def _version(path: Path) -> tuple[int, int]:
+    status = path.stat()
+    return status.st_mtime_ns, status.st_size
 
 
 def _is_json(value: Any) -> bool:

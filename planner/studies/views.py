@@ -87,12 +87,17 @@ def failed(run: "StudyRun") -> Sheet:
     messages = of_rows(run, "message")
 
     def words(row: int) -> str:
-        lines = str(messages.values[row]).strip().splitlines() or [""]
-        return lines[-1] if lines[0].startswith("Traceback") else lines[0].rstrip(":")
+        return error_line(str(messages.values[row]))
 
     rows = [entry.number for entry in run if entry.row and entry.row.has_failed]
     keys, ending = keys_and_status(run)
     return Sheet("cases without an answer", [*keys, *ending, replace(messages, words=words)], rows)
+
+
+def error_line(message: str) -> str:
+    """Return the line of a case's message that names its error."""
+    lines = message.strip().splitlines() or [""]
+    return lines[-1] if lines[0].startswith("Traceback") else lines[0].rstrip(":")
 
 
 def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | None) -> Sheet:

@@ -8,17 +8,28 @@ import contextlib
 import ctypes
 import functools
 import importlib
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from threadpoolctl import ThreadpoolController
+
+_lock = threading.Lock()
+_restorers: list[Callable[[], None]] = []
+"""One stack for all threads, so that the last block to end restores the host program's limits."""
 
 
 @contextlib.contextmanager
 def blas_threads(count: int | None) -> Iterator[None]:
     """Let numpy and scipy use `count` BLAS threads (one if `None`) within the block."""
-    with _controller().limit(limits=count or 1, user_api="blas"):
+    with _lock:
+        limiter = _controller().limit(limits=count or 1, user_api="blas")
+        _restorers.append(limiter.restore_original_limits)
+    try:
         yield
+    finally:
+        with _lock:
+            _restorers.pop()()
 
 
 @functools.cache

@@ -1,9 +1,9 @@
 """Availability and version checks of the solver libraries; reading a version imports none."""
 
 import functools
-import os
 import re
 import shutil
+import subprocess
 from importlib import metadata
 
 from planner.models.base.errors import BackendError
@@ -54,10 +54,10 @@ def cbc_executable() -> str:
     import pulp
 
     bundled = str(getattr(pulp.PULP_CBC_CMD, "pulp_cbc_path", ""))
-    found = bundled if os.access(bundled, os.X_OK) else shutil.which("cbc")
+    found = bundled if _starts(bundled) else shutil.which("cbc")
     if found is None:
         fix = "Use backend `highs`, or install CBC so that `cbc` is on the path."
-        raise BackendError(f"PuLP includes no CBC for this platform. {fix}")
+        raise BackendError(f"PuLP includes no CBC that runs on this platform. {fix}")
     return found
 
 
@@ -72,6 +72,18 @@ def is_trusted(distribution: str, version: str) -> bool:
             or (clause.startswith("!=") and found[: len(limit)] == limit)
         ):
             return False
+    return True
+
+
+@functools.cache
+def _starts(cbc: str) -> bool:
+    """Return whether a CBC runs here. On macOS, PuLP's is an Intel program that needs Rosetta."""
+    try:
+        subprocess.run([cbc, "-quit"], stdin=subprocess.DEVNULL, capture_output=True, check=True)
+    except BlockingIOError:
+        raise  # The process limit is reached, which says nothing about the program.
+    except (OSError, subprocess.CalledProcessError):
+        return False
     return True
 
 

@@ -22,7 +22,7 @@ from planner.solvers.rcpsp.generation import has_cycle, mirrored, network, seria
 from planner.solvers.rcpsp.genetic import Evolution
 from planner.solvers.rcpsp.incumbent import SOLVER, Incumbent
 from planner.solvers.rcpsp.tabu import Tabu, is_shop
-from planner.solvers.warm import cores
+from planner.solvers.resources import cores
 
 _LEARNING = {
     "num_workers": 1,

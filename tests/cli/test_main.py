@@ -75,7 +75,7 @@ def test_no_verb_is_bad_usage(planner) -> None:
     done = planner()
     assert done.exit_code == 2
     assert done.stdout == ""
-    assert "Subcommands" in done.stderr
+    assert done.stderr == planner("--help").stdout
 
 
 @pytest.mark.parametrize(("typed", "meant"), [("sovle", "solve"), ("verfiy", "verify")])

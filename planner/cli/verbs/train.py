@@ -20,6 +20,16 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision
     "llama-3-8b --gpus H100:8..256 --batch 512 --sequence 8192 --tokens 2T --deadline 30d",
     "config.json --cluster site.yaml --batch 512 --sequence 4096 --tokens 2T",
     "--from pretrain.sh --gpus H100:16",
+    sections={
+        "Cluster options": "--gpus --cluster",
+        "Job options": "--batch --sequence --precision --framework --optimizer --lora --qlora",
+        "Options for an existing job": "--from --define --measurements",
+        "Duration and cost options": "--tokens --samples --epochs --mean-sequence --price "
+        "--deadline",
+        "Search options": "--fastest --simplest --method --time-limit --gap --workers --seed "
+        "--set --option --previous",
+        "Output options": "--output --save-instance --force --json --progress",
+    },
 )
 @click.argument("model", required=False)
 @click.option(

@@ -43,6 +43,10 @@ _ZONE = "topology.kubernetes.io/zone"
 _MACHINE = "node.kubernetes.io/instance-type"
 _PRODUCT = "nvidia.com/gpu.product"
 _FIX = "Save the whole output of `kubectl get nodes -o json`."
+_SIZE_FIX = (
+    "Select the GPU nodes with `kubectl get nodes -l LABEL=VALUE -o json`, or drop the lists of "
+    "images with `jq -c 'del(.items[].status.images)'`."
+)
 
 
 class _Node(BaseModel, defer_build=True):
@@ -81,7 +85,7 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or a `rank_placement` instance; raises `InputError`."""
-    file = Source(source)
+    file = Source(source, _SIZE_FIX)
     listed = file.record(_List, file.document(_FIX), _FIX)
     if listed.next_page:
         message = "this is only one page of the nodes"

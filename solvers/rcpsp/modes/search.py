@@ -4,7 +4,6 @@ What only CP-SAT proves is its word, unless a tree of cases proves it again.
 """
 
 import math
-import os
 import sys
 from collections.abc import Callable
 from dataclasses import replace
@@ -38,6 +37,7 @@ from planner.solvers.rcpsp.modes.model import MultiModeModel, breaks_met
 from planner.solvers.rcpsp.modes.multipliers import Guide
 from planner.solvers.rcpsp.modes.proofs import Trees, best_prices, resource_prices
 from planner.solvers.rcpsp.modes.serial import closes_cycle
+from planner.solvers.resources import cores
 
 _NAME = "CP-SAT"
 _TREES = 40_000_000
@@ -146,7 +146,7 @@ def _alternate(
         search.sample(10 * count, max(0.2, 0.4 * size))
         search.relax(0.3 * size)
     search.certify(prices, 0.25 if project.minimises_tardiness else 0.06)
-    workers = workers or min(8, max(2, os.cpu_count() or 2))
+    workers = workers or min(8, max(2, cores()))
     few: dict[str, Any] = (
         {"subsolvers": ["no_lp"], "linearization_level": 0} if workers <= 2 else {}
     )
