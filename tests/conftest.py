@@ -7,6 +7,7 @@ import shutil
 import signal
 import sys
 import tomllib
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -78,6 +79,30 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Restore one order of modules, which xdist requires of all its workers."""
     if "PYTEST_XDIST_WORKER" in os.environ:
         items.sort(key=lambda item: item.path.parts)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Say how to run what was skipped, in one line for each cause."""
+    causes = Counter(map(_skip_advice, terminalreporter.stats.get("skipped", ())))
+    if causes and not terminalreporter.hasopt("s"):
+        terminalreporter.section("skipped (`pytest -rs` lists each reason)")
+        for advice, count in causes.most_common():
+            terminalreporter.line(f"{count:4} {advice}")
+    if terminalreporter.config.getoption("markexpr") == "not slow and not exhaustive":
+        terminalreporter.line("Longer tests run with `pytest -m exhaustive` and `pytest -m slow`.")
+
+
+def _skip_advice(report: pytest.TestReport | pytest.CollectReport) -> str:
+    *_, reason = report.longrepr
+    if "PLANNER_DATA" in reason:
+        return "for public data: set PLANNER_DATA to its folder (see CONTRIBUTING.md)"
+    if report.nodeid.startswith("tests/peers/"):
+        return "for other programs: `tests/peers/run --list` shows the suites that install them"
+    if "Chromium" in reason:
+        return "for a browser: put Chromium on the PATH"
+    if "could not import" in reason or "pip install" in reason:
+        return "for optional packages: `pip install -e '.[benchmarks,peers]'`"
+    return "for other reasons, such as a case that does not apply"
 
 
 @pytest.fixture(scope="session", autouse=True)

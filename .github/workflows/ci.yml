@@ -33,6 +33,18 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: .ci/run
 
+  # This job has not been run yet; macOS was tested only through stand-ins on Linux.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: pip install .
+      - run: .ci/smoke
+
   slow:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

@@ -1,6 +1,8 @@
 """The group of verbs: help, versions, unknown verbs, and how little it imports."""
 
+import errno
 import json
+import re
 import subprocess
 import sys
 from importlib.metadata import version
@@ -10,6 +12,7 @@ import click
 import pytest
 from repeats import repeated
 
+from planner.cli.failures import describe
 from planner.cli.main import VERBS, main
 
 SOLVERS = {"pulp", "ortools", "cvxpy", "highspy", "clarabel", "scs", "osqp"}
@@ -134,3 +137,48 @@ def test_module_runs_as_command() -> None:
     command = [sys.executable, "-m", "planner", "--version"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.stdout.startswith("planner ")
+
+
+def test_help_starts_where_the_manual_does(planner) -> None:
+    page = planner("--help").stdout
+    assert re.findall(r"^(\w.*):\n  (\w+) ", page, re.M)[0] == ("Plan", "new")
+    assert '"First steps"' in " ".join(page.split())
+    for command in re.findall(r"`planner ([^`]+\.yaml)`", page):
+        assert planner(*command.split()).exit_code == 0
+    assert Path("fabric.result.json").exists()
+
+
+def test_each_option_of_train_is_in_one_section(planner) -> None:
+    sections = re.findall(r"^(\w.*):\n((?:  .*\n)+)", planner("train", "-h").stdout, re.M)
+    flags = {title: re.findall(r"^  (?:-\w, )?(\S+)", rows, re.M) for title, rows in sections}
+    assert flags["Other options"] == ["--verbose", "--debug", "--help"]
+    declared = [each.opts[-1] for each in verb("train").params if isinstance(each, click.Option)]
+    assert sorted(flag for own in flags.values() for flag in own) == sorted([*declared, "--help"])
+
+
+def test_the_help_of_the_time_limit_gives_the_default_cutoffs(planner) -> None:
+    from planner.api.anytime import CUTOFF, FURTHER
+
+    page = " ".join(planner("solve", "--help").stdout.split())
+    assert f"first method after {CUTOFF:g} s and each further one after {FURTHER:g} s" in page
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (RuntimeError("can't start new thread"), "process-limit"),
+        (BlockingIOError(errno.EAGAIN, "from fork"), "process-limit"),
+        (BlockingIOError(errno.EAGAIN, "from a write", 0), "internal"),
+    ],
+)
+def test_a_refused_thread_or_process_is_not_called_a_bug(error: Exception, code: str) -> None:
+    assert describe(error)[1][0]["code"] == code
+
+
+def test_a_large_list_of_kubernetes_nodes_gets_advice_to_shorten_it(planner, monkeypatch) -> None:
+    monkeypatch.setattr("planner.formats.source.LARGEST", 20)
+    nodes = {"kind": "List", "items": [{"kind": "Node", "metadata": {"name": "a"}}]}
+    Path("nodes.json").write_text(json.dumps(nodes))
+    advice = " ".join(planner("import", "nodes.json").stderr.split())
+    assert "kubectl get nodes -l" in advice
+    assert "status.images" in advice

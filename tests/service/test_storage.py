@@ -208,3 +208,10 @@ def test_a_study_waits_for_its_store_and_repairs_it(tmp_path, monkeypatch):
         table = client.get(f"{study}/table").json()
         wipe_root(file, "sqlite_autoindex_results_1")
         assert client.get(f"{study}/table").json() == table
+
+
+def test_a_job_is_on_the_disk_when_it_is_accepted(tmp_path):
+    with served(tmp_path) as client, client.service.jobs.lock:
+        db = client.service.jobs._db
+        assert db.execute("PRAGMA synchronous").fetchone() == (2,)  # FULL
+        assert db.execute("PRAGMA fullfsync").fetchone() == (1,)

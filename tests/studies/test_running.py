@@ -205,3 +205,8 @@ def test_dask_waits_for_workers_and_skips_a_mismatched_one(write, caplog, monkey
         study = pl.study(write(range(20), limits={"total_time": 120}))
         run = study.run(cluster=dask.scheduler_address, progress=follow)
     assert (script, run.statuses) == ([], {"optimal": 20})
+
+
+def test_a_study_whose_cases_all_crashed_leads_with_the_crash(write):
+    run = pl.study(write([1003])).run(1)
+    assert run.headline.startswith("Every case crashed: the solver process ended with exit code 7.")

@@ -48,7 +48,7 @@ def test_look_ahead_on_published_runs(solve, name):
 def _stored(name):
     path = DATA / f"{name}.json"
     if not path.exists():
-        pytest.skip("the published task sets are not here")
+        pytest.skip("the published task sets are not in PLANNER_DATA")
     return json.loads(path.read_text(encoding="utf-8"))
 
 

@@ -118,7 +118,7 @@ def test_shapes_of_the_generated_task_sets(network, nv_table, name):
     """Every task of the shared sets of the published code has our length and occupation."""
     file = SHARED / f"{name}.json"
     if not file.exists():
-        pytest.skip("the shared data is not here")
+        pytest.skip("the public data is not in PLANNER_DATA")
     given = json.loads(file.read_text())["instance"]
     place = {node: number for number, node in enumerate(given["nodes"])}
     pairs = [(place[edge["u"]], place[edge["v"]]) for edge in given["edges"]]
