@@ -19,6 +19,8 @@ memory_limit: float | None = None
 TASKS_PER_CORE = 16
 """Processes and threads to allow for each core in use. A worker takes up to half as many; the rest
 is left for the user's other programs, which count against the same limit."""
+FEW_TASKS = 512
+"""Below this process limit, BLAS runs on one thread, since a server's workers need the rest."""
 MOST_BLAS_THREADS = 4
 """Default size of a BLAS thread pool. Searches use one thread, or as many as `workers` asks for."""
 
@@ -31,11 +33,7 @@ def cores() -> int:
         *_cgroup_limits("cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us"),
     ]
     limits += [math.ceil(quota / period) for quota, period in quotas]
-    # Both systemd's TasksMax and `ulimit -u` count threads as processes.
-    tasks = [*_cgroup_limits("", "pids.max"), *_cgroup_limits("pids", "pids.max")]
-    if os.name == "posix":
-        tasks.append([os.sysconf("SC_CHILD_MAX")])
-    limits += [most // TASKS_PER_CORE for (most,) in tasks if most > 0]
+    limits += [tasks // TASKS_PER_CORE for tasks in _task_limits()]
     return max(1, min(limits))
 
 
@@ -45,8 +43,16 @@ def blas_environment() -> dict[str, str]:
     Without it, numpy and scipy each start a thread per core, and crash at a process limit. OpenBLAS
     and MKL prefer their own variables to this one, so any setting by the user wins.
     """
-    threads = os.environ.get("OMP_NUM_THREADS") or min(MOST_BLAS_THREADS, cores())
-    return {"OMP_NUM_THREADS": str(threads)}
+    is_scarce = any(tasks < FEW_TASKS for tasks in _task_limits())
+    threads = 1 if is_scarce else min(MOST_BLAS_THREADS, cores())
+    return {"OMP_NUM_THREADS": os.environ.get("OMP_NUM_THREADS") or str(threads)}
+
+
+def _task_limits() -> list[int]:
+    """Return the limits of `ulimit -u` and control groups, which count processes and threads."""
+    groups = [*_cgroup_limits("", "pids.max"), *_cgroup_limits("pids", "pids.max")]
+    own = os.sysconf("SC_CHILD_MAX") if os.name == "posix" else -1
+    return [tasks for (tasks,) in (*groups, [own]) if tasks > 0]
 
 
 def _cgroup_limits(controller: str, *files: str) -> Iterator[list[int]]:

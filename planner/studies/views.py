@@ -97,7 +97,9 @@ def failed(run: "StudyRun") -> Sheet:
 def error_line(message: str) -> str:
     """Return the line of a case's message that names its error."""
     lines = message.strip().splitlines() or [""]
-    return lines[-1] if lines[0].startswith("Traceback") else lines[0].rstrip(":")
+    # A worker that fails as it starts has its traceback after the line with its exit code.
+    has_traceback = any(line.startswith("Traceback") for line in lines)
+    return lines[-1] if has_traceback else lines[0].rstrip(":")
 
 
 def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | None) -> Sheet:

@@ -92,7 +92,7 @@ def environment_of_worker(threads=None):
 
 @pytest.mark.parametrize(
     ("processes", "own", "threads"),
-    [(-1, None, "4"), (40, None, "2"), (-1, "", "4"), (40, "9", "9")],
+    [(-1, None, "4"), (512, None, "4"), (128, None, "1"), (-1, "", "4"), (40, "9", "9")],
 )
 def test_a_worker_starts_few_blas_threads(machine, monkeypatch, processes, own, threads):
     machine(processes=processes)
@@ -102,6 +102,11 @@ def test_a_worker_starts_few_blas_threads(machine, monkeypatch, processes, own, 
     assert "OPENBLAS_NUM_THREADS" not in environment_of_worker()
     assert environment_of_worker(1)["OPENBLAS_NUM_THREADS"] == "1"
     assert os.environ.get("OMP_NUM_THREADS") == own
+
+
+def test_blas_threads_stay_within_a_quota(machine):
+    machine(files={"cpu.max": TWO_CPUS})
+    assert resources.blas_environment() == {"OMP_NUM_THREADS": "2"}
 
 
 POOL_OF_COMMAND = """

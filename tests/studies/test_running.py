@@ -14,6 +14,7 @@ from repeats import repeated
 
 import planner as pl
 from planner.studies import cluster
+from planner.studies.views import error_line
 
 
 def table(run):
@@ -210,3 +211,16 @@ def test_dask_waits_for_workers_and_skips_a_mismatched_one(write, caplog, monkey
 def test_a_study_whose_cases_all_crashed_leads_with_the_crash(write):
     run = pl.study(write([1003])).run(1)
     assert run.headline.startswith("Every case crashed: the solver process ended with exit code 7.")
+
+
+def test_a_crash_beside_an_infeasible_case_is_not_the_headline(write):
+    run = pl.study(write([1003, 5], axes={"choose": [9]})).run(1)
+    assert run.statuses.keys() == {"crashed", "infeasible"}
+    assert run.headline.startswith("No case has a feasible plan.")
+
+
+def test_a_worker_that_fails_as_it_starts_is_named_by_its_exception():
+    message = (
+        "the solver process ended with exit code 1:\nTraceback:\n  File a.py\nTypeError: slots"
+    )
+    assert error_line(message) == "TypeError: slots"
