@@ -88,7 +88,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.section("skipped (`pytest -rs` lists each reason)")
         for advice, count in causes.most_common():
             terminalreporter.line(f"{count:4} {advice}")
-    if terminalreporter.config.getoption("markexpr") == "not slow and not exhaustive":
         terminalreporter.line("Longer tests run with `pytest -m exhaustive` and `pytest -m slow`.")
 
 

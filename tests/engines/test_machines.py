@@ -216,9 +216,10 @@ def test_a_worker_runs_from_a_folder_that_the_user_may_not_enter(tmp_path):
         tmp_path.chmod(0o700)
 
 
-def test_a_bundled_cbc_for_another_processor_is_passed_over(monkeypatch, tmp_path):
+@pytest.mark.parametrize("program", [b"\0 for another processor", b"#!/bin/sh\nexit 127"])
+def test_a_bundled_cbc_that_does_not_run_is_passed_over(monkeypatch, tmp_path, program):
     bundled, own = tmp_path / "bundled", tmp_path / "cbc"
-    bundled.write_bytes(b"\0 a program for another processor")
+    bundled.write_bytes(program)
     bundled.chmod(0o755)
     monkeypatch.setattr(pulp.PULP_CBC_CMD, "pulp_cbc_path", str(bundled))
     monkeypatch.setenv("PATH", str(tmp_path))

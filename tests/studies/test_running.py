@@ -224,3 +224,9 @@ def test_a_worker_that_fails_as_it_starts_is_named_by_its_exception():
         "the solver process ended with exit code 1:\nTraceback:\n  File a.py\nTypeError: slots"
     )
     assert error_line(message) == "TypeError: slots"
+
+
+def test_different_crashes_are_led_by_the_commonest(write):
+    run = pl.study(write([1001, 1003, 1003.5])).run(1)
+    assert run.headline.startswith("Every case crashed, 2 of them with this error: ")
+    assert "exit code 7" in run.headline

@@ -50,6 +50,15 @@ def test_a_reader_makes_one_copy_and_leaves_nothing_behind(path, tmp_path):
     assert not list((tmp_path / "copies").iterdir())
 
 
+@pytest.mark.parametrize("is_linked", [False, True])
+def test_a_writable_store_in_a_read_only_folder_is_copied(path, tmp_path, monkeypatch, is_linked):
+    link = tmp_path / "link.db"
+    link.symlink_to(path)
+    monkeypatch.setattr(os, "access", lambda file, mode: file != path.parent)
+    with Store(link if is_linked else path).reading():
+        assert list(path.parent.iterdir()) == [path]
+
+
 def test_a_reader_follows_the_runs_of_the_owner(path):
     reader, owner = Store(path), Store(path)
     os.utime(path, (0, 0))  # The file system's clock may not advance within this test.
