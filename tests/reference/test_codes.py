@@ -20,7 +20,7 @@ MAKERS = {"fault", "field_error", "add_error", "refuse", "name_each", "_bad", "_
 MAY_RAISE = re.compile(rf"""-[a-z0-9]+["']|code ?=|({"|".join(MAKERS)})\(""")
 """Text without which a source has no code, and need not be parsed."""
 NOT_CODES = {
-    *("all-linear", "all-embedding", "linear-names", "ms-swift", "heat-map"),
+    *("all-linear", "all-embedding", "linear-names", "ms-swift", "heat-map", "start-up"),
     *("re-check", "re-checked", "solver-reported", "runner-up", "runners-up", "micro-batch"),
     *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b", "llama-3-8b", "mgmt-net", "what-if"),
 }
