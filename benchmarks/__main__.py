@@ -13,7 +13,7 @@ from types import ModuleType
 
 from benchmarks.support.driver import REPEATS, report
 from benchmarks.support.pages import SUBJECTS, describe, record
-from planner.solvers.warm import cores
+from planner.solvers.resources import cores
 
 QUOTED = (
     "carried_out",

@@ -25,7 +25,7 @@ import planner as pl
 from benchmarks.support.driver import ROOT, table
 from benchmarks.support.projects import draw
 from planner.formats import import_file
-from planner.solvers.warm import cores
+from planner.solvers.resources import cores
 
 LIMITS = (5, 20)
 WORKERS = int(os.environ.get("WORKERS", cores()))
