@@ -5,11 +5,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from planner.models.base.errors import CapabilityError, InputError
+from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.messages import range_remark
 from planner.solvers.headline import joined
 from planner.studies.labels import capitalised
 from planner.studies.series import Series
+from planner.studies.training import idle_gpus
 
 if TYPE_CHECKING:
     from planner.studies.decision import Decision
@@ -17,6 +19,8 @@ if TYPE_CHECKING:
 
 NOTABLY_BETTER = 0.99
 """Gain below which current practice is said to beat a plan."""
+NOTABLY_WIDER = 1.03
+"""Factor on the leading case's gain from which a larger gain is stated too."""
 NOTABLY_MORE = 0.25
 """Share of a compared metric from which the part that it leaves out is stated."""
 
@@ -32,11 +36,13 @@ def against_practice(run: "StudyRun", series: Series, leading: int) -> Iterator[
     known = {
         x: usual for x in cases if (usual := performances.practice(x)) and values[x] is not None
     }
-    better = [
-        case
-        for case, usual in known.items()
-        if not usual.is_tie and (usual.gain or 1) < NOTABLY_BETTER
-    ]
+    gains = {x: usual.gain for x, usual in known.items() if usual.gain and not usual.is_tie}
+    better = [case for case, gain in gains.items() if gain < NOTABLY_BETTER]
+
+    def both(case: int) -> str:
+        figures = f"{series.text(values[case])} against {series.text(series.values[case])}"
+        return f"with {run.name_of(case)}: {figures}"
+
     if own := performances[leading]:
         axes = [name for name in run.axes if name not in ("seed", *run.ignored)]
         where = f"With {run.name_of(leading, axes)}, " if axes else ""
@@ -46,11 +52,13 @@ def against_practice(run: "StudyRun", series: Series, leading: int) -> Iterator[
                 f"; current practice ({known[leading].name}) gives {series.text(values[leading])}"
             )
         yield f"{capitalised(text)}."
+    widest = max(gains, key=gains.__getitem__, default=None)
+    if widest is not None and gains[widest] > NOTABLY_WIDER * max(gains.get(leading, 1), 1):
+        yield f"Current practice is furthest behind {both(widest)}."
     if better:
-        case = min(better, key=lambda case: known[case].gain or 1)
-        where = f"in {len(better):,} cases, most " * (len(better) > 1) + f"with {run.name_of(case)}"
-        both = f"{series.text(values[case])} against {series.text(series.values[case])}"
-        yield f"Current practice ({known[case].name}) beats the plan {where}: {both}."
+        case = min(better, key=gains.__getitem__)
+        count = f"in {len(better):,} cases, most " * (len(better) > 1)
+        yield f"Current practice ({known[case].name}) beats the plan {count}{both(case)}."
 
 
 def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[str]:
@@ -71,6 +79,8 @@ def advice(decision: "Decision", case: int, adverse: Sequence[str]) -> Iterator[
         is_mean, caveat = is_mean or result.value != row.objective, range_remark(result)
     relation = "is judged by its mean over plans like this" if is_mean else "assumes this plan"
     yield f"{subject} {relation}: {performance.plan}.{caveat}"
+    if idle := idle_gpus(run[case]):
+        yield f"It leaves {counted(idle, 'GPU')} idle; costs count only the nodes in use."
     values = [(limit, limit.under_practice(run, case)) for limit in decision.limits]
     known = [(limit, value) for limit, value in values if value is not None]
     if known and (usual := run.performances.practice(case)):

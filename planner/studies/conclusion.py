@@ -203,8 +203,9 @@ class Conclusion:
         )
         text += ", which is within the expected error" * is_second_close
         if worst.cost > second.cost:
-            text += f"; the worst is {series.text(worst.value)}, with {self._name(worst)}"
-            text += ", and is within that error too" * is_worst_close
+            text += f"; with {self._name(worst)}, the worst, it {self._change(best, worst)}"
+            text += f", to {series.text(worst.value)}"
+            text += ", which is within that error too" * is_worst_close
         return best, text
 
     def _cost_of_failure(self, points: list[Point]) -> str:

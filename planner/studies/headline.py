@@ -30,8 +30,8 @@ def headline(run: "StudyRun") -> str:
 
 def answer(run: "StudyRun") -> str:
     """Return the decision, or without `choose` the conclusion."""
-    is_partial = run.decision and {"not run", "unfinished"} & run.statuses.keys()
-    start = "The study is incomplete, so this may change. " if is_partial else ""
+    is_partial = bool(run.rows and {"not run", "unfinished"} & run.statuses.keys())
+    start = "The study is incomplete, so this may change. " * is_partial
     if not any(entry.holds for entry in run):
         if crash := _crash(run):
             return crash
@@ -39,7 +39,8 @@ def answer(run: "StudyRun") -> str:
     if run.decision:
         return start + run.decision.answer()
     if run.conclusion:
-        return run.conclusion.text
+        # An axis that the model ignores may be the very question.
+        return start + " ".join([*_ignored(run), run.conclusion.text])
     return "The cases have different objectives, so they are not ranked."
 
 
@@ -93,6 +94,10 @@ def _compared(run: "StudyRun") -> list[Series]:
     return [run.conclusion.series] if run.conclusion else []
 
 
+def _ignored(run: "StudyRun") -> list[str]:
+    return [f"The model ignores `{axis}`: {reason}." for axis, reason in run.ignored.items()]
+
+
 def _without_effect(run: "StudyRun") -> Iterator[str]:
     """Yield a sentence for each axis that the model ignores, or along which nothing changes."""
     names = [x.name for x in run.decision.compared if x.name in run.metrics] if run.decision else []
@@ -100,12 +105,11 @@ def _without_effect(run: "StudyRun") -> Iterator[str]:
     metrics = metrics or ([run.conclusion.series] if run.conclusion else [])
     costs = [views.costs(run, each) for each in metrics]
     is_news = run.decision or len(run.axes) > 1  # The conclusion on one axis says so itself.
-    for axis in run.axes:
+    yield from _ignored(run) if run.decision or not run.conclusion else ()
+    for axis in (name for name in run.axes if name not in run.ignored):
         values = [{cost[x.number] for x in cases} for cases in sweeps(run, axis) for cost in costs]
         values = [each for each in values if each != {math.inf}]
-        if axis in run.ignored:
-            yield f"The model ignores `{axis}`: {run.ignored[axis]}."
-        elif is_news and axis != "seed" and values and all(len(x) == 1 for x in values):
+        if is_news and axis != "seed" and values and all(len(x) == 1 for x in values):
             labels = joined([each.label for each in metrics])
             yield f"The values tried for `{axis}` all give the same {labels}."
 

@@ -97,7 +97,9 @@ def case_name(
     words = []
     for axis in axes:
         label, title = labels[axis], titles[axis]
-        if label.isdecimal() and label != "1" and re.search(r"[^isu]s$", title):
+        if label == "1" and re.search(r"(node|spine|slot|qubit|link|GPU|NIC)s$", title):
+            words.append(f"1 {title[:-1]}")
+        elif label.isdecimal() and label != "1" and re.search(r"[^isu]s$", title):
             words.append(f"{label} {title}")
         elif (
             label in ("true", "false", "null", "none")

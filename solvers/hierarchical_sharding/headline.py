@@ -204,7 +204,7 @@ def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome
     view, metrics = instance.view, outcome.metrics
     first, *others = {share.sharding for share in shares_of(view, plan)}
     ways = (math.prod(x) for x in (first.parameters, first.gradients, first.optimizer))
-    short = "params {}, grads {}, optim {}".format(*ways)
+    short = "P/G/O over {}/{}/{} GPUs".format(*ways)
     if name := _standard_name(first, view.layers[0].fanout):
         short = _BASELINES.get(name, name).removeprefix("plain ")
     short = f"{len(others) + 1} shardings" if others else short

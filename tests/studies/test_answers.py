@@ -157,6 +157,9 @@ def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
     run = pl.study(data, axes={"cluster.pools[1].speed": [0.001, 1]}).run(1)
     assert [case.row.metrics["idle_gpus"] for case in run] == [1, 0]
     assert "per GPU" not in run.headline
+    axes = {"cluster.pools[1].speed": [0.001, 1]}
+    chosen = pl.study(data, axes=axes, choose={"minimise": "cluster.pools[1].speed"}).run(1)
+    assert "It leaves 1 GPU idle" in chosen.headline
 
 
 def test_options_have_a_winner_and_a_margin(write):
@@ -181,6 +184,11 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     sheet = views.view(run).for_people()
     assert sheet.text()[0][:5] == ["case", "spines", "bus bandwidth", "tuned ECMP", "gain"]
     assert "plan one path per flow" in sheet.title
+    assert "furthest behind" not in run.headline
+    assert (
+        "Current practice is furthest behind with 8 spines: "
+        in ring([16, 8, 4, 32], show={"value": "min:figure"}).headline
+    )
     assert "These rows describe case 1, with spines = 8." in str(run)
     assert str(run).count("all-reduce of 1 GB") == pl.report(run).count("all-reduce of 1 GB") == 1
     (plot,) = pictures(run)
