@@ -21,7 +21,7 @@ from planner.models.costs.peak import Step
 from planner.models.costs.samples import timed_length
 from planner.models.costs.schedule import accumulates_whole, end_units, is_in_chunked_loss
 from planner.models.costs.setting import Setting, constants_of
-from planner.models.costs.state import COMPUTED_BYTES, State, state_of
+from planner.models.costs.state import COMPUTED_BYTES, State, gradient_buckets, state_of
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import Widths, widths_of
 from planner.models.descriptions.hardware import Calibration
@@ -106,6 +106,11 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
     """Return the costs of training on sequences of one length."""
     layout = setting.layout
     widths = widths_of(model)
+    first, last = end_units(layout, is_tied=model.tied)
+    table = model.vocabulary * model.hidden / layout.tensor
+    first_copy, last_copy = trained_copies(model, layout.recipe)
+    embedding = state_of(setting, table, unit=first, adapters=first_copy)
+    output = state_of(setting, output_parameters(model, layout), unit=last, adapters=last_copy)
     layers = []
     states = []
     workspaces = []
@@ -119,13 +124,8 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
         kept = kept_bytes(setting, kind, whole)
         layers.append(_part(setting, layer_passes(setting, kind), state, kept=kept))
         recomputed = np.maximum(sum(whole) - kept, 0.0)
-        workspaces.append(recomputed + _weight_buffers(setting, kind, state))
+        workspaces.append(recomputed + _buffers(setting, model, kind, state, embedding))
     all_reduce = groups.tensor_seconds(setting, model.hidden)
-    first, last = end_units(layout, is_tied=model.tied)
-    table = model.vocabulary * model.hidden / layout.tensor
-    first_copy, last_copy = trained_copies(model, layout.recipe)
-    embedding = state_of(setting, table, unit=first, adapters=first_copy)
-    output = state_of(setting, output_parameters(model, layout), unit=last, adapters=last_copy)
     costs = ModelCosts(
         layers=tuple(layers),
         embedding=_embedding(setting, embedding, all_reduce),
@@ -238,15 +238,20 @@ def _output(
     return PartCosts._make(x + predictions * y for x, y in zip(own, layer, strict=True))
 
 
-def _weight_buffers(setting: Setting, widths: Widths, state: State) -> Values:
-    """Return the bytes of the gathered layers of FSDP, or of Megatron's buffer for gradients."""
+def _buffers(
+    setting: Setting, model: Transformer, widths: Widths, state: State, table: State
+) -> Values:
+    """Return the bytes of FSDP's gathered layers and buckets, or of Megatron's gradient buffer."""
     layout = setting.layout
     dense = setting.dense_parameters(widths)
     if not layout.uses_fsdp:
         return (layout.framework == "megatron") * COMPUTED_BYTES * dense
     this_and_next = (layout.sharding == "parameters") * 2 * state.gathered
-    unreduced_gradients = layout.recipe.gradient_bytes * state.trained
-    return this_and_next + unreduced_gradients
+    unreduced = state.trained
+    if layout.framework == "megatron" and layout.recipe.reduction_queue:
+        stage, replicas = layout.zero_stage, layout.replicas
+        unreduced = gradient_buckets(stage, replicas, unreduced, table.trained, is_tied=model.tied)
+    return this_and_next + layout.recipe.gradient_bytes * unreduced
 
 
 def _sync_latency(setting: Setting, *, has_experts: bool) -> Values:

@@ -38,6 +38,10 @@ HOST_GPUS = 8
 """The most GPUs that share the CPUs of a node."""
 MEGATRON_BUCKET_RING = 40
 """Replicas beyond which Megatron-Core enlarges its buckets in proportion."""
+MEGATRON_BUCKET = 40e6
+"""Parameters of a bucket up to that many replicas."""
+LONGEST_QUEUE = 1e9
+"""The most parameters whose gradients wait in Megatron-FSDP's reduction queue."""
 BUCKET_RING = 128
 """The most replicas of a measured run of other frameworks; beyond, they are taken to do so too."""
 
@@ -184,6 +188,19 @@ def bucket_count(fit: SimpleNamespace, framework: str, gradients: Values, shards
     """Return the collectives that overlap with the backward pass for so many bytes of gradients."""
     longest = MEGATRON_BUCKET_RING if framework == "megatron" else BUCKET_RING
     return fit.buckets_per_gb * gradients / 1e9 * np.minimum(1, longest / shards)
+
+
+def gradient_buckets(
+    stage: int, replicas: Values, layer: Values, table: Values, *, is_tied: bool
+) -> Values:
+    """Return the parameters whose unsharded gradients Megatron-FSDP holds at once.
+
+    Beside its reduction queue, one layer has just been sent, and the next unit is being filled.
+    """
+    bucket = MEGATRON_BUCKET * np.maximum(1, replicas / MEGATRON_BUCKET_RING)
+    queued = np.minimum(LONGEST_QUEUE, 2 * layer if stage == 3 else bucket)
+    # A tied table is being filled throughout the backward pass.
+    return queued + layer + (layer + table if is_tied else np.maximum(layer, table))
 
 
 def _transfers(

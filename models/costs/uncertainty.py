@@ -4,9 +4,12 @@
 """
 
 import math
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from planner.models.base.measures import Measure
+from planner.models.descriptions.hardware import Gpu
+from planner.models.descriptions.shipped import lacks_bf16
 
 COVERAGE = 0.8
 ERRORS_BELOW, ERRORS_ABOVE = 1.40, 1.48
@@ -28,6 +31,13 @@ RANGE_METRICS = {
     RANGE_ENDS[1]: Measure(meaning="Upper end of that range; also for durations and costs."),
     RANGE_COVERAGE: Measure(meaning="Share of comparable runs that this range should hold."),
 }
+
+
+def slow_hardware(gpus: Sequence[Gpu], count: int, *, uses_tcp: bool) -> list[str]:
+    """Return the links and GPUs of a job on `count` GPUs with which published runs were slowest."""
+    uses_pcie = count > 1 and any(gpu.link == "pcie" for gpu in gpus)
+    old = dict.fromkeys(f"the GPU `{gpu.name}`" for gpu in gpus if lacks_bf16(gpu.name))
+    return ["TCP between nodes"] * uses_tcp + ["PCIe between GPUs"] * uses_pcie + list(old)
 
 
 class TimeRange(NamedTuple):

@@ -167,6 +167,9 @@ class Recipe(Record):
     native_loss: bool | None = None
     """Megatron-LM: whether it uses its own cross-entropy. That of Transformer Engine (2.19 or
     later) needs less memory. True for files; unset in older results."""
+    reduction_queue: bool | None = None
+    """Megatron-FSDP: whether memory includes all gradient buckets that wait for their reduction,
+    instead of one layer's. True for files; unset in older results."""
     adapter: Adapter | None = None
     """LoRA; without it, all parameters are trained."""
     frozen_precision: Literal["bf16", "nf4", "int8"] = "bf16"

@@ -12,7 +12,7 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import digest
 from planner.models.costs.adapters import adapts_experts
 from planner.models.costs.layout import FSDP
-from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeRange
+from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeRange, slow_hardware
 from planner.models.descriptions.shipped import SHIPPED, lacks_bf16, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import system_of
@@ -204,14 +204,9 @@ def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
         yield from _slow_hardware(iteration)
 
 
-def _slow_hardware(iteration: Iteration) -> Iterator[str]:
-    """Yield the links and GPUs of a plan with which published runs were slowest."""
-    if _uses_tcp(iteration):
-        yield "TCP between nodes"
+def _slow_hardware(iteration: Iteration) -> list[str]:
     gpus = [iteration.view.clusters[index].gpu for index in _used_clusters(iteration)]
-    if _gpus(iteration) > 1 and any(gpu.link == "pcie" for gpu in gpus):
-        yield "PCIe between GPUs"
-    yield from dict.fromkeys(f"the GPU `{gpu.name}`" for gpu in gpus if lacks_bf16(gpu.name))
+    return slow_hardware(gpus, _gpus(iteration), uses_tcp=_uses_tcp(iteration))
 
 
 def _poor_fit(iteration: Iteration) -> Iterator[str]:

@@ -76,6 +76,7 @@ class HeterogeneousTraining(Fields):
             can_straddle = has_racks or bool(self.model and self.model.experts)
             names = _ON_FOR_FILES + ("uneven_domains",) * can_straddle
             names += ("family_activations",) * self.training.uses_trainer
+            names += ("reduction_queue",) * (self.training.effective_framework == "megatron")
             if self.training.framework == "torchtitan" and self.training.as_exported is not False:
                 names += ("even_shards",)
             unset = [name for name in names if getattr(self.training, name) is None]

@@ -78,6 +78,11 @@ class DegreeVectors:
         result: NDArray[np.bool_] = ~(above_partial & (self.table > 1)).any(axis=1)
         return result
 
+    def has_rings_apart(self, plans: "PlanBatch") -> NDArray[np.bool_]:
+        """Return the plans whose rings inside and between shard groups share no level."""
+        splits_no_level = ((self.table == 1) | (self.table == self.fanout)).all(axis=1)
+        return np.asarray(splits_no_level[plans.parameters] & splits_no_level[plans.gradients])
+
     def index(self, vector: Sequence[int]) -> int | None:
         """Return the index of a vector, or `None` if it does not divide the fanouts."""
         if len(vector) != len(self.fanout):

@@ -17,12 +17,12 @@ from planner.models.costs.parts import Links
 from planner.models.costs.pricing import layer_kinds, model_costs
 from planner.models.costs.setting import Setting
 from planner.models.costs.state import state_of
-from planner.models.costs.uncertainty import SLOWEST_ON_SLOW_HARDWARE
+from planner.models.costs.uncertainty import SLOWEST_ON_SLOW_HARDWARE, slow_hardware
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.expansion import gpu_value, quantity
 from planner.models.descriptions.job import Job
-from planner.models.descriptions.shipped import SHIPPED, completed, lacks_bf16, validation_notes
+from planner.models.descriptions.shipped import SHIPPED, completed, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import FeatureName
 
@@ -95,21 +95,16 @@ def estimated_step(
     dense_error = calibration.fsdp_error if layout.follows_torchtitan else calibration.dense_error
     batch["expected_error"] = calibration.moe_error if model.moe_layers else dense_error
     batch["fsdp_error"] = None if model.moe_layers else calibration.fsdp_error
+    uses_tcp = pool.gpus > pool.gpus_per_domain and all(x.protocol == "tcp" for x in pool.nics)
     if calibration.name != SHIPPED:
         batch["slow_end"] = 1.0
-    elif _is_slow(pool):
+    elif slow_hardware([pool.gpu], pool.gpus, uses_tcp=uses_tcp):
         batch["slow_end"] = SLOWEST_ON_SLOW_HARDWARE
     step = {"batch": batch, "coverable": 1 - model.vocabulary * model.hidden / model.parameters}
     if model.tied:
         output = model_costs(model, sequence, layout, device, _NO_LINKS).output
         step["covering"] = float(1 - (output.forward + output.backward) / single.total)
     return step, _model_notes(model)
-
-
-def _is_slow(pool: Pool) -> bool:
-    """Return whether a pool has the links or GPUs with which published runs were slowest."""
-    uses_tcp = pool.gpus > pool.gpus_per_domain and all(x.protocol == "tcp" for x in pool.nics)
-    return uses_tcp or (pool.gpus > 1 and pool.gpu.link == "pcie") or lacks_bf16(pool.gpu.name)
 
 
 def _activation_bytes(model: Transformer, layout: Layout, sequence: int, device: Device) -> float:

@@ -146,11 +146,10 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> di
         update = seconds["update"] if seconds["forward"] or overlaps_update.item() else 0.0
         reduction = seconds["backward"] + seconds["gradients"]
         # The first forward pass also hides `update`, and the last backward pass `sync`.
-        hidden_at_ends = view.hidden(schedule.forward, seconds["forward"] + update)
-        hidden_at_ends += view.hidden(schedule.backward, reduction + seconds["sync"])
-        hidden_between = view.hidden(schedule.forward, seconds["forward"])
-        hidden_between += view.hidden(schedule.backward, reduction)
-        step -= (1 - exposed) * float(hidden_at_ends + (microbatches - 1) * hidden_between)
+        apart = vectors.has_rings_apart(batch)
+        hidden = view.hidden(schedule.forward, microbatches, seconds["forward"], update, apart)
+        hidden += view.hidden(schedule.backward, microbatches, reduction, seconds["sync"], apart)
+        step -= (1 - exposed) * hidden.item()
     elif view.overlap:
         forward = max(schedule.forward, seconds["forward"])
         backward = max(schedule.backward, seconds["backward"] + seconds["gradients"])

@@ -36,6 +36,8 @@ from planner.models.topologies.hierarchy import Machine, NamedCluster
 _BYTES = ("parameter_bytes", "gradient_bytes", "optimizer_bytes")
 _EXPLICIT_STEP_FIELDS = ("schedules", "microbatches", "activations", "forward", "backward")
 """Fields of `training` that describe the step in place of `batch`."""
+_ESTIMATE_FIELDS = ("optimizer", "speedups", "caveats", "expected_error", "fsdp_error", "slow_end")
+"""Fields of `training.batch` that belong to an estimated time, not to a measured one."""
 
 
 def expand(
@@ -69,6 +71,7 @@ def expand(
             recipe = recipe.model_copy(update={"pad": True})  # This form takes any batch.
         _add_batch(expansion, pool, model, recipe, given)
         if tiers is not None and has_rings:
+            expansion.fields["training"]["hybrid_rings"] = True
             _add_buckets(expansion, tiers, model, recipe)
     elif model is not None and given_at(given, "training.batch.forward") is not None:
         expansion.notes.append(
@@ -249,15 +252,7 @@ def _add_batch(
         expansion.notes.append(f"FlashAttention is off, because {pool.gpu.name} cannot run it.")
     step, notes = estimated_step(model, pool, job, sequence, sequences)
     if given_at(given, "training.batch.forward") is not None:
-        # These belong to the estimate, not to a measured time.
-        for name in (
-            "optimizer",
-            "speedups",
-            "caveats",
-            "expected_error",
-            "fsdp_error",
-            "slow_end",
-        ):
+        for name in _ESTIMATE_FIELDS:
             step["batch"].pop(name, None)
     expansion.fields["training"] |= step
     if "objective" not in given:

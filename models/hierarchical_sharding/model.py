@@ -60,8 +60,9 @@ class Model(NamedRecord):
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter; 12 for fp32 parameters and the moments of Adam."""
     separate_output: bool | None = None
-    """Whether the class `embedding` is two units, embedding and output layer, unless they are tied.
-    True for an `architecture` or a shared `model`; unset in older results."""
+    """Whether the class `embedding` is two units unless it is tied, and Megatron-FSDP has the
+    buckets of Megatron-LM. True for an `architecture` or a shared `model`; unset in older results.
+    """
 
     @field_validator("architecture")
     @classmethod

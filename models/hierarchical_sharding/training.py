@@ -148,6 +148,9 @@ class Training(Record):
     otherwise all stages communicate alike."""
     collectives: Literal["sequential", "pipelined", "flat_ring"] = "sequential"
     """How a collective crosses the levels: sequentially, pipelined, or as one flat ring."""
+    hybrid_rings: bool = False
+    """With `flat_ring`, whether the rings inside and between shard groups gather replicated weights
+    in two steps, and run concurrently if they share no level. True with an estimated `batch`."""
 
     def options(self) -> tuple[Schedule, ...]:
         """Return the schedules to choose from, whichever way they were described."""

@@ -50,6 +50,7 @@ class View:
     covering: float
     coverable: float
     buckets: Buckets | None
+    hybrid_rings: bool
     calls: int
     """Calls of a collective over all layers; narrowing the view to one layer keeps it."""
     optimizer_time: float
@@ -65,7 +66,8 @@ class View:
     """The allowed values of `Sharding.keep`."""
     frameworks: tuple[str, ...]
     as_exported: bool
-    exported_causes: bool
+    tries_exports: bool
+    """Whether only exports may replace the `frameworks`; `any` would just leave out buffers."""
     priced_frameworks: tuple[str, ...]
     """The policy's frameworks under `policy.by_framework`; narrowing the view keeps them."""
     margin: float
@@ -93,9 +95,15 @@ class View:
         """How many ZeRO stages, counted from 0, communicate in buckets."""
         return len(self.buckets.exposed) if self.buckets else 0
 
-    def hidden(self, compute: float, collectives: Values) -> Values:
-        """Return the seconds of collectives that a pass of `compute` seconds hides."""
-        return np.minimum(self.covering * compute, self.coverable * collectives)
+    def hidden(
+        self, compute: float, count: int, each: Values, once: Values, apart: Values
+    ) -> Values:
+        """Return the seconds of collectives that `count` passes of `compute` seconds hide."""
+        cover = self.covering * compute
+        in_each = np.minimum(cover, self.coverable * each)
+        # Those that run once get the rest of one pass, or all of it if their links are `apart`.
+        free = np.where(self.hybrid_rings & apart, cover, cover - in_each)
+        return count * in_each + np.minimum(free, self.coverable * once)
 
     def in_buckets(self) -> "View":
         """Return the view in which the calls of all layers have the latency of the `buckets`."""
@@ -130,6 +138,7 @@ def compile_view(instance: Fields) -> View:
         fanout = tuple(n // e for n, e in zip(machine.fanout, experts, strict=True))
         layers.append(Layers(layer.name, layer.count, share, unit, layer.buckets, experts, fanout))
     batch, parameters = instance.training.batch, sum(x.count * x.parameters for x in layers)
+    is_restricted = "any" not in policy.frameworks
     return View(
         machine=machine,
         layers=tuple(layers),
@@ -143,6 +152,7 @@ def compile_view(instance: Fields) -> View:
         covering=instance.training.covering,
         coverable=instance.training.coverable,
         buckets=instance.training.buckets,
+        hybrid_rings=instance.training.hybrid_rings and machine.algorithm == "flat_ring",
         calls=sum(layer.count * layer.buckets for layer in layers),
         optimizer_time=batch.optimizer / parameters if batch else 0.0,
         separate_output=bool(model.separate_output),
@@ -152,7 +162,7 @@ def compile_view(instance: Fields) -> View:
         keeps=tuple(sorted(set(policy.keep))),
         frameworks=policy.frameworks,
         as_exported=policy.as_exported,
-        exported_causes=bool(policy.exported_causes),
+        tries_exports=bool(policy.exported_causes and policy.as_exported and is_restricted),
         priced_frameworks=policy.frameworks if policy.by_framework and not policy.mixed else (),
         margin=policy.megatron_fsdp_margin,
         memory=_memory(instance),

@@ -224,6 +224,7 @@ else:
             coverable: float | str = ...,
             buckets: _Buckets | _input.Fields | None = ...,
             collectives: _typing.Literal["sequential", "pipelined", "flat_ring"] = ...,
+            hybrid_rings: bool = ...,
         ) -> None: ...
 
     class Schedule(_Schedule):

@@ -500,6 +500,26 @@ def test_constants_of_a_stage():
     assert reserved_bytes(100, FIT) == 150
 
 
+@pytest.mark.parametrize(
+    ("changes", "sharding", "data", "parameters"),
+    [
+        # A GPU has 240 parameters of a layer, and 80 of a table or 800 of a large one.
+        ({}, "parameters", 4, 2 * 240 + 240 + 240),
+        ({"vocabulary": 200}, "parameters", 4, 2 * 240 + 240 + 800),
+        ({"tied": True}, "parameters", 4, 2 * 240 + 240 + 240 + 80),
+        ({}, "gradients", 4, 40e6 + 240 + 240),
+        # With two context ranks there are 64 replicas, or 2,000.
+        ({}, "gradients", 32, 64e6 + 240 + 240),
+        ({}, "gradients", 1000, 1e9 + 240 + 240),
+    ],
+)
+def test_the_gradient_buckets_of_megatron_fsdp(changes, sharding, data, parameters):
+    model = DENSE.model_copy(update=changes)
+    one_layer = priced(model, sharding=sharding, data=data)
+    queued = priced(model, sharding=sharding, data=data, reduction_queue=True)
+    assert queued.workspace - one_layer.workspace == 4 * (parameters - 240)
+
+
 TITAN = {"framework": "torchtitan", "as_exported": True}
 GATHER, REDUCTION = 4.5, 8.5
 """Of 100 parameters under FSDP."""

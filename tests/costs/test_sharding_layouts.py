@@ -16,14 +16,10 @@ CLUSTERS = ["dgx_h100", "dgx_a100", "aws_p4de", "frontier"]
 TIED = ["llama-3.2-1b", "qwen3-0.6b", "qwen3-4b", "gemma-3-27b"]
 UNTIED = ["llama-3-8b", "llama-2-7b", "llama-2-13b", "llama-3-70b", "qwen3-14b", "qwen2.5-7b"]
 UNTIED += ["pythia-1.4b", "mixtral-8x7b"]
-OTHER_TIME = {
-    6: "one ring over all ranks gathers the update of hybrid ZeRO-2, instead of two short ones",
-    10: "only `train` counts the collectives of the chunked loss",
-    19: "only `train` counts the collectives of the chunked loss",
-    27: "`train` lets one pass hide the collectives inside and between groups independently",
-}
-OTHER_BUFFERS = {0, 6, 9, 12, 15, 24, 27} | {25, 28}
-"""Seeds with the gradient buckets of Megatron-FSDP, and with FSDP2's gradient of a large table."""
+OTHER_TIME = {10, 19}
+"""Seeds with a tied table, whose collectives in the chunked loss only `train` counts."""
+OTHER_BUFFERS = {25, 28}
+"""Seeds for which only sharding adds FSDP2's gradient of a large table to the activations."""
 
 
 class Case(NamedTuple):
@@ -104,8 +100,18 @@ def test_seeded_layouts(seed):
         Case("aws_p4de", 4, "qwen2.5-7b", 4096, "deepspeed", 2, None, 1, 4, "full"),
         Case("frontier", 8, "llama-3-8b", 8192, "torchtitan", 3, None, 1, 1, "full"),
         Case("frontier", 16, "llama-2-7b", 4096, "torchtitan", 3, None, 1, 4, "none"),
+        Case("frontier", 48, "llama-2-7b", 4096, "torchtitan", 3, 8, 1, 1, "none"),
+        Case("dgx_h100", 4, "qwen3-14b", 4096, "megatron", 3, None, 1, 4, "none"),
     ],
-    ids=["optimizer", "ring step", "overlapped ZeRO-2", "chunked loss", "framework's network"],
+    ids=[
+        "optimizer",
+        "ring step",
+        "overlapped ZeRO-2",
+        "chunked loss",
+        "framework's network",
+        "concurrent rings",
+        "gradient buckets",
+    ],
 )
 def test_layouts_that_one_term_decides(case):
     own, other = case.by_sharding(), case.by_train()

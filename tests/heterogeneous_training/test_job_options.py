@@ -51,6 +51,7 @@ OTHER_VALUES = {
     "sharded_loading": True,
     "family_activations": False,
     "even_shards": False,
+    "reduction_queue": False,
     "wide_adapters": True,
     "fused_deltanet": False,
 }
@@ -60,6 +61,7 @@ EVERYWHERE = {
     "fused_deltanet": "describes the installed packages",
     "family_activations": "changes the prices alone",
     "even_shards": "restricts the search alone",
+    "reduction_queue": "changes the prices alone",
     "sequence_variation": "describes the data",
     "packing": "without `mean_sequence`, sequences are full anyway",
     "megatron_fsdp_margin": "changes the prices alone",

@@ -102,11 +102,47 @@ def test_fsdp2_holds_one_table_and_its_neighbour():
     assert buffers == pytest.approx(8 * (TABLE + 4096) + 6 * LAYER)
 
 
-def test_megatron_fsdp_holds_both_tables():
-    """They stay gathered and have a bucket; so have two and four layers. Autograd has one table."""
+def test_megatron_fsdp_gathers_both_tables_and_reduces_one():
+    """Two layers are gathered too, and three have a bucket. Autograd has one table."""
     metrics = pl.evaluate(llama(framework="megatron"), zero(3, [8, 1])).metrics
     buffers = metrics["memory"] - metrics["memory_activations"] - 18 * 8_030_261_248 / 8
-    assert buffers == pytest.approx((2 + 4) * 2 * TABLE + 2 * TABLE + 20 * LAYER, rel=1e-4)
+    assert buffers == pytest.approx((2 * 2 + 4 + 2) * TABLE + (2 * 2 + 3 * 4) * LAYER, rel=1e-4)
+
+
+@pytest.mark.parametrize(
+    ("is_separate", "buffers"),
+    [(True, 4 * (40e6 + LAYER + TABLE) + 2 * TABLE), (False, 4 * (1e9 + 2 * LAYER) + 12 * TABLE)],
+)
+def test_the_reduction_queue_of_zero_2(build, hierarchy, is_separate, buffers):
+    model = {"architecture": "llama-3-8b", "gradient_bytes": 4, "separate_output": is_separate}
+    policy = {"frameworks": ["megatron_fsdp"], "as_exported": True}
+    memory = pl.evaluate(build(model=model, policy=policy), zero(2)).metrics["memory"]
+    assert memory - (2 + 16 / 4) * 8_030_261_248 == pytest.approx(buffers, rel=1e-4)
+
+
+@pytest.mark.parametrize(("has_rings", "milliseconds"), [(False, 75 + 30), (True, 50 + 20 + 20)])
+def test_hybrid_zero_2_gathers_its_update_in_two_steps(build, hierarchy, has_rings, milliseconds):
+    """Of 2 GB, 3/4 go at 20 GB/s in three steps; or 1/4 at 10 and 1/2 at 50 GB/s, in one each."""
+    training = {"collectives": "flat_ring", "hybrid_rings": has_rings}
+    instance = build(hierarchy((2, 50), (2, 20), latency="10 ms"), training=training)
+    plan = zero(2, PAIR)
+    plan["sharding"]["optimizer"] = WHOLE
+    assert pl.evaluate(instance, plan).metrics["update_time"] == pytest.approx(milliseconds / 1000)
+
+
+@pytest.mark.parametrize(
+    ("has_rings", "shards", "hidden_sync"), [(True, [4, 1], 1), (False, [4, 1], 0), (True, PAIR, 0)]
+)
+def test_rings_on_different_levels_run_concurrently(
+    build, hierarchy, has_rings, shards, hidden_sync
+):
+    """Each kind of collective outlasts its pass, of which 40 and 80 ms are hidden once or twice."""
+    training = {"batch": BATCH, "overlap": "all", "collectives": "flat_ring"}
+    training["hybrid_rings"] = has_rings
+    instance = build(hierarchy((4, 10), (2, 10)), training=training, objective="step_time")
+    result = pl.evaluate(instance, zero(3, shards))
+    hidden = 0.12 + result.metrics["communication_time"] - result.value
+    assert hidden == pytest.approx(0.04 + 0.08 + hidden_sync * 0.08)
 
 
 @pytest.mark.parametrize(
@@ -132,6 +168,16 @@ def test_torchtitan_chunks_the_loss_when_it_recomputes():
         assert recomputed.activations == pytest.approx(4096 * per_token, rel=1e-3)
 
 
+def test_an_update_in_two_steps_needs_no_further_group(build):
+    training = {"collectives": "flat_ring", "hybrid_rings": True}
+    instance = build(training=training, limits={"communicators": 2})
+    space = PlanSpace(instance.view)
+    listed = [plan for points in space.points() for plan in space.plans(points)]
+    states = {(x.sharding.parameters, x.sharding.gradients, x.sharding.optimizer) for x in listed}
+    assert ((1, 1), (2, 1), (2, 2)) in states
+    assert all(evaluate(instance, plan).metrics["communicators"] <= 2 for plan in listed)
+
+
 @repeated("seed", range(24), quick=2, in_ci=ALL)
 def test_searches_and_arrays_follow_the_evaluator(build, hierarchy, seed):
     rng = np.random.default_rng(seed)
@@ -141,6 +187,8 @@ def test_searches_and_arrays_follow_the_evaluator(build, hierarchy, seed):
     if seed % 6 != 1:
         exposed = rng.uniform(size=rng.integers(1, 4)).tolist()
         training["buckets"] = {"count": rng.uniform(1, 9), "latency": "1 ms", "exposed": exposed}
+    if seed % 6 != 1 and seed % 4 < 2:
+        training |= {"collectives": "flat_ring", "hybrid_rings": True}
     classes = [{"name": "a", "count": 3, "parameters": 2e8}, {"name": "b", "parameters": 4e8}]
     fields = {"training": training, "model": {"classes": classes}}
     fields["objective"] = "communication_time" if seed % 5 == 4 else "step_time"

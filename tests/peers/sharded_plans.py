@@ -48,7 +48,7 @@ def evaluated(plan):
             "name": "two nodes",
             "topology": {"kind": "hierarchy", "levels": levels},
             "model": {"classes": classes, **widths},
-            "training": {"batch": batch, "collectives": "flat_ring"},
+            "training": {"batch": batch, "collectives": "flat_ring", "hybrid_rings": True},
         }
     )
     names = [schedule.name for schedule in instance.view.schedules]

@@ -4,10 +4,13 @@ import json
 from pathlib import Path
 
 import pytest
+from launch_plans import job, pipeline
+from megatron_command import megatron_command
 
 import planner as pl
-from planner.models.costs import deepspeed
+from planner.models.costs import deepspeed, state
 from planner.solvers.hierarchical_sharding.report.verdict import verdict
+from tests.peers.test_training_launch import reports
 
 pytestmark = pytest.mark.slow
 
@@ -77,17 +80,48 @@ def test_peak_memory_and_traffic(run_worker, monkeypatch, tmp_path, framework):
     assert {key: ratio for key, ratio in ratios.items() if not 0.8 <= ratio <= 1.01} == {}
 
 
-def test_fsdp2_holds_one_table_at_a_time(run_worker, monkeypatch, tmp_path):
+@pytest.mark.parametrize(
+    ("framework", "method"),
+    [("fsdp2", "zero3"), ("megatron_fsdp", "zero2"), ("megatron_fsdp", "zero3")],
+)
+def test_one_table_is_reduced_at_a_time(run_worker, monkeypatch, tmp_path, framework, method):
     """An embedding and an output layer of four layers' size each; as one unit they need more."""
-    pytest.importorskip("torch")
+    pytest.importorskip("torch" if framework == "fsdp2" else "megatron")
     monkeypatch.setenv("TORCHDYNAMO_DISABLE", "1")
+    monkeypatch.setattr(state, "MEGATRON_BUCKET", state.MEGATRON_BUCKET / 2000)
     tables = {"parameters": 8 * LAYER, "unit_parameters": 4 * LAYER, "buckets": 2}
     classes = [{"name": "block", "count": 16, "parameters": LAYER}, {"name": "embedding", **tables}]
     changes = {"model": {"classes": classes, "gradient_bytes": 4, "separate_output": True}}
     changes |= {"policy.as_exported": True, "policy.by_framework": True}
-    result = pl.solve(load("fsdp2", 2, 4), "zero3", overrides=changes)
-    (path,) = pl.export(result, "fsdp2", tmp_path / "zero3_untied", options={"device": "cpu"})
-    run_worker("memory.py", "fsdp2", path)
+    result = pl.solve(load(framework, 2, 4), method, overrides=changes)
+    options = {"device": "cpu"} if framework == "fsdp2" else {}
+    (path,) = pl.export(result, framework.replace("_", "-"), tmp_path / "a_untied", options=options)
+    run_worker("memory.py", framework, path)
     measured = json.loads(Path(f"{path}.measured").read_text())
     assert 0.9 <= measured["peak"] / result.metrics["memory"] <= 1.01
-    assert measured["sent"] == pytest.approx(result.value * 1e9)
+    if (framework, method) != ("megatron_fsdp", "zero3"):  # That gathers its tables only once.
+        assert measured["sent"] == pytest.approx(result.value * 1e9)
+
+
+def test_megatron_lm_holds_the_buckets_that_train_counts(run_worker, monkeypatch, tmp_path):
+    """A table is a third of a layer, or nearly three layers; a bucket is a quarter of one."""
+    pytest.importorskip("megatron")
+    bucket = 50_000
+    monkeypatch.setattr(state, "MEGATRON_BUCKET", bucket)
+    shape = {"layers": 8, "hidden": 128, "heads": 4, "feed_forward": 384, "gated": True}
+    commands, predicted = [], []
+    for sharding in ("gradients", "parameters"):
+        for vocabulary, is_tied in ((512, False), (4096, False), (4096, True)):
+            model = shape | {"vocabulary": vocabulary, "tied": is_tied, "sequence": 2}
+            plan = pipeline([8], data=4, sharding=sharding)
+            result = pl.evaluate(job(model, global_batch=8, sequence_parallel=False), plan)
+            (script,) = pl.export(result, "megatron", tmp_path / f"{len(commands)}.sh")
+            commands.append(megatron_command(script, 4))
+            command = json.loads(commands[-1].read_text())
+            command["words"] += ["--ddp-bucket-size", str(bucket)]
+            commands[-1].write_text(json.dumps(command))
+            moments = result.metrics["memory_optimizer"] * 8 / 12
+            predicted.append(result.metrics["peak_memory"] - moments)
+    found = reports(run_worker, "megatron_fsdp_memory.py", commands)
+    ratios = [report["peak"] / size for report, size in zip(found, predicted, strict=True)]
+    assert all(0.8 <= ratio <= 1.01 for ratio in ratios), ratios

@@ -7,7 +7,6 @@ import planner as pl
 from tests.peers.sharded_plans import (
     ALL,
     EMBEDDING,
-    LAYER,
     MICROBATCHES,
     NODE,
     ONE,
@@ -24,6 +23,7 @@ MAIN = {
     "HSDP": Plan(NODE, NODE, NODE),
     "outer optimizer": Plan(NODE, NODE, ALL),
     "outer optimizer, float32": Plan(NODE, NODE, ALL, recomputes=True, parameter_bytes=4),
+    "ZeRO-3, untied": Plan(ALL, ALL, ALL, is_tied=False),
 }
 FURTHER = {
     "DDP": Plan(ONE, ONE, ONE),
@@ -39,14 +39,11 @@ PLANS = MAIN | FURTHER
 def known_difference(plan):
     """Return issued minus priced collectives, and bytes from a rank and from a node."""
     if plan.parameters != ONE:
-        # The embedding is gathered once per step, not twice per micro-batch.
-        saved = 2 * MICROBATCHES - 1
+        # Each table is gathered once per step, not twice per micro-batch.
+        saved = (2 * MICROBATCHES - 1) * (1 if plan.is_tied else 2)
         ring_share = 3 / 4 if plan.parameters == ALL else 1 / 2
         sent = saved * plan.parameter_bytes * EMBEDDING * ring_share
         return -saved, -sent, -sent if plan.parameters == ALL else 0
-    if (plan.gradients, plan.optimizer) == (NODE, ALL):
-        # Each of five units is gathered across the nodes and then within them, not in one ring.
-        return 5, 0, plan.parameter_bytes * (4 * LAYER + EMBEDDING) * (1 / 2 - 3 / 4)
     return 0, 0, 0
 
 

@@ -9,7 +9,7 @@ w_g bytes and A micro-batches, an optimizer step runs
     gradients  A times reduce-scatter  of w_g Psi         over s_g
     sync       once reduce-scatter     of w_g Psi / S_g   over s_o / s_g
                and  all-reduce         of w_g Psi / S_o   over n / s_o
-    update     once all-gather         of w_p Psi / S_p   over s_o / s_p
+    update     once all-gather         of w_p Psi / S_p   over s_o / s_p   (or through s_g)
 
 each scaled by its bit width. A collective thus depends on one shard count and one vector, so it is
 tabulated over those. `keep` means that gathered parameters stay until the backward pass.
@@ -44,6 +44,7 @@ class Durations:
     stage: IntArray
     """The ZeRO stage."""
     overlaps_update: BoolArray
+    apart: BoolArray
     margin: FloatArray
 
 
@@ -79,7 +80,8 @@ class CostTables:
             chosen["backward"] = np.zeros(len(plans))
         chosen["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
         overlaps, margin = megatron_terms(self.view, self.vectors, plans, keep)
-        return Durations(**chosen, stage=plans.zero_stages, overlaps_update=overlaps, margin=margin)
+        masks = {"overlaps_update": overlaps, "apart": self.vectors.has_rings_apart(plans)}
+        return Durations(**chosen, **masks, stage=plans.zero_stages, margin=margin)
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
@@ -94,6 +96,9 @@ class CostTables:
             ],
             "update": [table[row[p], plans.optimizer_parameters] for table in self.update],
         }
+        if self.view.hybrid_rings:
+            in_two = self.update[:, row[g], plans.optimizer_gradients] + self.update[:, 0, g]
+            seconds["update"] = list(np.where(p == 0, in_two, seconds["update"]))
         if self._in_buckets is None:
             return seconds
         uses_buckets = plans.zero_stages < self.view.bucket_stages
@@ -165,10 +170,8 @@ def objective_time(view: View, schedule: Schedule, durations: Durations) -> Floa
     # `overlap: all` also hides `sync` in the last backward pass, and the `update` of sharded
     # parameters in the first forward pass.
     update = np.where((d.forward > 0) | d.overlaps_update, d.update, 0.0)
-    hidden = view.hidden(schedule.forward, d.forward + update)
-    hidden += view.hidden(schedule.backward, during_backward + d.sync)
-    hidden += (microbatches - 1) * view.hidden(schedule.forward, d.forward)
-    hidden += (microbatches - 1) * view.hidden(schedule.backward, during_backward)
+    hidden = view.hidden(schedule.forward, microbatches, d.forward, update, d.apart)
+    hidden += view.hidden(schedule.backward, microbatches, during_backward, d.sync, d.apart)
     in_buckets = view.buckets.exposed if view.buckets else ()
     exposed = np.array([*in_buckets, view.exposed])[np.minimum(d.stage, len(in_buckets))]
     return np.asarray(scale * (serial - (1 - exposed) * hidden))

@@ -5,7 +5,7 @@ cost tables. Without a restriction on frameworks, there is a single family.
 """
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -58,7 +58,16 @@ class PlanFamily:
         rows = np.flatnonzero(allowed)
         if view.communicators is None:
             return rows
-        return rows[_group_counts(vectors, plans.take(rows), keep) <= view.communicators]
+        counts = _group_counts(vectors, self.spans(plans.take(rows), keep))
+        return rows[counts <= view.communicators]
+
+    def spans(self, plans: PlanBatch, keep: bool) -> list[tuple[IntArray, IntArray]]:
+        """Return the vectors (a, b) of each collective; its groups span the quotient b / a."""
+        p, q, g, o = plans.states
+        ones, fanouts = np.zeros_like(p), np.full_like(p, len(self.costs.vectors) - 1)
+        backward = [] if keep else [(ones, q)]
+        through = np.where(self.view.hybrid_rings & (p == 0), g, p)
+        return [(ones, p), *backward, (ones, g), (g, o), (o, fanouts), (through, o)]
 
     def sharding(self, plans: PlanBatch, row: int, keep: bool) -> Sharding:
         """Return one plan with its fastest bit widths; ties go to the width listed first."""
@@ -103,21 +112,10 @@ def candidate_batches(view: View, *, prune: bool = False) -> Iterator[PlanBatch]
         yield from all_chains(vectors.fanout, secondary=view.secondary)
 
 
-def group_spans(
-    vectors: DegreeVectors, plans: PlanBatch, keep: bool
-) -> list[tuple[IntArray, IntArray]]:
-    """Return the vectors (a, b) of each collective; its process groups span the quotient b / a."""
-    p, q, g, o = plans.states
-    ones, fanouts = np.zeros_like(p), np.full_like(p, len(vectors) - 1)
-    backward = [] if keep else [(ones, q)]
-    return [(ones, p), *backward, (ones, g), (g, o), (o, fanouts), (p, o)]
-
-
-def _group_counts(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> IntArray:
+def _group_counts(vectors: DegreeVectors, spans: Sequence[tuple[IntArray, IntArray]]) -> IntArray:
     """Return the number of distinct process groups of more than one device, by plan."""
     digits = np.arange(len(vectors))[:, None] // vectors.stride % list(map(len, vectors.digits))
-    spans = group_spans(vectors, plans, keep)
-    keys = np.zeros((len(spans), len(plans)), dtype=np.int64)
+    keys = np.zeros((len(spans), len(spans[0][0])), dtype=np.int64)
     for key, (inner, outer) in zip(keys, spans, strict=True):
         for level in (digits * vectors.stride).T:
             # A level that a group does not span adds nothing, so single devices have the key 0.

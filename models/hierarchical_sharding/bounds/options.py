@@ -17,7 +17,6 @@ from planner.models.hierarchical_sharding.bounds.costs import state_bytes
 from planner.models.hierarchical_sharding.bounds.families import (
     PlanFamily,
     candidate_batches,
-    group_spans,
     plan_families,
 )
 from planner.models.hierarchical_sharding.bounds.lattice import all_chains
@@ -122,7 +121,7 @@ def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
     """
     vectors, plan = vectors_of(options.layer.fanout), options.plans.take(slice(option, option + 1))
     keys = set()
-    for span in group_spans(vectors, plan, bool(options.keep[option])):
+    for span in options.families[0].spans(plan, bool(options.keep[option])):
         inner, outer = (vectors.vector(index.item()) for index in span)
         if inner != outer:
             levels = zip(inner, outer, options.layer.experts, strict=True)

@@ -85,37 +85,19 @@ class CostAccumulator:
     def add(self, layer: Layers, layers: int, sharding: Sharding) -> None:
         """Add `layers` layers of a class under a well-formed sharding."""
         self._add_memory(layer, layers, sharding)
-        s, view = sharding, self.view
-        ones, fanouts = (1,) * len(layer.fanout), layer.fanout
-        weights = view.parameter_bytes * layer.parameters
-        gradients = view.gradient_bytes * layer.parameters
-        gradient_shards, optimizer_shards = (
-            self._shard_count(layer, s.gradients),
-            self._shard_count(layer, s.optimizer),
-        )
-        parameter_shards = self._shard_count(layer, s.parameters)
-        self._add_collective(
-            layer, layers, s, "forward", (ones, s.parameters), weights, "all_gather"
-        )
-        if not s.keep:
-            self._add_collective(
-                layer, layers, s, "backward", (ones, s.secondary), weights, "all_gather"
-            )
-        self._add_collective(
-            layer, layers, s, "gradients", (ones, s.gradients), gradients, "reduce_scatter"
-        )
-        span = (s.gradients, s.optimizer)
-        self._add_collective(
-            layer, layers, s, "sync", span, gradients / gradient_shards, "reduce_scatter"
-        )
-        span = (s.optimizer, fanouts)
-        self._add_collective(
-            layer, layers, s, "sync", span, gradients / optimizer_shards, "all_reduce"
-        )
-        span = (s.parameters, s.optimizer)
-        self._add_collective(
-            layer, layers, s, "update", span, weights / parameter_shards, "all_gather"
-        )
+        s, ones = sharding, (1,) * len(layer.fanout)
+        is_in_two_steps = self.view.hybrid_rings and s.parameters == ones
+        through = s.gradients if is_in_two_steps else s.parameters
+        for collective, operation, span in (
+            ("forward", "all_gather", (ones, s.parameters)),
+            ("backward", "all_gather", (ones, ones if s.keep else s.secondary)),
+            ("gradients", "reduce_scatter", (ones, s.gradients)),
+            ("sync", "reduce_scatter", (s.gradients, s.optimizer)),
+            ("sync", "all_reduce", (s.optimizer, layer.fanout)),
+            ("update", "all_gather", (through, s.optimizer)),
+            ("update", "all_gather", (s.parameters, through)),
+        ):
+            self._add_collective(layer, layers, s, collective, span, operation)
 
     def _add_collective(
         self,
@@ -124,16 +106,17 @@ class CostAccumulator:
         sharding: Sharding,
         collective: str,
         span: tuple[Vector, Vector],
-        payload: float,
         operation: str,
     ) -> None:
-        """Add a collective of `payload` bytes between the two degree vectors of `span`."""
+        """Add a collective between the two degree vectors of `span`, on a shard of the first."""
         label = self._label(layer, *span)
         if int(label.max()) + 1 == len(label):
             return  # Every group is a single device.
         view, bits = self.view, int(getattr(sharding.bits, collective))
         if zero_stage(sharding) < view.bucket_stages:
             view = view.in_buckets()
+        width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
+        payload = width * layer.parameters / self._shard_count(layer, span[0])
         sent = view.wire_share(bits) * payload
         traffic = count_traffic(view.machine, label, sent, layer.buckets, operation)
         kernel = getattr(view.precision.kernel, collective) if bits < 16 else 0.0

@@ -9,11 +9,11 @@ import math
 from collections.abc import Mapping, Sequence
 
 from planner.models.costs.deepspeed import FLOAT32, zero_buffers
+from planner.models.costs.state import LONGEST_QUEUE, gradient_buckets
 from planner.models.hierarchical_sharding.plan import Sharding, Share
 from planner.models.hierarchical_sharding.view import TIE, View
 
 ADAM_MOMENTS = 2 * FLOAT32
-REDUCTION_QUEUE = 1_000_000_000  # Megatron-FSDP frees reduced gradient buckets beyond this.
 
 
 def overhead(
@@ -128,9 +128,11 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     embedding = sum(each.parameters for each in tables) if view.separate_output else table
     backward = terms["activations"] + view.parameter_bytes * max(unit, table)  # Autograd's.
     if stage >= 2:
-        queued = min(REDUCTION_QUEUE, 2 * unit if stage == 3 else view.parameters)
-        # Beside the queue, one gradient bucket is being reduced and the next filled.
-        backward += view.gradient_bytes * (queued + 2 * unit + embedding)
+        is_tied = embedding == table
+        buckets = gradient_buckets(stage, view.machine.devices, unit, table, is_tied=is_tied)
+        if stage == 2 and not view.separate_output:  # Earlier exports left the queue this long.
+            buckets = min(LONGEST_QUEUE, view.parameters) + 2 * unit + table
+        backward += view.gradient_bytes * float(buckets)
     gathered = view.parameter_bytes * (2 * unit + embedding) if stage == 3 else 0
     float32_copy = FLOAT32 if view.gradient_bytes < FLOAT32 else 0
     owned = view.parameters / math.prod(sharding.optimizer)

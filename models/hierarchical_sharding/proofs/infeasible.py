@@ -181,7 +181,7 @@ def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
     single = tuple(_single_relaxations(view, smallest))
     if single:
         return single
-    if _tries_exports(view) and smallest is not None and view.memory is not None:
+    if view.tries_exports and smallest is not None and view.memory is not None:
         message = (
             f"with the framework's own buffers, the smallest plan takes {smallest / 2**30:.6g} GiB "
             f"per device, and the limit is {view.memory / 2**30:.6g} GiB"
@@ -191,25 +191,13 @@ def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
             Reason(code="memory-too-small", constraint=constraint, where=where, message=message),
         )
     restrictions = [field for field, change in RELAXATIONS.items() if _is_restricted(view, change)]
-    return (
-        _reason(
-            " and ".join(restrictions),
-            restrictions[0] if restrictions else "policy",
-            view,
-            smallest,
-            None,
-        ),
-    )
-
-
-def _tries_exports(view: View) -> bool:
-    """Return whether only exports may replace the frameworks: `any` just leaves out buffers."""
-    return view.exported_causes and view.counts_frameworks
+    first = restrictions[0] if restrictions else "policy"
+    return (_reason(" and ".join(restrictions), first, view, smallest, None),)
 
 
 def _single_relaxations(view: View, smallest: float | None) -> Iterator[Reason]:
     """Yield each restriction whose removal alone lets a plan fit."""
-    exports = {"policy.frameworks": {"frameworks": tuple(EXPORTED)}} if _tries_exports(view) else {}
+    exports = {"policy.frameworks": {"frameworks": tuple(EXPORTED)}} if view.tries_exports else {}
     for field, change in (RELAXATIONS | exports).items():
         if not _is_restricted(view, change):
             continue
@@ -238,7 +226,7 @@ def _reason(
         if view.counts_frameworks:
             message += " with the framework's own buffers"
     if relaxed_minimum is not None:
-        others = ", ".join(EXPORTED) if _tries_exports(view) else "any"
+        others = ", ".join(EXPORTED) if view.tries_exports else "any"
         relaxed = f"with `[{others}]`" if field == "policy.frameworks" else "without that limit"
         message += f"; {relaxed} there are plans from {relaxed_minimum / 2**30:.6g} GiB"
     setting = getattr(view, {"policy.keep": "keeps"}.get(field, field.split(".")[-1]), None)

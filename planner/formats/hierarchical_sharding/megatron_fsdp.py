@@ -89,6 +89,8 @@ def shard(model, classes, make_optimizer):
     checkpoint_layers(model, classes)
     # Embeddings may be tied, so they are no units and stay gathered throughout a step.
     units = {type(layer) for name in classes if name != "embedding" for layer in classes[name]}
+    for table in (each for each in model.modules() if isinstance(each, torch.nn.Embedding)):
+        table.weight.shared_embedding = True  # This gives it a bucket apart from the output layer.
     mesh = init_device_mesh("cuda", (REPLICAS, SHARDS, 1), mesh_dim_names=("outer", "shard", "tp"))
     world = torch.distributed.group.WORLD
     hybrid = dict(dp_outer_dim="outer", hybrid_fsdp_group=world, hybrid_fsdp_expt_group=world)
@@ -102,6 +104,8 @@ def shard(model, classes, make_optimizer):
         sync_model_each_microbatch=False,
         **(hybrid if REPLICAS > 1 else {}),
     )
+    if INNER == "optim_grads":  # Queue as few gradients as Megatron-LM does.
+        model.suggested_RS_queue_capacity = 10**6 * min(max(REPLICAS * SHARDS, 40), 1000)
 
     @model.register_forward_hook
     def gather_once(model, inputs, output):

@@ -22,6 +22,8 @@ RANKS = 4
 LAYERS = 16
 WIDTH = 128
 VOCABULARY = 4 * WIDTH
+QUEUE_SCALE = 2000
+"""By this the reduction queue of ZeRO-2 is scaled down with an untied model."""
 
 
 class Meter(TorchDispatchMode):
@@ -92,6 +94,8 @@ def script_steps(framework, path):
         # Megatron-FSDP frees a layer when the gradient of its input is there.
         given.requires_grad_(given.is_floating_point())
         model, optimizer = script["shard"](model, classes, make_optimizer)
+        if path.endswith("_untied") and script["INNER"] == "optim_grads":
+            model.suggested_RS_queue_capacity //= QUEUE_SCALE
     while True:
         for left in reversed(range(script["MICROBATCHES"])):
             script["set_last_microbatch"](model, left == 0)
@@ -113,12 +117,13 @@ def measure(framework, path):
         Path(f"{path}.measured").write_text(figures, encoding="utf-8")
 
 
-if sys.argv[1] == "deepspeed":
-    import deepspeed
+if __name__ == "__main__":
+    if sys.argv[1] == "deepspeed":
+        import deepspeed
 
-    deepspeed.ops.__compatible_ops__["deepspeed_shm_comm"] = False
-elif sys.argv[1] == "megatron_fsdp":
-    import megatron_fsdp_cpu  # noqa: F401
+        deepspeed.ops.__compatible_ops__["deepspeed_shm_comm"] = False
+    elif sys.argv[1] == "megatron_fsdp":
+        import megatron_fsdp_cpu  # noqa: F401
 
-for name in sys.argv[2:]:
-    run_ranks(measure, RANKS, sys.argv[1], name)
+    for name in sys.argv[2:]:
+        run_ranks(measure, RANKS, sys.argv[1], name)
