@@ -172,9 +172,10 @@ def test_headline_names_framework_recomputation_and_alternatives():
     result, free = solve(serial), solve(serial, policy={"frameworks": ["any"]})
     assert free.value < result.value < 1.01 * free.value
     for words in (
-        "Use ZeRO-2 in DeepSpeed on 384 GPUs",
+        "In Megatron-FSDP on 384 GPUs",
         "with micro-batch size 4 and full recomputation",
         "faster than the best plain FSDP or HSDP",
+        "ZeRO-2 is simpler and within 1 %",
     ):
         assert words in result.headline
     assert "within 1 % of the best data-parallel sharding" in str(pl.explain(result))
