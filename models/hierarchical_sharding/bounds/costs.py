@@ -80,8 +80,10 @@ class CostTables:
             chosen["backward"] = np.zeros(len(plans))
         chosen["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
         overlaps, margin = megatron_terms(self.view, self.vectors, plans, keep)
-        masks = {"overlaps_update": overlaps, "apart": self.vectors.has_rings_apart(plans)}
-        return Durations(**chosen, **masks, stage=plans.zero_stages, margin=margin)
+        stage, apart = plans.zero_stages, self.vectors.has_rings_apart(plans)
+        return Durations(
+            **chosen, stage=stage, overlaps_update=overlaps, apart=apart, margin=margin
+        )
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
