@@ -167,7 +167,7 @@ def test_options_have_a_winner_and_a_margin(write):
     run = totals(write, [10], axes={"option": options})
     assert run.headline.startswith(
         "The lowest total is 20, with b or d. With c it rises by 50 %, to 30; "
-        "the worst is 60, with a."
+        "with a, the worst, it rises 3-fold, to 60."
     )
 
 
