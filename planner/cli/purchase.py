@@ -45,19 +45,25 @@ def run(
     try:
         _show(sizing, as_json=as_json)
     finally:  # Also if the reader of stdout is gone.
-        if save_instance is not None:
-            files.save(save_instance, sizing.study_text)
-            show.note(f"saved {save_instance}")
-        if output is not None:
-            files.save(output, sizing.report())
-            show.note(f"saved {output}")
+        _save(sizing, save_instance, output)
     if sizing.stopped_by or any(row.has_failed for row in sizing.run.rows):
         show.note("not all sizes were solved, so a better one may exist")
         return Exit.INTERRUPTED if sizing.stopped_by == "interrupt" else Exit.STOPPED
+    if "," in gpus and ".." not in gpus:  # Without a deadline, this would be one mixed cluster.
+        show.note("each entry of --gpus was tried alone; omit --deadline to use them together")
     if not as_json:
         # Not wrapped, so that the command can be copied.
         click.echo(f"next: {sizing.command or _advice(sizing)}", err=True)
     return Exit.FINE if sizing.gpus else Exit.INFEASIBLE
+
+
+def _save(sizing: Sizing, study: Path | None, report: Path | None) -> None:
+    if study is not None:
+        files.save(study, sizing.study_text)
+        show.note(f"saved {study}")
+    if report is not None:
+        files.save(report, sizing.report())
+        show.note(f"saved {report}")
 
 
 def _advice(sizing: Sizing) -> str:

@@ -114,7 +114,10 @@ def _old_gpus(instance: HeterogeneousTraining, outcome: Outcome) -> str:
         return ""
     old = joined([f"{x.gpus:,} {x.gpu.name}" for x in instance.clusters if needs_fp16([x])])
     if not job.flash_attention:
-        return f"FlashAttention is off, because the {old} cannot run it."
+        alone = outcome.baselines.get(WITH_FLASH_ATTENTION) or math.inf
+        is_close = alone < (1 + (outcome.metrics.get("expected_error") or 0)) * outcome.value
+        doubt = " Their gain is within the expected error, so consider leaving them out." * is_close
+        return f"FlashAttention is off, because the {old} cannot run it.{doubt}"
     other = outcome.baselines.get(WITHOUT_FLASH_ATTENTION)
     cost = f", and without it a step takes {other:.3g} s, not {outcome.value:.3g}" if other else ""
     return f"The {old} stay idle: they cannot run FlashAttention{cost}."

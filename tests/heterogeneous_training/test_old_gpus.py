@@ -4,6 +4,9 @@ import pytest
 from narrow_search import NARROW
 
 import planner as pl
+from planner.api.training.diagnosis_text import training_instance
+from planner.solvers.headline import Outcome
+from planner.solvers.heterogeneous_training.headline import headline
 
 
 def question(cluster="A100-80G:2,V100-32G:1", sequence=8192, **job):
@@ -47,6 +50,14 @@ def test_all_gpus_run_without_it_where_that_is_faster(short):
     assert "than the newer GPUs alone" in short.headline
     assert "FlashAttention is off, because the 4 V100-32G cannot run it." in short.headline
     assert pl.verify(short).ok
+
+
+def test_a_gain_within_the_expected_error_is_called_so(short):
+    instance, error = training_instance(short), short.metrics["expected_error"]
+    for factor, is_close in ((1 + error / 2, True), (1 + 2 * error, False)):
+        known = {"metrics": short.metrics, "baselines": {"with_flash_attention": factor * 2.0}}
+        outcome = Outcome(method="chain", objective="iteration_time", value=2.0, **known)
+        assert ("leaving them out" in headline(instance, short.plan, outcome).remark) == is_close
 
 
 def test_a_proof_for_the_newer_gpus_does_not_end_the_search():

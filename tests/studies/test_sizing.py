@@ -133,3 +133,11 @@ def test_a_trainer_job_has_the_layout_names_of_trainer(preloaded_workers):
     assert f"Train on 2 GPUs with {row['layout']}" in run[0].result().headline
     assert row["layout"].startswith(("DDP", "FSDP2"))
     assert row["layout"] in run.headline
+
+
+@pytest.mark.exhaustive
+def test_listed_sizes_are_said_to_be_tried_alone(preloaded_workers):
+    line = "train gpt2 --batch 8 --sequence 512 --tokens 1B --deadline 1s --workers 1 --gpus"
+    for gpus, is_list in (("H100:1,A100-80G:1", True), ("H100:1..2", False)):
+        done = CliRunner().invoke(main, [*line.split(), gpus])
+        assert ("tried alone; omit --deadline" in done.stderr) == is_list

@@ -67,3 +67,13 @@ def test_the_time_of_a_log_of_another_size_is_said_to_be_unused(tmp_path, caplog
     with caplog.at_level("INFO"):
         assert diagnosed(tmp_path, text, "H100:2", "run.log").logged_step_time is None
     assert "The logged run had 4 GPUs" in caplog.text
+
+
+def test_a_fit_that_needs_sharded_accumulation_says_so(tmp_path):
+    text = (
+        "model_name_or_path: Qwen/Qwen3-0.6B\nbf16: true\nmax_length: 512\nfsdp: full_shard\n"
+        "fsdp_config: {version: 2}\nper_device_train_batch_size: 1\n"
+        "gradient_accumulation_steps: 4\n"
+    )
+    verdict = " ".join(str(diagnosed(tmp_path, text, "L40S:2", "sft.yaml")).split())
+    assert "Without `sync_each_batch`, FSDP2 also holds all gradients unsharded." in verdict

@@ -50,6 +50,8 @@ def verdict(diagnosis: Diagnosis) -> str:
     verdicts = list(filter(None, [_doubtful_fit(diagnosis)]))
     if not verdicts or diagnosis.assumed_settings:  # With these, the file is as it was priced.
         verdicts.append("As priced, " * bool(doubts) + _judgement(diagnosis))
+    if any("sync_each_batch" in each.setting for each in diagnosis.assumed_settings):
+        verdicts.append("Without `sync_each_batch`, FSDP2 also holds all gradients unsharded.")
     return " ".join([*premises, *doubts, *verdicts])
 
 

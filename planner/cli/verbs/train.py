@@ -109,7 +109,10 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision
     help="Price of a GPU-hour, such as H100=2.5, to estimate the cost.",
 )
 @click.option(
-    "--deadline", metavar="TIME", help="Choose the cheapest size that ends in time, such as '30 d'."
+    "--deadline",
+    metavar="TIME",
+    help="Choose the cheapest size that ends in time, such as '30 d'. The entries of --gpus are "
+    "then alternatives, and are not mixed.",
 )
 @click.option("--fastest", is_flag=True, help="Select the fastest plan, which is the default.")
 @click.option(
