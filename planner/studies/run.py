@@ -289,13 +289,13 @@ class StudyRun:
                 else Series(name, name, first.unit, first.sense, values)
             )
         if name in self.metrics or (name in measures and name not in self.study.axes):
-            values = [entry.row and entry.row.metrics.get(name) for entry in self]
-            values = self.performances.in_place_of(name) or values
+            stored = [entry.row and entry.row.metrics.get(name) for entry in self]
+            measured: Sequence[Any] = self.performances.in_place_of(name) or stored
             measure = measures.get(name) or measures.get(_SPREAD.sub("", name), _PLAIN)
             unit, sense = measure.unit_in(self.study.instance), measure.sense
             for own in (each for each in self.objectives if each.name == name):
                 unit, sense = shown.objective_unit(problem, own), own.sense
-            series = Series(name, shown.label(name, measures.get(name)), unit, sense, values)
+            series = Series(name, shown.label(name, measures.get(name)), unit, sense, measured)
             return series.predicted(self) if measure.is_predicted else series
         if name in self.study.axes:
             return self.axis_series(name)
