@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from planner.api.exchange import applicable_exports, convert, export, import_
     from planner.api.explain import Explanation, explain
     from planner.api.formulate import formulate
+    from planner.api.formulation import Formulation
     from planner.api.load import load, replace
     from planner.api.recertify import Recertification, recertify
     from planner.api.schema import schema
@@ -51,7 +52,6 @@ if TYPE_CHECKING:
     from planner.results.result import Result
     from planner.results.verification import Verification
     from planner.solvers.contract import Budget, Method, Progress
-    from planner.solvers.formulation import Formulation
     from planner.solvers.rebalancing.policy import rebalance
     from planner.studies.present import plot, report
     from planner.studies.run import StudyRun
@@ -169,7 +169,7 @@ _WHERE = {
     "planner.results.result": ("Result",),
     "planner.results.verification": ("Verification",),
     "planner.solvers.contract": ("Budget", "Method", "Progress"),
-    "planner.solvers.formulation": ("Formulation",),
+    "planner.api.formulation": ("Formulation",),
     "planner.solvers.rebalancing.policy": ("rebalance",),
     "planner.studies.present": ("plot", "report"),
     "planner.studies.run": ("StudyRun",),

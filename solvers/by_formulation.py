@@ -3,40 +3,57 @@
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
+from typing import Any
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Plan
-from planner.models.base.errors import CapabilityError
+from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.evaluation import Evaluation
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.cvxpy_engine import CLARABEL_TOLERANCES, solve_cvxpy
 from planner.solvers.engines.outcome import OnSolution, Outcome, Status
-from planner.solvers.engines.pulp_arrays import put_values
+from planner.solvers.engines.pulp_arrays import put_values, values_of
 from planner.solvers.engines.pulp_engine import solve_pulp
+from planner.solvers.engines.solutions import TOLERANCE, pulp_values
 from planner.solvers.engines.usage import SOLVER_NAMES
-from planner.solvers.formulation import BACKENDS, Formulation
+from planner.solvers.formulation import ADDED, BACKENDS, Change, Formulation
+from planner.solvers.formulation_start import solve_from
 
 DEFAULT_SECONDS = 60.0
 """The solver's time without a time limit: with no symmetry breaking, a proof may take days."""
+_NO_SUCH_PLAN = (
+    "The solution meets the added constraints only by a cycle or by idle time, which no plan has, "
+    "and was dropped. Limit shares and times from above instead."
+)
 
 
 def solve_model(
-    formulation: Formulation, evaluate: Callable[[Plan], Evaluation], run: Run
+    formulation: Formulation,
+    evaluate: Callable[[Plan], Evaluation],
+    run: Run,
+    change: Change = None,
+    start: Plan | None = None,
+    on_outcome: Callable[[Outcome], None] = lambda outcome: None,
 ) -> Answer:
-    """Return the solver's plan, with its bound or infeasibility if that holds for the instance."""
-    backend = _backend(formulation, run)
+    """Return the solver's plan, with its bound or infeasibility if that holds for the instance.
+
+    `start` is a plan to start from, and `on_outcome` gets the solver's own result.
+    """
+    backend, scope = _backend(formulation, run), formulation.bound_scope
     is_proof = formulation.accuracy in ("exact", "relaxation") or (
-        formulation.accuracy == "restriction" and formulation.bound_scope is not None
+        formulation.accuracy == "restriction" and scope is not None
     )
-    blank = Answer(solver=SOLVER_NAMES[backend], solver_scope=formulation.bound_scope)
+    extended = f"{scope} and {ADDED}" if scope else ADDED
+    blank = Answer(solver=SOLVER_NAMES[backend], solver_scope=extended if change else scope)
     if not is_proof:
         note = f"The model covers only {formulation.scope}. It proves nothing about the instance."
         blank = replace(blank, notes=(note,))
 
     def answer_for(values: FloatArray | None, bound: float | None) -> Answer:
         answer = blank
-        if is_proof and bound is not None:
+        if is_proof and bound is not None and change != "objective":
             answer = replace(answer, solver_bound=bound * formulation.scale)
         if values is None:
             return answer
@@ -48,8 +65,11 @@ def solve_model(
         if evaluation.violations:
             limit = evaluation.violations[0].constraint
             note = f"The model's solution violates `{limit}`, and was dropped; use `auto`."
-            return replace(answer, notes=(*answer.notes, note))
-        return replace(answer, plan=plan, objective=evaluation.objective.value)
+        elif change and _leaves_model(formulation, values, evaluation, answer.solver_bound):
+            note = _NO_SUCH_PLAN
+        else:
+            return replace(answer, plan=plan, objective=evaluation.objective.value)
+        return replace(answer, notes=(*answer.notes, note))
 
     def report(values: FloatArray, objective: float, bound: float | None) -> None:
         # Decoding may solve an LP, and HiGHS crashes if it is re-entered from its own thread.
@@ -61,7 +81,9 @@ def solve_model(
     run.report("solve")
     has_limit = run.remaining() is not None
     part = run if has_limit else run.part(seconds=DEFAULT_SECONDS)
-    outcome = _run_engine(formulation, backend, part, report)
+    solve = partial(_run_engine, formulation.library, backend)
+    outcome, notes = solve_from(start, formulation, solve, part, report)
+    on_outcome(outcome)
     answer = answer_for(outcome.values, outcome.bound)
     return replace(
         answer,
@@ -69,8 +91,24 @@ def solve_model(
         stopped_by=outcome.stopped_by,
         deterministic=run.budget.workers == 1 or (not run.budget.workers and backend != "cpsat"),
         backends=outcome.backends,
-        notes=(*answer.notes, *_advice(outcome, has_limit=has_limit)),
+        notes=(*answer.notes, *notes, *_advice(outcome, change, has_limit=has_limit)),
     )
+
+
+def _leaves_model(
+    formulation: Formulation, values: FloatArray, evaluation: Evaluation, bound: float | None
+) -> bool:
+    """Return whether a decoded plan violates the model that its solution satisfied."""
+    objective, sign = evaluation.objective, 1 if evaluation.objective.sense == "min" else -1
+    if bound and objective.value and sign * (bound - objective.value) > TOLERANCE * abs(bound):
+        return True  # No plan of the model beats its bound.
+    # A decoder that changes the solution, as by cancelling cycles, writes it back.
+    if formulation.library == "pulp" and (values_of(formulation.model.variables()) != values).any():
+        try:
+            pulp_values(formulation.model, None)
+        except InputError:
+            return True
+    return False
 
 
 def _backend(formulation: Formulation, run: Run) -> str:
@@ -84,21 +122,45 @@ def _backend(formulation: Formulation, run: Run) -> str:
     return str(backend)
 
 
-def _run_engine(formulation: Formulation, backend: str, run: Run, report: OnSolution) -> Outcome:
-    if formulation.library == "pulp":
-        return solve_pulp(formulation.model, run=run, backend=backend, on_solution=report)
-    if formulation.library == "cpsat":
-        return solve_cpsat(formulation.model, run=run, on_solution=report)
+def _run_engine(
+    library: str,
+    backend: str,
+    model: Any,
+    run: Run,
+    report: OnSolution | None = None,
+    hint: FloatArray | None = None,
+) -> Outcome:
+    if library == "pulp":
+        names = (variable.name for variable in model.variables())
+        start = None if hint is None else dict(zip(names, hint.tolist(), strict=True))
+        return solve_pulp(model, run=run, backend=backend, hint=start, on_solution=report)
+    if library == "cpsat":
+        if model.proto.has_floating_point_objective():
+            raise CapabilityError("CP-SAT needs an integer objective; scale and round its terms")
+        if hint is not None:
+            model = model.clone()
+            model.clear_hints()
+            model.proto.solution_hint.vars.extend(range(len(hint)))
+            model.proto.solution_hint.values.extend(map(round, hint.tolist()))
+        return solve_cpsat(model, run=run, on_solution=report)
     if backend == "clarabel":
-        precise = solve_cvxpy(formulation.model, run=run, options=CLARABEL_TOLERANCES)
+        clock = run.part()
+        precise = solve_cvxpy(model, run=run, options=CLARABEL_TOLERANCES)
         # Clarabel reports no bound if it stalls short of these tolerances.
         if precise.bound is not None or precise.stopped_by is not None:
             return precise
-    return solve_cvxpy(formulation.model, run=run, backend=backend)
+        if clock.is_late():  # A second attempt that is cut short would lose this solution.
+            return replace(precise, stopped_by=clock.ended_by)
+    return solve_cvxpy(model, run=run, backend=backend)
 
 
-def _advice(outcome: Outcome, *, has_limit: bool) -> Iterator[str]:
+def _advice(outcome: Outcome, change: Change, *, has_limit: bool) -> Iterator[str]:
     if outcome.stopped_by == "time" and not has_limit:
         yield f"The solver stopped after {DEFAULT_SECONDS:g} s; set a time limit to search longer."
-    if outcome.stopped_by is None and not outcome.has_solution:
+    if change == "objective" and outcome.objective is not None:
+        value = f"{outcome.objective:.6g} ({outcome.status.value}, solver-reported)"
+        yield f"The model has another objective, which reaches {value} and gives no bound here."
+    if outcome.stopped_by is None and not outcome.has_solution and change:
+        yield f"The solver reports that the changed model is {outcome.status.value}."
+    elif outcome.stopped_by is None and not outcome.has_solution:
         yield "The solver found no solution of the model; `auto` may find a plan or name the cause."

@@ -7,25 +7,41 @@ import math
 import pkgutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate, Plan
+from planner.models.base.evaluation import PlanWarning
+from planner.solvers.engines.names import Keyed, keyed
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.method import Method
 
 Library = Literal["pulp", "cvxpy", "cpsat"]
 Accuracy = Literal["exact", "restriction", "relaxation", "approximation"]
+Change = Literal["constraints", "objective"] | None
+"""What a user has changed in a model; another objective may come with other constraints."""
 
 MOST_VARIABLES = 200_000
 """Size up to which a PuLP model is built."""
 
 FORMULATION = "formulation"
 """The name of the method that solves a formulation."""
+EXTENDED = "extended"
+"""The key in `provenance.options` that marks the result of a changed model."""
+ADDED = "the added constraints"
+"""The scope of a changed model's bound. It follows any other scope, after ` and `."""
 BACKENDS = {"pulp": ("highs", "cbc"), "cvxpy": ("clarabel", "scs"), "cpsat": ("cpsat",)}
 """The solvers of each library's models, the default first."""
 
 _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
+
+
+class Limit(NamedTuple):
+    """The quantity that a family of rows limits, in which their shadow prices are stated."""
+
+    unit: str
+    slack: Callable[[Any], float]
+    """By key: the slack that one more `unit` gives that row, at the current solution."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
@@ -37,6 +53,10 @@ class Formulation:
     """A `pulp.LpProblem`, a `cvxpy.Problem` or a `cp_model.CpModel`."""
     variables: Mapping[str, Any] = field(repr=False)
     """By name: a variable or linear expression, or a dict of them by the instance's names."""
+    constraints: dict[str, Any] = field(default_factory=dict)
+    """By name: a dict of the main rows, or of those from `add`, keyed like the variables."""
+    data: Mapping[str, Any] = field(default_factory=dict)
+    """By name: a dict of constants that constraints may need, such as each candidate's route."""
     objective: str
     """Name of the objective, as in a result."""
     unit: str
@@ -54,6 +74,18 @@ class Formulation:
     """The class of plans, as in a result, that the model covers in full if it omits others."""
     decode: Callable[[FloatArray], Plan] = field(repr=False)
     """Makes the plan from the values of all variables; call `plan` instead."""
+    encode: Callable[[Any], list[tuple[Any, int]]] | None = None
+    """Returns the main variables with their values in a plan, from which `solve` then starts."""
+    limits: Mapping[str, Limit] = field(default_factory=dict)
+    """The units of the shadow prices, by name of the constraints."""
+    warnings: Callable[[float | None], tuple[PlanWarning, ...]] = lambda value: ()
+    """Returns which plans outside the model may be better than an objective value."""
+
+    def __post_init__(self) -> None:
+        """Let a wrong name or key raise an error that shows the right ones."""
+        self.variables = keyed("variables", self.variables)
+        self.constraints = keyed("constraints", self.constraints)
+        self.data = keyed("data", self.data)
 
     def plan(self, solution: Any = None) -> Plan:
         """Return a solution of the model as a plan for `evaluate`.
@@ -74,21 +106,16 @@ class Formulation:
         return self.decode(_READERS[self.library](self.model, solution))
 
     def __repr__(self) -> str:
-        """Return the library, the objective, the names of the variables and the scope."""
-        sizes = [
-            f"{name}[{len(family)}]" if isinstance(family, Mapping) else name
-            for name, family in self.variables.items()
-        ]
-        return (
-            f"Formulation ({self.library}, {self.accuracy})\n"
-            f"  objective  {self.objective} [{self.unit}] = {self.scale:.6g} x the model's\n"
-            f"  variables  {', '.join(sizes)}\n"
-            f"  scope      {self.scope}"
-        ) + (
-            f'\n  bounds     valid only for the plans "{self.bound_scope}"'
-            if self.bound_scope
-            else ""
-        )
+        """Return the library, the objective, the scope, and each family with its first key."""
+        rows = [("objective", f"{self.objective} [{self.unit}] = {self.scale:.6g} x the model's")]
+        for part in ("variables", "constraints", "data"):
+            for name, family in getattr(self, part).items():
+                rows.append((part, family.example if isinstance(family, Keyed) else name))
+        rows.append(("scope", self.scope))
+        if self.bound_scope:
+            rows.append(("bounds", f'valid only for the plans "{self.bound_scope}"'))
+        lines = (f"  {label:<12} {text}" for label, text in rows)
+        return "\n".join([f"Formulation ({self.library}, {self.accuracy})", *lines])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,6 +128,8 @@ class Builder:
     """Returns quickly why there is no such model of an instance, or `None`."""
     needs_plan: Callable[[Any], bool] = lambda instance: False
     """Whether the model takes outer choices from a plan, which `build` gets after the instance."""
+    takes_plan: Literal["start", "mode"] | None = None
+    """What a plan is for where none is needed: a warm start, or the choice among the models."""
     certificate: Callable[[Any], Certificate | None] = lambda instance: None
     """Returns a bound on all plans of an instance, of which the model is a restriction."""
 

@@ -5,12 +5,13 @@ from typing import Literal
 from planner.models.base.evaluation import Objective
 from planner.models.base.record import Record
 
-Skipped = Literal["not_requested", "too_large", "time_limit"]
+Skipped = Literal["not_requested", "too_large", "time_limit", "extended"]
 
 SKIPPED: dict[Skipped, str] = {
     "not_requested": "no comparison with current practice was requested",
     "too_large": "the instance is too large to compare with every baseline",
     "time_limit": "the time limit left no time to compare with baselines (`planner explain` does)",
+    "extended": "baselines are left out, as they ignore the changes to the model",
 }
 """Why a comparison was skipped, as a clause."""
 

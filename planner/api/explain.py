@@ -99,7 +99,7 @@ def explain(
     if is_outdated(warnings):
         proof = STALE
     elif holds:
-        reasons += [] if instance is None else _hook(result, instance)
+        reasons += [] if instance is None or result.is_extended else _hook(result, instance)
         reasons += [] if reasons else list(_busiest(result, instance))
     return Explanation(
         problem=result.problem,

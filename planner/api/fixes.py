@@ -58,7 +58,7 @@ class Fix(Record):
 def fixes_of(result: Result) -> tuple[Fix, ...]:
     """Return the fixes of an infeasible sharding that are found within the result's time limit."""
     is_wanted = result.is_infeasible and result.problem == "hierarchical_sharding"
-    if not is_wanted or (instance := known_instance(result)) is None:
+    if not is_wanted or result.is_extended or (instance := known_instance(result)) is None:
         return ()
     from planner.api.training.question import without_notes
 

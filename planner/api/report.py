@@ -133,9 +133,9 @@ def _provenance(result: Result) -> Iterator[tuple[str, str]]:
 
 
 def _commands(result: Result) -> str:
-    """Return the commands that solve it again and verify it; none for a plan that was given."""
+    """Return the commands that solve it again and verify it; none if Python made the plan."""
     made, instance = result.provenance, result.instance
-    if "method" not in made.options:
+    if "method" not in made.options or result.is_extended:
         return ""
     words = ["planner", "solve", instance.source or "instance.yaml"]
     for path, value in instance.overrides.items() if instance.source else ():

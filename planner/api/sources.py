@@ -1,5 +1,6 @@
 """What a user may hand to a verb: objects already loaded, or the paths of their files."""
 
+import logging
 import os
 import re
 from collections.abc import Mapping
@@ -63,6 +64,8 @@ def instance_of(
 
 def asked_in(result: Result) -> dict[str, Any]:
     """Return what the user wrote for a result, without the layout that `train` may have pinned."""
+    if result.is_extended:
+        logging.getLogger(__name__).warning("The changes to this result's model are left out.")
     data = dict(unabridged(result.instance.written, result.instance.data))
     if result.problem == "heterogeneous_training":
         from planner.api.training.narrowed import pinned_paths

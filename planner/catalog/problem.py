@@ -76,8 +76,9 @@ class Problem:
     such as a host file. It returns `None` for text in another form."""
     formulations: Mapping[str, str] = field(default_factory=dict)
     """Name -> `module:name` of a `solvers.formulation.Builder`: the solver models that `formulate`
-    offers and the method `formulation` solves, the default first. One called `linear` brings the
-    exports `mps` and `lp`."""
+    offers and the method `formulation` solves, the default first."""
+    linear: str = "linear"
+    """The name of the formulation in PuLP, if any; it brings the exports `mps` and `lp`."""
     anchor: str | None = None
     """Records in a valid instance what its `measurements` were made on; also returns issues."""
     array_form: str | None = None

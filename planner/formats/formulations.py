@@ -26,9 +26,7 @@ INPUT_ERRORS = {
     ),
 }
 
-LINEAR = "linear"
-"""The name of the formulation that the exports write."""
-PROBLEMS = tuple(problem.name for problem in problems() if LINEAR in problem.formulations)
+PROBLEMS = tuple(problem.name for problem in problems() if problem.linear in problem.formulations)
 OPTIONS = {"scale": "factor on the objective, such as 1e6 for microseconds (default 1)"}
 
 _SMALL_FOR_MILP = 1e-2
@@ -87,11 +85,17 @@ def target(name: str) -> Target:
 
 def needs_result(instance: "Instance") -> bool:
     """Return whether the linear model of an instance is built around a plan."""
-    return instance.problem in PROBLEMS and builder_of(instance, LINEAR).needs_plan(instance)
+    return instance.problem in PROBLEMS and _linear(instance).needs_plan(instance)
+
+
+def _linear(instance: "Instance") -> "Builder":
+    return builder_of(instance, get(instance.problem).linear)
 
 
 def check(result: "Result | None", instance: "Instance") -> None:
     """Raise `CapabilityError` if there is no linear model to write."""
+    if result is not None and result.is_extended:
+        raise CapabilityError("a result does not store a changed model; use `model.writeMPS`")
     if needs_result(instance) and (result is None or result.plan is None):
         raise CapabilityError("this formulation is built around a plan, and the result has none")
 
@@ -99,17 +103,19 @@ def check(result: "Result | None", instance: "Instance") -> None:
 def named_program(result: "Result | None", instance: "Instance", options: Options) -> NamedProgram:
     """Return the linear model as arrays with names, and log what its reader has to know."""
     from planner.solvers.engines.names import legal
-    from planner.solvers.engines.pulp_arrays import to_linear
+    from planner.solvers.engines.pulp_arrays import sense_of, to_linear
     from planner.solvers.engines.solutions import ONE
 
     factor = options.positive("scale", 1.0)
     check(result, instance)
     plans = [result.plan] if result is not None and needs_result(instance) else []
-    formulation: Formulation = builder_of(instance, LINEAR).build(instance, *plans)
+    formulation: Formulation = _linear(instance).build(instance, *plans)
     problem, scale = formulation.model, formulation.scale * factor
     times = "" if factor == 1 else f", times {factor:g}"
+    # Readers disagree on how a file asks for a maximum.
+    goal = "minimise" if sense_of(problem) > 0 else "minimise the negative of"
     comments = [
-        f"{instance.problem}: minimise {formulation.objective} [{formulation.unit}]{times}",
+        f"{instance.problem}: {goal} {formulation.objective} [{formulation.unit}]{times}",
         f"{formulation.accuracy}: {formulation.scope}",
     ]
     if formulation.accuracy != "exact":

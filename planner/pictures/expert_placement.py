@@ -33,8 +33,8 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     copies = costs.by_expert(placed, view.experts)
     return (
         _placement(view, placed, copies),
-        *(() if view.fields.balances else (_traffic(view, placed),)),
-        _load(view, plan),
+        *(() if view.fields.balances or result.is_extended else (_traffic(view, placed),)),
+        *(() if result.is_extended else (_load(view, plan),)),  # Both draw a baseline.
         *((_copies(view, copies),) if copies.max() > 1 else ()),
     )
 

@@ -112,7 +112,8 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     links = _Links(instance, step, busiest.all_loads, is_mean=uses_ecmp(result.plan))
     graph = instance.view.network
     # A plan that breaks limits may have left out flows that no path can carry.
-    loads = _loads(links, None if result.method == "ecmp" or result.violations else _hashed(links))
+    is_alone = result.method == "ecmp" or result.violations or result.is_extended
+    loads = _loads(links, None if is_alone else _hashed(links))
     if graph is not None:
         return (
             (_map(links), loads) if network.has_map(graph.nodes, len(graph.rate) // 2) else (loads,)

@@ -36,7 +36,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     found = [
         _map(instance, rate, dropped, scale) if network.has_map(view.nodes, view.edges) else None,
         _rates(rate, dropped, scale),
-        _error(instance, result),
+        None if result.is_extended else _error(instance, result),  # It draws a baseline.
     ]
     return tuple(filter(None, found))
 

@@ -40,7 +40,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `levels`, `pareto` if the front is known, `step` and `memory`."""
     view = cast("HierarchicalSharding", instance_of(result)).view
     metrics = cast("dict[str, float]", result.metrics)
-    seen = landscape(view)
+    seen = None if result.is_extended else landscape(view)
     chosen = (metrics["memory"], metrics[view.objective_name])
     front = (pareto(view, seen.front, chosen),) if seen is not None and seen.front else ()
     return _levels(result, view), *front, _step(metrics), _memory(metrics, view)

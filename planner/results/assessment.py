@@ -16,6 +16,7 @@ from planner.models.base.evaluation import (
 )
 from planner.models.base.rounding import COMBINATORIAL, CONTINUOUS, agrees
 from planner.results.records import BoundedObjective, Status
+from planner.solvers.formulation import ADDED
 
 CLOSED = 1e-4
 """No plan with a larger relative gap is called optimal, whatever gap was asked for."""
@@ -141,7 +142,8 @@ def assess(
 
 def _in_scope(scope: str | None, evaluation: Evaluation) -> bool:
     """Return whether the evaluated plan belongs to a class of plans."""
-    return scope is None or scope == evaluation.scope
+    # Only the solver knew the added constraints, and its bound is marked as unverified.
+    return scope in (None, ADDED, evaluation.scope, f"{evaluation.scope} and {ADDED}")
 
 
 def _without_plan(

@@ -81,7 +81,8 @@ def _baseline_text(result: ResultRecord, figure: Figure, parts: Headline, other:
 
 
 def _infeasible(result: ResultRecord) -> str:
-    verdict = f"Infeasible: {no_plan(result.bound_scope)} satisfies the constraints."
+    claim = "exists" if result.is_extended else "satisfies the constraints"
+    verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}."
     reasons = reasons_of(result)
     # A quantum network in `mode: auto` lists the reasons of one mode, then those of the other.
     by_mode = groupby(reasons, key=lambda reason: reason.code == "reservation-rejected")

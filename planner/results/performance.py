@@ -7,6 +7,7 @@ import importlib
 import importlib.util
 import logging
 import time
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from planner.catalog import get
@@ -145,6 +146,8 @@ def _compared(result: ResultRecord, seconds: float | None) -> Performance:
     instance, figures, memo = known_instance(result), _figures(result), result._memo
     performance = _uncompared(result, figures)
     memo.parts = parts = _from_hook("headline", result, instance)
+    if result.is_extended:
+        return performance.model_copy(update={"skipped": "extended"})
     if instance is None or parts is None:
         return performance.model_copy(update={"skipped": None})
     try:
@@ -174,11 +177,15 @@ def _from_hook(name: str, result: ResultRecord, instance: Instance | None) -> An
         options=result.provenance.options,
     )
     try:
-        return hook(instance, result.plan, outcome)
+        found = hook(instance, result.plan, outcome)
     except (LookupError, ValueError):
         # A result file is read without verification, so its plan need not fit its instance.
         log.debug("the hook `%s` does not accept the plan", name, exc_info=True)
         return None
+    if result.is_extended and isinstance(found, Headline):
+        # Baselines and advice know the instance, but not the user's changes to its model.
+        return replace(found, baselines=(), refined=None, remark="", details=(), export_options={})
+    return found
 
 
 def _hook(problem_name: str, name: str) -> Any:

@@ -22,6 +22,7 @@ from planner.models.base.record import Record
 from planner.models.base.sidecar import SidecarReader
 from planner.results.recompute import Findings
 from planner.solvers.contract import Budget, StopReason
+from planner.solvers.formulation import EXTENDED
 from planner.solvers.headline import Headline
 
 Status = Literal["optimal", "feasible", "infeasible", "unknown", "violates_limits"]
@@ -263,6 +264,11 @@ class ResultRecord(Record):
     def is_infeasible(self) -> bool:
         """Whether there is no plan, none of `bound_scope` at least."""
         return self.status == "infeasible"
+
+    @property
+    def is_extended(self) -> bool:
+        """Whether it solves a model that the user changed; the changes are not stored."""
+        return bool(self.provenance.options.get(EXTENDED))
 
     @property
     def has_plan(self) -> bool:

@@ -39,6 +39,11 @@ WARNINGS = {
         "a link's `length` beside fixed `capabilities`",
         "Remove it, or change what the message names.",
     ),
+    "model-restricted": (
+        "The solver model leaves out a kind of plan that the instance allows.",
+        "a timetable under `mode: auto`",
+        "Also solve what the message names.",
+    ),
     "size-overruled": (
         "The size of a pool was changed, but a selection decides the job's nodes.",
         "`--set 'cluster.pools[0].nodes=6'` beside `cluster.nodes: 3`",

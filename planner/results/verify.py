@@ -244,6 +244,8 @@ def _trusted_claims(result: Result, checked: CheckedBound | None) -> Iterator[st
         yield f"infeasibility, reported by {solver}"
     if result.why and (checked is None or not checked.infeasible):
         yield "the reasons, which have no proof"
+    if result.is_extended:
+        yield "the changes to the model, which are not stored"
     if result.baselines:
         yield "the values of the baselines, whose plans are not stored"
     if result.stored_performance is not None:

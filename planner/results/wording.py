@@ -2,6 +2,8 @@
 
 from typing import TYPE_CHECKING
 
+from planner.solvers.formulation import ADDED
+
 if TYPE_CHECKING:
     from planner.results.records import Status
 
@@ -26,6 +28,7 @@ _SCOPES = {
     "every edge": "every edge kept",
 }
 """How a stored `bound_scope` is shown, where not as it is stored."""
+_SCOPES |= {f"{scope} and {ADDED}": f"{words} and {ADDED}" for scope, words in _SCOPES.items()}
 
 _VERIFIED = {
     "certificate": "certificate, verified without a solver",

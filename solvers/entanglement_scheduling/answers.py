@@ -8,11 +8,14 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Plan
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.rounding import agrees
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Protocol, SchedulePlan
 from planner.models.entanglement_scheduling.proofs.certificate import EnumerationCertificate
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
+from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
@@ -139,3 +142,18 @@ def enumeration_certificate(instance: EntanglementScheduling) -> EnumerationCert
     """Return the brute-force certificate of a tiny instance, or `None` if it is too large."""
     optimum = enumerate_all(instance)
     return None if optimum is None else EnumerationCertificate(value=optimum.value)
+
+
+def other_mode_warnings(
+    instance: EntanglementScheduling, planned: str, other_kind: str, value: float | None
+) -> tuple[PlanWarning, ...]:
+    """Warn that a solver model plans one of two modes, unless its value serves every demand."""
+    if instance.mode != "auto" or not instance._allows_reservations:
+        return ()
+    if value is not None and agrees(value, demand_values(instance.view).sum()):
+        return ()
+    message = (
+        f"This model plans only {planned}, and `mode: auto` allows another mode that may serve "
+        f"more. Also solve the model of the kind `{other_kind}`."
+    )
+    return (PlanWarning(code="model-restricted", field="mode", message=message),)

@@ -1,15 +1,17 @@
 """The CP-SAT model of `windows` for `planner.formulate`, for all demands at once."""
 
+from functools import partial
 from typing import Any
 
 from planner.models.entanglement_scheduling.evaluation.objective import UNITS
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.scope import search_scope
+from planner.models.entanglement_scheduling.protocols.chain import nodes_on
 from planner.solvers.engines.names import name_variables
 from planner.solvers.entanglement_scheduling import sizes
-from planner.solvers.entanglement_scheduling.answers import plan_of
+from planner.solvers.entanglement_scheduling.answers import other_mode_warnings, plan_of
 from planner.solvers.entanglement_scheduling.model.interval_model import build_model
-from planner.solvers.entanglement_scheduling.model.jobs import jobs_of
+from planner.solvers.entanglement_scheduling.model.jobs import jobs_of, max_overlap
 from planner.solvers.formulation import Builder, Formulation
 
 
@@ -21,11 +23,21 @@ def _build(instance: EntanglementScheduling) -> Formulation:
     chosen_start: dict[tuple[str, int], Any] = {}
     start: dict[tuple[str, int], Any] = {}
     mode_literals: dict[str, list[Any]] = {demand.name: [] for demand in view.demands}
+    nodes = view.network.names
+    memories: dict[tuple[str, str], Any] = {(j, node): 0 for j in mode_literals for node in nodes}
+    route: dict[tuple[str, int], tuple[str, ...]] = {}
     for job, literals, starts in zip(jobs.jobs, cp.admit, cp.start, strict=True):
         name = view.demands[job.demand].name
         mode_literals[name] = literals
         for mode, literal in zip(job.modes, literals, strict=True):
             protocol[name, mode.alternative] = literal
+            for pool, spans in mode.held:
+                memories[name, nodes[view.pool_node[pool]]] += max_overlap(spans) * literal
+            if not view.is_rigid:
+                source, _, _ = view.demands[job.demand].ends_and_fidelity
+                links = view.candidates_of(job.demand)[mode.alternative].path
+                passed = nodes_on(view.network, list(links), source)
+                route[name, mode.alternative] = tuple(nodes[node] for node in passed)
         chosen_start |= {(name, repetition): variable for repetition, variable in enumerate(starts)}
         for repetition in range(jobs.hyperperiod // job.period):
             is_chosen = repetition < len(starts)
@@ -42,7 +54,8 @@ def _build(instance: EntanglementScheduling) -> Formulation:
     return Formulation(
         library="cpsat",
         model=cp.model,
-        variables=variables | {"start": start},
+        variables=variables | {"start": start, "memories": memories},
+        data={"route": route},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),
         scale=1 / jobs.scale,
@@ -50,6 +63,7 @@ def _build(instance: EntanglementScheduling) -> Formulation:
         scope="every schedule" + ("" if view.is_rigid else " of the candidate protocols"),
         bound_scope=search_scope(view),
         decode=lambda values: plan_of(view, cp.starts(values)),
+        warnings=partial(other_mode_warnings, instance, "a timetable", "reservations"),
     )
 
 
@@ -57,4 +71,6 @@ def _refuses(instance: EntanglementScheduling) -> str | None:
     return sizes.refuses_windows(instance) or sizes.refuses_phases(instance)
 
 
-CP = Builder(build=_build, refuses=sizes.timetables_only(sizes.refusing_budget(_refuses)))
+CP = Builder(
+    build=_build, refuses=sizes.timetables_only(sizes.refusing_budget(_refuses)), takes_plan="mode"
+)

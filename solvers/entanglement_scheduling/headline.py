@@ -38,7 +38,6 @@ from planner.solvers.entanglement_scheduling.reservations.greedy import (
     plain_plan,
 )
 from planner.solvers.entanglement_scheduling.sizes import estimate_intervals
-from planner.solvers.formulation import FORMULATION
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Figures, Headline, Outcome, joined
 
 MAX_TASKS = 30
@@ -236,11 +235,8 @@ def _on_other_mode(view: View, outcome: Outcome, mode: str, value: float | None)
         yield f"The best plan found with `mode: {mode}` has {reached}."
     elif value and agrees(value, outcome.value):
         yield f"`--set mode={mode}` does as well, and needs no common clock."
-    if outcome.metrics["admitted"] != len(view.demands):
-        if outcome.method == FORMULATION and view.instance.mode == "auto":
-            yield f"This method plans one mode; `auto` also tries `mode: {mode}`."
-        elif mode == "timetable":
-            yield "A better timetable is not ruled out."
+    if outcome.metrics["admitted"] != len(view.demands) and mode == "timetable":
+        yield "A better timetable is not ruled out."
 
 
 def _without_slots(view: View) -> View:

@@ -5,6 +5,7 @@ first minimises the summed peak GPU loads, the second the cost of tokens that ch
 layers.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -21,6 +22,9 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
 from planner.solvers.expert_placement.load.packing_ilp import PackingProgram, has_integer_loads
 from planner.solvers.formulation import Builder, Formulation, Library, too_large
+
+_MOST_COEFFICIENTS = 2_000_000
+"""Of the load rows, which every step repeats; PuLP builds as many in some seconds."""
 
 
 def _refuses_linear(instance: ExpertPlacement) -> str | None:
@@ -43,10 +47,13 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
 def _refuses_load(view: View) -> str | None:
     if view.planning_rule and not replica_sets.can_enumerate(view):
         return f"`split: {view.fields.split}` leaves too many ways to place an expert"
-    per_gpu = 1 + (1 if view.fields.split == "uneven" else replica_sets.max_replicas(view))
-    # Every step repeats the load rows, whose terms take as long to build as variables.
-    peaks = view.layers * (view.profile.step_count if view.sums_steps else 1)
-    return too_large(peaks * view.experts * view.gpus * per_gpu, "use fewer layers, GPUs or steps")
+    choices = 1 if view.fields.split == "uneven" else replica_sets.max_replicas(view)
+    steps = view.profile.step_count if view.sums_steps else 1
+    shares, advice = view.layers * view.experts * view.gpus * choices, "use fewer layers or GPUs"
+    if steps * shares > _MOST_COEFFICIENTS:
+        return f"its load rows would have {steps * shares:,} coefficients; {advice}, or fewer steps"
+    others = view.layers * (view.experts * (view.gpus + choices) + steps)
+    return too_large(shares + others, advice)
 
 
 def _refuses_affinity(view: View) -> str | None:
@@ -145,6 +152,13 @@ def _formulation(
             shares = best_shares(view, placed, Run())
         return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
 
+    def encode(plan: Placement) -> list[tuple[Any, int]]:
+        held = Counter(
+            (layer, int(expert), int(view.working[gpu]))
+            for (layer, gpu, _), expert in np.ndenumerate(plan.by_gpu(view))
+        )
+        return [(variable, held[key]) for key, variable in copies.items()]
+
     objective = view.fields.objective
     return Formulation(
         library=library,
@@ -155,8 +169,13 @@ def _formulation(
         scale=scale,
         scope="every placement within the limits",
         decode=decode,
+        encode=encode,
     )
 
 
-LINEAR = Builder(build=_linear, refuses=_refuses_linear)
-CP = Builder(build=lambda instance: _load_formulation(instance.view, "cpsat"), refuses=_refuses_cp)
+LINEAR = Builder(build=_linear, refuses=_refuses_linear, takes_plan="start")
+CP = Builder(
+    build=lambda instance: _load_formulation(instance.view, "cpsat"),
+    refuses=_refuses_cp,
+    takes_plan="start",
+)

@@ -7,11 +7,14 @@ variables, so that a constraint can single it out.
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.artefacts import Plan
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.rounding import agrees
 from planner.models.flow_splitting.certificate import BoundsCertificate
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -26,14 +29,19 @@ from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 from planner.solvers.engines.linear import make_linear
 from planner.solvers.engines.names import name_variables
 from planner.solvers.engines.pulp_arrays import to_pulp, values_of
-from planner.solvers.flow_splitting.core.answer import certificate_for, is_infeasible, simple_proofs
+from planner.solvers.flow_splitting.core.answer import (
+    certificate_for,
+    completion_time,
+    is_infeasible,
+    simple_proofs,
+)
 from planner.solvers.flow_splitting.core.flow_classes import FlowClasses
 from planner.solvers.flow_splitting.core.subflows import explicit_plan, no_subflows, on_paths
 from planner.solvers.flow_splitting.graphs.single_path_milp import FlowDecomposer, SinglePathMilp
 from planner.solvers.flow_splitting.graphs.trees import Paths
 from planner.solvers.flow_splitting.linear.load_lp import LoadProblem, build_load_lp
 from planner.solvers.flow_splitting.unsplittable.by_milp import AssignmentMilp
-from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
+from planner.solvers.formulation import Accuracy, Builder, Formulation, Limit, too_large
 
 _MIN_SHARE = 1e-9
 """Shares of a flow below this are rounding errors of the solver."""
@@ -48,6 +56,8 @@ class _StepModel:
     """The duration of the step, in multiples of its lower bound."""
     shares: Mapping[Any, Any]
     """By (place among the flows that leave their leaf or node, spine or arc)."""
+    capacity: Mapping[tuple[int, ...], Any]
+    """The row of each link, by (arc) or by (direction, leaf, spine) and, if they differ, lane."""
     routing: Callable[[], Routed | ExplicitPathsPlan]
     """Decodes the current values of the variables."""
 
@@ -81,17 +91,24 @@ def _build(instance: FlowSplitting) -> Formulation:
         float(f"{max(proof.value, nic_time(view, step) or 0.0):.12g}")
         for step, proof in zip(view.steps, simple_proofs(view), strict=True)
     ]
-    problem = LpProblem("flows")
-    models = []
+    problem, nodes = LpProblem("flows"), Labels(instance).ends
+    steps = zip(view.steps, lower_bounds, strict=True)
+    models = [_step_model(view, step.flows, lower_bound or 1.0) for step, lower_bound in steps]
+    capacity, busy, limit = _link_rows(instance, models, lower_bounds)
     shares: dict[tuple[object, ...], object] = {}
-    for number, (step, lower_bound) in enumerate(zip(view.steps, lower_bounds, strict=True)):
-        models.append(model := _step_model(view, step.flows, lower_bound or 1.0))
+    ends = {}
+    for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
         prefix = f"step{number}_" if len(view.steps) > 1 else ""
+        if view.splitting != "whole":
+            # Where the bound is tight, it would take the dual values of the links that imply it.
+            model.time.lowBound = (nic_time(view, step) or 0.0) / (lower_bounds[number] or 1.0)
         for variable in model.problem.variables():
             variable.name = prefix + variable.name
         for row in model.problem.constraints():
             problem += row, prefix + row.name
         names = [prefix + name for name in _flow_names(step.flows)]
+        for name, flow in zip(names, step.flows.crosses.tolist(), strict=True):
+            ends[name] = nodes[step.flows.source[flow]], nodes[step.flows.target[flow]]
         shares |= {
             (names[flow], *choices[choice]): variable
             for (flow, choice), variable in model.shares.items()
@@ -112,10 +129,10 @@ def _build(instance: FlowSplitting) -> Formulation:
     ]
     if view.objective == "completion_time":
         name_variables({"scaled_time": dict(enumerate(model.time for model in models))})
-        variables["step_time"] = dict(enumerate(times))
+        variables |= {"step_time": dict(enumerate(times)), "link_time": busy}
     else:
         name_variables({"scaled_utilisation": models[0].time})
-        variables["max_utilisation"] = times[0]
+        variables |= {"max_utilisation": times[0], "utilisation": busy}
     scope = "every routing; the number of subflows is not minimised"
     if view.per_target:
         scope = "every routing with one next hop per switch and target"
@@ -128,6 +145,10 @@ def _build(instance: FlowSplitting) -> Formulation:
         library="pulp",
         model=problem,
         variables=variables,
+        constraints={"capacity": capacity},
+        data={"ends": ends},
+        limits={"capacity": limit},
+        warnings=partial(_hashing_warnings, instance.view),
         objective=view.objective,
         unit=view.unit,
         scale=scale,
@@ -135,6 +156,40 @@ def _build(instance: FlowSplitting) -> Formulation:
         scope=scope,
         decode=lambda _: _plan(view, [model.routing() for model in models]),
     )
+
+
+def _link_rows(
+    instance: FlowSplitting, models: list[_StepModel], lower_bounds: list[float]
+) -> tuple[dict[Any, Any], dict[Any, Any], Limit]:
+    """Return by directed link the capacity row and load / rate, and the unit of their prices."""
+    view, labels, arcs = instance.view, Labels(instance), _choice_names(instance)
+    unit, size = ("unit of rate", 1.0) if instance.is_normalised else ("Gbit/s", 1e9 / 8)
+    rows, busy, slack = {}, {}, {}
+    for number, model in enumerate(models):
+        for link, row in model.capacity.items():
+            if view.fabric is not None:
+                is_down, leaf, spine, *lane = link
+                rate = (view.fabric.down if is_down else view.fabric.up)[(leaf, spine, *lane)].sum()
+                key: Any = (labels.ends[leaf], labels.spines[spine])[:: -1 if is_down else 1]
+                key = (*key, lane[0] + 1) if any(lane) else key
+            elif view.network is not None:
+                key, rate = arcs[link[0]], view.network.rate[link[0]]
+            key, weight = (number, *key) if len(models) > 1 else key, -row[model.time]
+            rows[key] = row
+            busy[key] = (row.expr + weight * model.time) * (lower_bounds[number] / weight)
+            # A binding row is load / rate = time, so a unit of rate adds time / rate to its slack.
+            slack[key] = float(weight * size / rate) * model.time
+    name_variables({"capacity": rows})
+    return rows, busy, Limit(unit, lambda key: slack[key].value())
+
+
+def _hashing_warnings(view: View, value: float | None) -> tuple[PlanWarning, ...]:
+    """Warn that the model pins every target, unless a plan reaches the splittable bound."""
+    ideal = view.may_hash and completion_time(view, [each.value for each in simple_proofs(view)])
+    if not ideal or agrees(value or 0.0, ideal):
+        return ()
+    message = "The model pins every target; leaving some to ECMP hashing was not searched."
+    return (PlanWarning(code="model-restricted", field="workload.routes", message=message),)
 
 
 def _add_next_hops(problem: Any, view: View, models: list[_StepModel]) -> None:
@@ -179,7 +234,12 @@ def _plan(view: View, routings: list[Any]) -> Plan:
 def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> _StepModel:
     program = AssignmentMilp(_one_per_flow(flows), fabric, lower_bound)
     subflows = program.subflows if len(flows.crosses) else no_subflows
-    return _StepModel(program.problem, program.time, program.counts, subflows)
+    rows = {
+        (is_down, *link): row
+        for is_down, by_link in enumerate(program.capacity)
+        for link, row in by_link.items()
+    }
+    return _StepModel(program.problem, program.time, program.counts, rows, subflows)
 
 
 def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> _StepModel:
@@ -190,7 +250,7 @@ def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> _Step
     is_time = np.append(np.zeros(len(flow)), 1.0)
     unlimited = np.full(len(is_time), np.inf)
     arrays = make_linear(is_time, program.matrix, program.lower, program.upper, is_time, unlimited)
-    links = zip(*np.unravel_index(program.links, (2, fabric.leaves, fabric.spines)), strict=True)
+    links = list(zip(*np.unravel_index(program.links, (2, *fabric.up_total.shape)), strict=True))
     rows = [f"assignment_{place}" for place in range(len(flows.crosses))]
     rows += [f"capacity_{('up', 'down')[side]}_{leaf}_{via}" for side, leaf, via in links]
     problem, (*shares, time) = to_pulp(arrays, "flows", rows)
@@ -212,7 +272,8 @@ def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> _Step
         )
 
     keys = zip(flow.tolist(), spine.tolist(), strict=True)
-    return _StepModel(problem, time, dict(zip(keys, shares, strict=True)), subflows)
+    capacity = dict(zip(links, problem.constraints()[len(flows.crosses) :], strict=True))
+    return _StepModel(problem, time, dict(zip(keys, shares, strict=True)), capacity, subflows)
 
 
 def _graph_model(
@@ -240,9 +301,16 @@ def _graph_model(
             owners += [flow] * len(own_paths)
             sizes += [flows.size[flow] * path.size / total for path in own_paths]
             paths += [path.arcs for path in own_paths]
+            share[:] = 0
+            for path in own_paths:
+                share[list(path.arcs)] += path.size / total
+        # Cycles are gone, so added constraints have to be checked on these shares.
+        for key, variable in program.counts.items():
+            variable.varValue = float(table[key])
         return Paths.from_lists(paths).plan(np.array(owners, dtype=np.int64), np.array(sizes))
 
-    return _StepModel(program.problem, program.utilisation, program.counts, routing)
+    rows = {(arc,): row for arc, row in program.capacity.items()}
+    return _StepModel(program.problem, program.utilisation, program.counts, rows, routing)
 
 
 def _one_per_flow(flows: Flows) -> FlowClasses:

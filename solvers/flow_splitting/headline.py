@@ -25,6 +25,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     format_time,
     tune_queue_pairs,
 )
+from planner.solvers.formulation import EXTENDED
 from planner.solvers.headline import LOWER, Baseline, Figures, Headline, Outcome, joined
 
 MAX_TRACED_FLOWS = 2_000_000
@@ -65,6 +66,8 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         return replace(summary, baselines=[static], remark=remark)
     if outcome.method == "ecmp":
         return summary
+    if outcome.options.get(EXTENDED):  # Only exports that pin the paths keep added constraints.
+        return replace(summary, exports=["frr-policy", "plan-csv"])
     return replace(summary, refined=lambda: _against_ecmp(instance, plan, summary, outcome, flows))
 
 

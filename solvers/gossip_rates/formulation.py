@@ -9,13 +9,16 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import NO_EDGES, RatesPlan
 from planner.models.gossip_rates.slow_links import edge_scope, slow_sets, subgraph
 from planner.models.topologies.labels import EdgeMapping
+from planner.models.topologies.naming import Naming
 from planner.solvers.contract import Run
-from planner.solvers.formulation import Builder, Formulation
+from planner.solvers.formulation import Builder, Formulation, Limit
 from planner.solvers.gossip_rates import sdp
 from planner.solvers.gossip_rates.edge_choice.subgraphs import by_newton
 from planner.solvers.gossip_rates.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.limits import first_end_calls
 
+_NOISE = 1e-6
+"""Share of the highest rate below which an interior point stands for zero."""
 _RELATIVE = (
     "every choice of rates up to a common factor, which `plan` sets to reach the limits; constrain "
     "only ratios of rates"
@@ -60,9 +63,13 @@ def _build(instance: GossipRates, *, every_edge: bool = False) -> Formulation:
             variables["calls"][names[caller], names[peer]] = zero
 
     def decode(_: object) -> RatesPlan:
+        # Dropping more than the solver's noise, as `sdp` does, could violate an added constraint.
+        for each in (program.rate, *([] if view.clock is None else [program.calls])):
+            each.value = np.where(abs(each.value) > _NOISE * abs(each.value).max(), each.value, 0)
         plan = program.plan() if is_relative else _plan(program)
         return plan.model_copy(update={"dropped": dropped})
 
+    constraints, limits = _budgets(program, names, edges)
     scales = {
         "fastest_mixing": unit,
         "gradient_rate": unit,
@@ -73,6 +80,8 @@ def _build(instance: GossipRates, *, every_edge: bool = False) -> Formulation:
         library="cvxpy",
         model=problem,
         variables={name: EdgeMapping(by_edge) for name, by_edge in variables.items()},
+        constraints={} if is_relative else constraints,
+        limits=limits,
         objective=view.objective,
         unit=view.unit if view.objective in ("fastest_mixing", "gradient_rate") else "1",
         scale=scales.get(view.objective, 1.0),
@@ -80,6 +89,29 @@ def _build(instance: GossipRates, *, every_edge: bool = False) -> Formulation:
         bound_scope=kept if is_relative or view.objective == "gradient_rate" else None,
         decode=decode,
     )
+
+
+def _budgets(
+    program: sdp.GossipSdp, names: Naming, edges: list[tuple[str, str]]
+) -> tuple[dict[str, Any], dict[str, Limit]]:
+    """Return the budgets by worker and the maximum rates by edge, and the units of their prices."""
+    view: Any = program.view
+    rows: dict[str, Any] = {}
+    for budget, row in zip(program.rows, program.limits, strict=False):
+        family, node = budget.name
+        key = "all" if family == "total" else names[node]
+        rows.setdefault(family, {})[key] = row.set_label(f"{family}({key})")
+    if program.caps:
+        rows["max_rate"] = EdgeMapping({edges[edge]: row for edge, row in program.caps.items()})
+    rate = "exchange/s" if view.unit == "1/s" else "unit of rate"
+    # Each budget's row is divided by its limit.
+    return rows, {
+        "total": Limit("unit of `budget.total`", lambda _: 1 / view.total),
+        "node": Limit("concurrent exchange", lambda name: 1 / view.concurrency[names.find(name)]),
+        "clock": Limit(rate, lambda name: 1 / view.clock[names.find(name)]),
+        "nic": Limit("unit of the NIC's utilisation", lambda _: 1.0),
+        "max_rate": Limit(rate, lambda _: 1 / program.unit),
+    }
 
 
 def _plan(program: sdp.GossipSdp) -> RatesPlan:

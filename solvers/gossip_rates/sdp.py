@@ -1,7 +1,7 @@
 """Reference semidefinite programs (SDPs) of the gossip objectives, in CVXPY.
 
-On the space orthogonal to constants (Q an orthonormal basis, D = Q^T B) the Laplacian of rates is
-D diag(rate) D^T, and R_e <= 1 / a is the same as L >= a b_e b_e^T:
+On the space orthogonal to constants (Q a basis, D = Q^T B) the Laplacian of rates is
+D diag(rate) D^T, the identity is Q^T Q, and R_e <= 1 / a is the same as L >= a b_e b_e^T:
 
     fastest_mixing    max s                  L >= s I
     fewest_messages   min c^T rate           L >= s I,  L >= a d_e d_e^T for every edge,  a s >= 1
@@ -37,7 +37,6 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cvxpy_engine import CLARABEL_TOLERANCES, solve_cvxpy
 from planner.solvers.gossip_rates.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.limits import (
-    BudgetRow,
     clock_rows,
     first_end_calls,
     limit_rows,
@@ -49,9 +48,11 @@ from planner.solvers.gossip_rates.newton.newton import scale_to_boundary, withou
 from planner.solvers.gossip_rates.newton.polish import polished
 from planner.solvers.gossip_rates.newton.programs import interior_rates
 
-MAX_NODES, MAX_EDGES = 60, 200
-MAX_BLOCKS = 40
-"""Edges above which a matrix inequality for each is too much."""
+MAX_NODES, MAX_EDGES = 400, 2_000
+MAX_CLIQUE = 60
+"""Rows of the largest dense block; an iteration's work grows with their sixth power."""
+MAX_BLOCK_ROWS = 2_000
+"""Nodes times edges, where each edge has a matrix inequality."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -62,9 +63,34 @@ def refuses(instance: GossipRates) -> str | None:
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
     has_blocks = view.objective in ("fewest_messages", "gradient_rate")
-    if view.nodes > MAX_NODES or view.edges > (MAX_BLOCKS if has_blocks else MAX_EDGES):
+    is_large = view.nodes > MAX_NODES or view.edges > MAX_EDGES
+    is_large |= has_blocks and view.nodes * view.edges > MAX_BLOCK_ROWS
+    if is_large or (view.nodes > MAX_CLIQUE and _largest_clique(view) > MAX_CLIQUE):
         return f"{view.nodes} nodes and {view.edges} edges are too many; use `newton`"
     return None
+
+
+def _basis(view: NetworkView) -> Any:
+    """Return a basis (n, n - 1) of the vectors with sum zero: the edges of a spanning tree."""
+    import networkx as nx
+
+    if view.objective == "total_resistance":  # The trace of an inverse needs an orthonormal one.
+        return np.linalg.qr(np.c_[np.ones(view.nodes), np.eye(view.nodes)[:, 1:]])[0][:, 1:]
+    # Breadth-first search gives a better conditioned Q^T Q than depth-first search.
+    graph = nx.Graph(view.ends[view.usable].tolist())
+    graph.add_node(0)
+    return incidence(view.nodes, np.array(list(nx.bfs_edges(graph, 0))).reshape(-1, 2))
+
+
+def _largest_clique(view: NetworkView) -> int:
+    """Estimate the largest block that the solver's chordal decomposition leaves."""
+    import networkx as nx
+    from scipy import sparse
+
+    touched = abs(_basis(view).T @ incidence(view.nodes, view.ends[view.usable]))
+    pattern = nx.Graph(sparse.triu(touched @ touched.T, 1))
+    width, _ = nx.approximation.treewidth_min_degree(pattern)
+    return int(width) + 1
 
 
 def solve(instance: GossipRates, run: Run) -> Answer:
@@ -82,16 +108,11 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     if isinstance(proof, MessagesCertificate | ReferenceCertificate):
         proof = polished(view, proof, lambda: run.stopping() is not None)
     return Answer(
-        plan=program.plan(),
+        plan=without_negligible(view, program.plan()) if view.clock is None else program.plan(),
         certificate=proof,
         stopped_by=outcome.stopped_by,
         backends={backend: outcome.version},
     )
-
-
-def _budget(row: BudgetRow, load: Any) -> Any:
-    family, index = row.name
-    return (load <= 1).set_label(f"{family}_{index}")
 
 
 @dataclass
@@ -100,6 +121,8 @@ class GossipSdp:
 
     view: NetworkView
     limits: list[Any] = field(default_factory=list)
+    caps: dict[int, Any] = field(default_factory=dict)
+    """The maximum rates, by place among the usable edges."""
     blocks: list[Any] = field(default_factory=list)
     """One matrix inequality for each edge."""
     eigen: list[Any] = field(default_factory=list)
@@ -111,9 +134,8 @@ class GossipSdp:
 
         view = self.view
         self.used = np.flatnonzero(view.usable)
-        ends = view.ends[self.used]
-        basis = np.linalg.qr(np.c_[np.ones(view.nodes), np.eye(view.nodes)[:, 1:]])[0][:, 1:]
-        self.basis, self.projected_incidence = basis, (basis[ends[:, 0]] - basis[ends[:, 1]]).T
+        self.incidence, self.basis = incidence(view.nodes, view.ends[self.used]), _basis(view)
+        self.projected_incidence = self.basis.T @ self.incidence
         self.rate = cp.Variable(len(self.used), name="scaled_rate")
         self.laplacian = self.projected_incidence @ cp.diag(self.rate) @ self.projected_incidence.T
         self.unit, self.rows = 1.0, []
@@ -125,17 +147,12 @@ class GossipSdp:
         typical = interior_rates(scale, view.min_rate, view.max_rate, ~view.usable)
         self.unit = float(typical[self.used].mean())
         self.rows = all_rows
-        self.limits = [
-            _budget(row, (row.weight[self.used] * self.unit) @ self.rate) for row in all_rows
-        ]
+        self.limits = [(row.weight[self.used] * self.unit) @ self.rate <= 1 for row in all_rows]
         self.bounds = [(self.rate >= min_rate / self.unit).set_label("min_rate")]
         if view.clock is not None:
             self._add_calls()
-        capped = np.flatnonzero(max_rate < NO_LIMIT)
-        if len(capped):
-            self.bounds.append(
-                (self.rate[capped] <= max_rate[capped] / self.unit).set_label("max_rate")
-            )
+        for edge in np.flatnonzero(max_rate < NO_LIMIT).tolist():
+            self.caps[edge] = (self.rate[edge] <= max_rate[edge] / self.unit).set_label("max_rate")
 
     def _add_calls(self) -> None:
         """Let the calls of both ends of an edge make up its rate, within the clocks."""
@@ -147,16 +164,16 @@ class GossipSdp:
         self.bounds.append((self.rate == self.calls[:half] + self.calls[half:]).set_label("calls"))
         rows = clock_rows(self.view, twice)
         self.rows = [*self.rows, *rows]
-        self.limits += [_budget(row, (row.weight * self.unit) @ self.calls) for row in rows]
+        self.limits += [(row.weight * self.unit) @ self.calls <= 1 for row in rows]
 
     def problem(self) -> Any:
         """Return the `cvxpy.Problem` of the objective."""
         import cvxpy as cp
 
-        view, eye = self.view, np.eye(self.view.nodes - 1)
+        view, eye = self.view, self.basis.T @ self.basis
         if view.objective in SYNCHRONOUS:
             return self._synchronous()
-        constraints = [*self.limits, *self.bounds]
+        constraints = [*self.limits, *self.bounds, *self.caps.values()]
         if view.objective == "total_resistance":
             return cp.Problem(cp.Minimize(cp.tr_inv(self.laplacian)), constraints)
         connectivity = cp.Variable(name="connectivity")
@@ -166,7 +183,7 @@ class GossipSdp:
             return cp.Problem(cp.Maximize(connectivity), [*constraints, *self.eigen])
         self.blocks = [
             (self.laplacian - conductance * np.outer(b, b) >> 0).set_label(f"resistance_{edge}")
-            for edge, b in enumerate(self.projected_incidence.T)
+            for edge, b in enumerate(self.projected_incidence.T.toarray())
         ]
         matrices = [*self.eigen, *self.blocks]
         if view.objective == "gradient_rate":
@@ -180,16 +197,17 @@ class GossipSdp:
     def _synchronous(self) -> Any:
         import cvxpy as cp
 
-        view, eye, radius = self.view, np.eye(self.view.nodes - 1), cp.Variable(name="radius")
+        view, eye, radius = self.view, self.basis.T @ self.basis, cp.Variable(name="radius")
         self.eigen = [(self.laplacian - (1 - radius) * eye >> 0).set_label("radius_upper")]
-        self.eigen.append(((1 + radius) * eye - self.laplacian >> 0).set_label("radius_lower"))
+        # An upper limit on eigenvalues holds for constants too, so it needs no change of basis.
+        eye, whole = np.eye(view.nodes), self.incidence @ cp.diag(self.rate) @ self.incidence.T
+        self.eigen.append(((1 + radius) * eye - whole >> 0).set_label("radius_lower"))
         if view.min_eigenvalue is not None:
-            self.eigen.append(
-                ((1 - view.min_eigenvalue) * eye - self.laplacian >> 0).set_label("min_eigenvalue")
-            )
+            limit = (1 - view.min_eigenvalue) * eye - whole >> 0
+            self.eigen.append(limit.set_label("min_eigenvalue"))
         constraints = list(self.eigen)
         if view.objective == "fmmc":
-            touch = abs(incidence(view.nodes, view.ends[self.used]))
+            touch = abs(self.incidence)
             self.limits = [(touch @ self.rate <= 1).set_label("self_weight")]
             constraints += [(self.rate >= 0).set_label("min_rate"), *self.limits]
         return cp.Problem(cp.Minimize(radius), constraints)
@@ -204,7 +222,7 @@ class GossipSdp:
         """Return the rates within the limits, and calls where workers have clocks."""
         view = self.view
         if view.clock is None:
-            return without_negligible(view, RatesPlan(rate=self._plan_rates()))
+            return RatesPlan(rate=self._plan_rates())
         twice, directed_calls = np.tile(self.used, 2), np.maximum(self.calls.value, 0.0) * self.unit
         combined = np.asarray(np.bincount(twice, directed_calls, view.edges), dtype=np.float64)
         rate, calls = scale_with_calls(view, combined, first_end_calls(view, twice, directed_calls))
@@ -246,10 +264,9 @@ class GossipSdp:
         """
         view, used = self.view, self.used
         inverse = np.linalg.inv(self.laplacian.value * self.unit)
-        resistance = np.einsum(
-            "ie,ij,je->e", self.projected_incidence, inverse, self.projected_incidence
-        )
-        pairs = zip(self.projected_incidence.T, self.blocks, strict=True)
+        columns = self.projected_incidence.toarray()
+        resistance = np.einsum("ie,ij,je->e", columns, inverse, columns)
+        pairs = zip(columns.T, self.blocks, strict=True)
         along = [max(float(column @ block.dual_value @ column), 0.0) for column, block in pairs]
         theta = np.zeros(view.edges)
         theta[used] = np.array(along) / resistance**2
@@ -272,7 +289,7 @@ class GossipSdp:
 
     def _radius(self) -> RadiusCertificate:
         upper, *lower = (constraint.dual_value for constraint in self.eigen)
-        combined = self.basis @ (upper - sum(lower)) @ self.basis.T
+        combined = self.basis @ upper @ self.basis.T - sum(lower)
         values, vectors = np.linalg.eigh((combined + combined.T) / 2)
         node_dual = np.maximum(self.limits[0].dual_value, 0.0) if self.limits else np.zeros(0)
         return RadiusCertificate(

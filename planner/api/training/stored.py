@@ -31,7 +31,7 @@ SEARCH_SECONDS = 20.0
 def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSummary | None:
     """Return what `train` would say of a result, or `None`; no search starts after `seconds`."""
     instance = summarised_instance(result)
-    if instance is None:
+    if instance is None or result.is_extended:
         return None
     posed, free = question_of(result, instance), instance
     if is_narrowed(result):

@@ -93,6 +93,8 @@ def trial_words(instance: HeterogeneousTraining, plan: object) -> str:
 
 def measurable_instance(result: Result) -> HeterogeneousTraining:
     """Return the instance of a result whose plan can be run; raises `CapabilityError`."""
+    if result.is_extended:
+        raise CapabilityError("Other layouts would ignore the added constraints; export this plan")
     instance = summarised_instance(result)
     if instance is None or result.plan is None or result.violations:
         raise CapabilityError("This needs a feasible plan for a `model`, as from `planner train`")

@@ -22,6 +22,7 @@ PROBLEM = Problem(
         "cp": "planner.solvers.entanglement_scheduling.formulation:CP",
         "reservations": "planner.solvers.entanglement_scheduling.reservations.exact:ILP",
     },
+    linear="reservations",
     choice_scenarios=("demand_removed",),
     main_exports={"sequence": "run.py", "node-timetable": "timetable.json"},
     instances="instances/entanglement_scheduling",

@@ -82,7 +82,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
             greedy = greedy_pairs.greedy_slots(view, found.used, 2 * length)
             slots = min(slots, greedy, key=lambda cycle: greedy_pairs.disagreement(view, cycle))
             note(_GREEDY if slots is greedy else _NO_GAIN, is_warning=slots is not greedy)
-        elif "pairs" not in options and not greedy_pairs.refuses(view):
+        elif not ("pairs" in options or result.is_extended or greedy_pairs.refuses(view)):
             note("Plain SGD usually trains faster with `--option pairs=greedy`.", is_warning=False)
         weights = [[0.5] * len(slot) for slot in slots]
     pairs = [

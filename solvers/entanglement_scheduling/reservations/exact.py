@@ -19,6 +19,7 @@ from planner.models.entanglement_scheduling.reservations.candidates import (
     SCOPE,
     Candidate,
     candidates_of,
+    nodes_of,
 )
 from planner.models.entanglement_scheduling.reservations.evaluate import evaluate_reservations
 from planner.models.entanglement_scheduling.reservations.output import mandatory_reasons
@@ -27,6 +28,7 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.highs import solve_lp
 from planner.solvers.engines.names import name_variables
 from planner.solvers.engines.pulp_arrays import put_values
+from planner.solvers.entanglement_scheduling.answers import other_mode_warnings
 from planner.solvers.entanglement_scheduling.bounds.branching import (
     INTEGRALITY_TOLERANCE,
     MAX_LEAVES,
@@ -51,17 +53,22 @@ def _build(instance: EntanglementScheduling) -> Formulation:
     view, model = instance.view, pulp.LpProblem("reservations", pulp.LpMaximize)
     network, value = view.network, demand_values(view)
     admitted, chosen, candidates = {}, dict[_Key, Any](), dict[_Key, Candidate]()
+    rows: dict[str, dict[str, Any]] = {"admission": {}, "memories": {}}
+    memories, qubits = {}, {}
     for j, spec in enumerate(view.demands):
         own = {(spec.name, k): each for k, each in enumerate(candidates_of(view, j))}
         candidates |= own
         chosen |= {key: model.add_variable(f"x{j}_{key[1]}", cat="Binary") for key in own}
         admitted[spec.name] = model.add_variable(f"a{j}", int(spec.mandatory), 1, "Integer")
-        model += pulp.lpSum(chosen[key] for key in own) == admitted[spec.name], f"admission_{j}"
-    qubits = {}
+        rows["admission"][spec.name] = pulp.lpSum(chosen[key] for key in own) == admitted[spec.name]
+        for node, name in enumerate(network.names):
+            held = [(chosen[key], int(x.held[node])) for key, x in own.items() if x.held[node]]
+            memories[spec.name, name] = pulp.LpAffineExpression(held)
     for node, name in enumerate(network.names):
         qubits[name] = model.add_variable(f"q{node}", int(network.minimum[node]), cat="Integer")
-        held = (int(x.held[node]) * chosen[key] for key, x in candidates.items() if x.held[node])
-        model += pulp.lpSum(held) <= qubits[name], f"memories_{node}"
+        rows["memories"][name] = pulp.lpSum(memories[j, name] for j in admitted) <= qubits[name]
+    for family in name_variables(rows).values():
+        model.extend(family.values())
     model += pulp.lpSum(qubits.values()) <= int(network.minimum.sum()) + network.spare, "budget"
     scale = float(value.max()) or 1.0
     model += pulp.lpDot((value / scale).tolist(), list(admitted.values()))
@@ -71,10 +78,17 @@ def _build(instance: EntanglementScheduling) -> Formulation:
         taken = (each for key, each in candidates.items() if chosen[key].value() > 0.5)
         return ReservationPlan(reservations=tuple(x for each in taken for x in each.reservations))
 
+    def route(candidate: Candidate) -> tuple[str, ...]:
+        paths = (nodes_of(view, x)[:: -1 if x.reverse else 1] for x in candidate.reservations)
+        return tuple(dict.fromkeys(network.names[node] for path in paths for node in path))
+
+    variables = name_variables({"admitted": admitted, "candidate": chosen, "qubits": qubits})
     return Formulation(
         library="pulp",
         model=model,
-        variables=name_variables({"admitted": admitted, "candidate": chosen, "qubits": qubits}),
+        variables=variables | {"memories": memories},
+        constraints=rows,
+        data={"route": {key: route(each) for key, each in candidates.items()}},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),
         scale=scale,
@@ -82,10 +96,11 @@ def _build(instance: EntanglementScheduling) -> Formulation:
         scope=SCOPE,
         bound_scope=SCOPE,
         decode=decode,
+        warnings=partial(other_mode_warnings, instance, "standing reservations", "cp"),
     )
 
 
-ILP = Builder(build=_build, refuses=refuses_reservations)
+ILP = Builder(build=_build, refuses=refuses_reservations, takes_plan="mode")
 
 
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:

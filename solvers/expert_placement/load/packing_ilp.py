@@ -183,14 +183,12 @@ class PackingProgram:
         if self.is_integral:
             from planner.solvers.engines.cp_model import load_cp_model
 
-            self.model = load_cp_model().CpModel()
+            self.model, self._sum = load_cp_model().CpModel(), load_cp_model().LinearExpr.sum
         else:
             import pulp
 
-            self.model, self.scale = (
-                pulp.LpProblem("packing"),
-                1e3 / (lower_bound[layers].max() or 1.0),
-            )
+            self.model, self._sum = pulp.LpProblem("packing"), pulp.lpSum
+            self.scale = 1e3 / (lower_bound[layers].max() or 1.0)
         self.steps = step_weights(view, view.profile.step_count)
         self.rows = Counter[str]()
         self.counts: list[list[list[Any]]] = []
@@ -261,7 +259,8 @@ class PackingProgram:
         peak = self._variable(self._scaled(weights.sum() / self.view.speed.min()) + 1, "Continuous")
         tokens = (weights.astype(np.int64) if self.is_integral else weights).tolist()
         for gpu, speed in enumerate(self.view.speed.tolist()):
-            load = sum(weight * share[gpu] for weight, share in zip(tokens, shares, strict=True))
+            terms = zip(tokens, shares, strict=True)
+            load = self._sum([weight * share[gpu] for weight, share in terms])
             self._add("peak", load <= (peak if self.is_integral else speed * peak))
         return peak
 

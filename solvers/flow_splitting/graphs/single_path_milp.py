@@ -116,7 +116,8 @@ class SinglePathMilp:
                 if flow_class in allowed and arc not in allowed[flow_class]:
                     variable.upBound = 0
         conservation_block(self.problem, network, classes, self.counts)
-        capacity_block(self.problem, network, classes, self.counts, self.utilisation * reference)
+        limit = self.utilisation * reference
+        self.capacity = capacity_block(self.problem, network, classes, self.counts, limit)
 
     def _count_variables(self) -> Variables:
         ends = zip(self.network.tail.tolist(), self.network.head.tolist(), strict=True)
@@ -185,8 +186,8 @@ def conservation_block(
 
 def capacity_block(
     problem: Any, network: ArcNetwork, classes: FlowClasses, counts: Variables, utilisation: Any
-) -> None:
-    """No arc is busier than `utilisation`."""
+) -> dict[int, Any]:
+    """No arc is busier than `utilisation`; return the rows by arc."""
     from pulp import lpSum
 
     loads: dict[int, list[Any]] = {}
@@ -194,5 +195,7 @@ def capacity_block(
         loads.setdefault(arc, []).append(
             float(classes.size[flow_class] / network.rate[arc]) * variable
         )
-    for arc, load in loads.items():
-        problem += lpSum(load) <= utilisation, f"capacity_{arc}"
+    rows = {arc: lpSum(load) <= utilisation for arc, load in loads.items()}
+    for arc, row in rows.items():
+        problem += row, f"capacity_{arc}"
+    return rows

@@ -79,6 +79,7 @@ class AssignmentMilp:
         self.counts = self._count_variables()
         assignment_block(self.problem, self.classes, self.counts)
         self.lanes: list[Variables] = []
+        self.capacity: list[Variables] = []
         sides = (
             ("up", self.classes.source, self.fabric.up),
             ("down", self.classes.target, self.fabric.down),
@@ -86,7 +87,8 @@ class AssignmentMilp:
         for side, end, rate in sides:
             lanes = lane_block(self.problem, self.classes, self.counts, side, (end, rate))
             sizes = self.classes.size / self.reference
-            capacity_block(self.problem, lanes, side, (end, rate), sizes, self.time)
+            rows = capacity_block(self.problem, lanes, side, (end, rate), sizes, self.time)
+            self.capacity.append(rows)
             self.lanes.append(lanes)
 
     def _count_variables(self) -> Variables:
@@ -158,7 +160,7 @@ def capacity_block(
     links: tuple[IntArray, FloatArray],
     sizes: FloatArray,
     time: Any,
-) -> None:
+) -> Variables:
     """No link is busy for longer than `time`; `sizes` are in rate times the unit of time."""
     from pulp import lpSum
 
@@ -167,8 +169,10 @@ def capacity_block(
     for (flow_class, spine, lane), variable in lanes.items():
         link = int(end[flow_class]), spine, lane
         loads.setdefault(link, []).append(float(sizes[flow_class] / rate[link]) * variable)
-    for (leaf, spine, lane), load in loads.items():
-        problem += lpSum(load) <= time, f"capacity_{side}_{leaf}_{spine}_{lane}"
+    rows: Variables = {link: lpSum(load) <= time for link, load in loads.items()}
+    for (leaf, spine, lane), row in rows.items():
+        problem += row, f"capacity_{side}_{leaf}_{spine}_{lane}"
+    return rows
 
 
 def _lanes(counts: Variables, lanes: Variables) -> IntArray:

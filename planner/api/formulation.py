@@ -1,0 +1,188 @@
+"""The public `Formulation`, and the one path by which it and the method `formulation` solve."""
+
+from collections.abc import Callable, Generator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from planner.api.interrupts import held
+from planner.api.request import AUTO, Request, request
+from planner.api.running import run_method
+from planner.api.solve import solve_loaded
+from planner.api.sources import problem_of
+from planner.models.base.errors import CapabilityError
+from planner.models.base.instance import Instance
+from planner.results.assessment import is_better
+from planner.results.judge import Circumstances, judge
+from planner.results.records import Timing
+from planner.results.result import Result
+from planner.results.shown import brief
+from planner.solvers import formulation as models
+from planner.solvers.contract import Answer, Run
+from planner.solvers.engines.names import Keyed, legal
+from planner.solvers.engines.outcome import Outcome
+from planner.solvers.engines.snapshots import Snapshot, snapshot
+from planner.solvers.engines.usage import recording
+from planner.solvers.shadow_prices import UNLABELLED, Price, prices, rows_of, why_no_prices
+
+if TYPE_CHECKING:
+    import pandas
+
+_AUTO_SHARE = 0.5
+"""Share of the time limit in which `auto` finds the plan that a model needs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """What a model was built from."""
+
+    instance: Instance
+    builder: models.Builder
+    outer: Result | None
+    """The result whose plan the model is built around, or starts from."""
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Formulation(models.Formulation):
+    """A solver model of an instance: `add` constraints to it, then `solve` it."""
+
+    _origin: Origin | None = None
+    _built: Snapshot | None = None
+    _built_rows: list[Any] = field(default_factory=list)
+    _prices: list[Price] | str = "there are no shadow prices yet; call `solve` first"
+
+    def add(self, constraints: Any, label: str = UNLABELLED) -> None:
+        """Add a constraint of the model's library, or a list or dict of them, under a label.
+
+        They appear in `constraints[label]` and in `shadow_prices`, by the dict's keys or numbered.
+        """
+        family = self.constraints.setdefault(label, Keyed(label, {}))
+        if not isinstance(constraints, Mapping):
+            is_many = isinstance(constraints, list | tuple | Generator)
+            constraints = dict(enumerate(constraints if is_many else [constraints], len(family)))
+        for key, row in constraints.items():
+            if self.library == "cvxpy":
+                rows = [*self.model.constraints, row.set_label(label)]
+                self.model = type(self.model)(self.model.objective, rows)
+            elif self.library == "pulp":
+                self.model.add(row, f"{legal(label)}.{self.model.numConstraints()}")
+            else:
+                row = self.model.add(row).with_name(label)
+            family[key] = row
+
+    def solve(
+        self,
+        *,
+        time_limit: float | str | None = None,
+        backend: str | None = None,
+        gap: float | str | None = None,
+        workers: int | None = None,
+        seed: int = 0,
+    ) -> Result:
+        """Solve the model as it is now, in this process, and verify the plan.
+
+        The arguments are those of `planner.solve`; without a time limit, the solver gets 60 s.
+        `backend` is `highs` or `cbc` for PuLP, and `clarabel` or `scs` for CVXPY. If the model was
+        changed, the result `is_extended`: the solver's bound or infeasibility holds only with the
+        added constraints, and nothing is compared with it. Another objective gives no bound.
+        """
+        if (origin := self._origin) is None or self._built is None:
+            raise CapabilityError("only a model from `planner.formulate` knows its instance")
+        options = {} if backend is None else {"backend": backend}
+        limits: dict[str, Any] = {"time_limit": time_limit, "gap": gap, "workers": workers}
+        asked = request(budget=None, seed=seed, options=options, progress=None, **limits)
+        run = Run(asked.budget, seed=asked.seed, options=options)
+        now, change = snapshot(self.library, self.model), None
+        if now != self._built:
+            change = "constraints" if now.objective == self._built.objective else "objective"
+        if origin.outer is None and origin.builder.takes_plan == "start":
+            origin = replace(origin, outer=solve_by_auto(origin.instance, run, is_within=False))
+        with held(run.stop), recording() as with_programs:
+            keep = partial(self._keep_prices, has_own_objective=change == "objective")
+            answer = with_programs(answer_of(self, origin, run, change, keep))
+            recorded = asked.as_options(models.FORMULATION)
+            about = Circumstances(
+                method=models.FORMULATION,
+                gap=asked.tolerance,
+                seed=asked.seed,
+                options=recorded | {models.EXTENDED: True} if change else recorded,
+                timing=Timing(solve=run.elapsed()),
+            )
+            return judge(origin.instance, answer, about)
+
+    def shadow_prices(self) -> "pandas.DataFrame":
+        """Return the last `solve`'s prices as a table: `constraint`, `key`, `price` and `unit`.
+
+        A price is the change of the objective per unit by which a constraint is loosened, or by
+        which the right side of an equation rises. Raises `CapabilityError` for an integer model,
+        and without a proved optimum.
+        """
+        import pandas
+
+        if isinstance(self._prices, str):
+            raise CapabilityError(self._prices)
+        return pandas.DataFrame(self._prices, columns=list(Price._fields))
+
+    def _keep_prices(self, outcome: Outcome, *, has_own_objective: bool) -> None:
+        own = replace(self, scale=1.0, unit="your objective") if has_own_objective else self
+        self._prices = why_no_prices(self, outcome) or list(prices(own, outcome, self._built_rows))
+
+
+def published(built: models.Formulation, origin: Origin) -> Formulation:
+    """Return a builder's model as a user gets it, with its state before any change."""
+    given = {name: getattr(built, name) for name in built.__dataclass_fields__}
+    before = snapshot(built.library, built.model)
+    return Formulation(**given, _origin=origin, _built=before, _built_rows=rows_of(built))
+
+
+def solve_by_auto(instance: Instance, run: Run, *, is_within: bool) -> Result:
+    """Return the result of `auto` in a share of the time; `is_within` a worker, it stays there."""
+    budget = replace(run.budget, time_limit=run.part(_AUTO_SHARE).remaining())
+    runner = partial(run_method, within=run if is_within else None)
+    outer = solve_loaded(instance, AUTO, Request(budget=budget, seed=run.seed), runner=runner)
+    if outer.stopped_by == "interrupt":
+        run.stop()
+    return outer
+
+
+def answer_of(
+    formulation: models.Formulation,
+    origin: Origin,
+    run: Run,
+    change: models.Change = None,
+    on_outcome: Callable[[Outcome], None] = lambda outcome: None,
+) -> Answer:
+    """Solve a model, and add what is known from its origin."""
+    from planner.solvers.by_formulation import solve_model
+
+    instance, builder, outer = origin.instance, origin.builder, origin.outer
+    certificate, start = builder.certificate(instance), None
+    if builder.needs_plan(instance):
+        # Even an exact model fixes the plan's outer choices, and says nothing about others.
+        formulation = replace(formulation, accuracy="restriction", bound_scope=None)
+    elif outer is not None and not outer.violations:
+        certificate, start = outer.certificate, outer.plan
+    evaluate = partial(problem_of(instance).model_package().evaluate, instance)
+    answer = solve_model(formulation, evaluate, run, change, start, on_outcome)
+    if outer is not None:
+        answer = replace(
+            answer if change or outer.violations else _no_worse_than(outer, answer),
+            stopped_by=answer.stopped_by or outer.stopped_by,
+            deterministic=answer.deterministic and outer.deterministic,
+        )
+    # A certificate bounds all plans, so added constraints leave it valid.
+    is_bounded = change != "objective" and not answer.infeasible
+    warnings = formulation.warnings(answer.objective)
+    return replace(answer, certificate=certificate if is_bounded else None, warnings=warnings)
+
+
+def _no_worse_than(outer: Result, answer: Answer) -> Answer:
+    """Return the answer of an unchanged model, with the known plan unless it has a better one."""
+    if outer.objective is None or outer.value is None:
+        return answer
+    value = brief(outer.value, outer.problem, outer.objective, outer.metrics)
+    note = f"The model was given the plan of `{outer.method}`, which reaches {value}."
+    if is_better(outer.objective, answer.objective, outer.value):
+        return replace(answer, notes=(note, *answer.notes))
+    notes = (f"{note} The solver found no better one, so this is that plan.", *answer.notes)
+    return replace(answer, plan=outer.plan, objective=outer.value, infeasible=False, notes=notes)
