@@ -82,7 +82,10 @@ def solve_model(
     has_limit = run.remaining() is not None
     part = run if has_limit else run.part(seconds=DEFAULT_SECONDS)
     solve = partial(_run_engine, formulation.library, backend)
-    outcome, notes = solve_from(start, formulation, solve, part, report)
+    if start is None or formulation.agreement is None:
+        outcome, notes = solve(formulation.model, part, report), list[str]()
+    else:
+        outcome, notes = solve_from(formulation.agreement(start), formulation, solve, part, report)
     on_outcome(outcome)
     answer = answer_for(outcome.values, outcome.bound)
     return replace(

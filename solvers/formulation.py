@@ -5,7 +5,7 @@ Nothing here imports a solver. Each problem's `formulation.py` calls the builder
 
 import math
 import pkgutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
@@ -34,6 +34,14 @@ BACKENDS = {"pulp": ("highs", "cbc"), "cvxpy": ("clarabel", "scs"), "cpsat": ("c
 """The solvers of each library's models, the default first."""
 
 _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
+
+
+class Agreement(NamedTuple):
+    """How near a solution is to a plan: a weighted sum of the variables that decide the plan."""
+
+    weights: list[tuple[Any, int]]
+    cost_rows: Set[str]
+    """The names of the rows that exclude no plan, and only compute its objective."""
 
 
 class Limit(NamedTuple):
@@ -74,8 +82,8 @@ class Formulation:
     """The class of plans, as in a result, that the model covers in full if it omits others."""
     decode: Callable[[FloatArray], Plan] = field(repr=False)
     """Makes the plan from the values of all variables; call `plan` instead."""
-    encode: Callable[[Any], list[tuple[Any, int]]] | None = None
-    """Returns the main variables with their values in a plan, from which `solve` then starts."""
+    agreement: Callable[[Any], Agreement] | None = None
+    """Returns how near a solution is to a plan, for a model that starts from one."""
     limits: Mapping[str, Limit] = field(default_factory=dict)
     """The units of the shadow prices, by name of the constraints."""
     warnings: Callable[[float | None], tuple[PlanWarning, ...]] = lambda value: ()

@@ -1,4 +1,4 @@
-"""MIP start from a plan: its completion, or else that of the feasible plan with the fewest changes.
+"""MIP start from a plan: the solution that agrees with it most under the model's constraints.
 
 Solvers discard a hint that violates an added constraint, and find little without one.
 """
@@ -8,75 +8,63 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from planner.models.base.artefacts import Plan
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import CLOSED, OnSolution, Outcome, Status
 from planner.solvers.engines.pulp_arrays import sense_of
-from planner.solvers.formulation import Formulation
+from planner.solvers.formulation import Agreement, Formulation
 
-_SHARE = 0.6
-"""Share of the time left that each of the programs may take."""
+_AGREEMENT_SHARE = 0.5
+"""Share of the time left in which the agreement is maximised."""
 
 
 def solve_from(
-    plan: Plan | None,
+    agreement: Agreement,
     formulation: Formulation,
     solve: Callable[..., Outcome],
     run: Run,
     report: OnSolution,
 ) -> tuple[Outcome, list[str]]:
-    """Return the outcome of `solve(model, run, report, hint)`, and notes on its start."""
-    model, notes = formulation.model, []
-    if plan is None or formulation.encode is None:
+    """Return the outcome of `solve(model, run, report, hint)`, and what it gained on its start."""
+    model, is_cp = formulation.model, formulation.library == "cpsat"
+    nearest = solve(_agreement_model(model, agreement, is_cp=is_cp), run.part(_AGREEMENT_SHARE))
+    if (values := nearest.values) is None:
         return solve(model, run, report), []
-    wanted = formulation.encode(plan)
-    first = solve(_fixed(formulation, wanted), run.part(_SHARE))
-    if first.status is Status.INFEASIBLE:
-        first = _nearest(formulation, wanted, solve, run)
-        notes.append("The solver started from the nearest plan to `auto`'s that the model allows.")
-    last = solve(model, run, report, first.values)
+    # With the main variables fixed, presolve finds the others, such as the peak loads.
+    clock, fixed = run.part(), model.clone() if is_cp else model.copy()
+    if not is_cp:
+        fixed.addVariables(model.variables())
+    for variable, _ in agreement.weights:
+        fixed.add(variable == round(values[variable.index] if is_cp else variable.varValue))
+    first = solve(fixed, run)
+    # The start is optimal only among the fixed values, so it proves nothing.
+    last = replace(first, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
+    if not clock.is_late():
+        last = solve(model, run, report, first.values)
     if first.objective is None:
         return last, []
-    is_cp = formulation.library == "cpsat"
     sign = math.copysign(1, model.proto.objective.scaling_factor) if is_cp else sense_of(model)
     # CP-SAT may return a solution that is worse than its complete hint.
-    if last.objective is None or sign * last.objective > sign * first.objective:
-        last = replace(last, status=Status.FEASIBLE, objective=first.objective, values=first.values)
+    if last.objective is None or sign * last.objective >= sign * first.objective:
+        status = Status.OPTIMAL if last.status is Status.OPTIMAL else Status.FEASIBLE
+        last = replace(last, status=status, objective=first.objective, values=first.values)
     gain = abs(last.objective - first.objective) / (abs(first.objective) or 1.0)
     amount = f"{100 * gain:.2g} %" if gain > CLOSED else "nothing"
-    return last, [*notes, f"The solver gained {amount} over the plan that it started from."]
+    return last, [f"The solver started as near to a known plan as it could, and gained {amount}."]
 
 
-def _nearest(
-    formulation: Formulation, wanted: list[tuple[Any, int]], solve: Callable[..., Outcome], run: Run
-) -> Outcome:
-    """Return the solution that sets the fewest variables which are zero in `wanted`."""
-    model, unused = _copy(formulation), [variable for variable, value in wanted if not value]
-    if is_cp := formulation.library == "cpsat":
-        model.minimize(sum(unused))
-    else:
-        import pulp
+def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:
+    """Return a copy that maximises the agreement, without the rows that only price a plan."""
+    terms = [weight * variable for variable, weight in agreement.weights if weight]
+    if is_cp:
+        copy = model.clone()
+        for row in copy.proto.constraints:
+            if row.name in agreement.cost_rows:
+                row.clear_linear()
+        copy.maximize(sum(terms))
+        return copy
+    import pulp
 
-        model.sense, model.objective = pulp.LpMinimize, pulp.lpSum(unused)
-    nearest = solve(model, run.part(_SHARE))
-    if (values := nearest.values) is None:
-        return nearest
-    found = [(each, round(values[each.index] if is_cp else each.varValue)) for each, _ in wanted]
-    # That program left the other variables, such as the peak loads, at arbitrary values.
-    return solve(_fixed(formulation, found), run)
-
-
-def _fixed(formulation: Formulation, values: list[tuple[Any, int]]) -> Any:
-    model = _copy(formulation)
-    for variable, value in values:
-        model.add(variable == value)
-    return model
-
-
-def _copy(formulation: Formulation) -> Any:
-    """Return a copy of the model with the same variables, in the same order."""
-    if formulation.library == "cpsat":
-        return formulation.model.clone()
-    model = formulation.model.copy()
-    model.addVariables(formulation.model.variables())
-    return model
+    copy = pulp.LpProblem("agreement", pulp.LpMaximize)
+    copy.extend(row for row in model.constraints() if row.name not in agreement.cost_rows)
+    copy.setObjective(pulp.lpSum(terms))
+    return copy

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 _AUTO_SHARE = 0.5
 """Share of the time limit in which `auto` finds the plan that a model needs."""
+_READING = 3
+"""How many snapshots take as long as reading a solution back."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,7 @@ class Formulation(models.Formulation):
         asked = request(budget=None, seed=seed, options=options, progress=None, **limits)
         run = Run(asked.budget, seed=asked.seed, options=options)
         now, change = snapshot(self.library, self.model), None
+        run.reserve = _READING * run.elapsed()
         if now != self._built:
             change = "constraints" if now.objective == self._built.objective else "objective"
         if origin.outer is None and origin.builder.takes_plan == "start":

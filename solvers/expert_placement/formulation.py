@@ -5,13 +5,13 @@ first minimises the summed peak GPU loads, the second the cost of tokens that ch
 layers.
 """
 
-from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.expert_placement.costs import by_expert, slot_loads
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import METRICS
 from planner.models.expert_placement.plan import Placement, into_slots
@@ -21,8 +21,11 @@ from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
 from planner.solvers.expert_placement.load.packing_ilp import PackingProgram, has_integer_loads
-from planner.solvers.formulation import Builder, Formulation, Library, too_large
+from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
 
+_KEPT, _HEAVIEST, _REPLICATED = 100, 20, 300
+"""Agreement of a replica that stays, more if it is heavy, and of any of a replicated expert: moving
+light replicas, even two, harms the balance less than taking one from a busy expert."""
 _MOST_COEFFICIENTS = 2_000_000
 """Of the load rows, which every step repeats; PuLP builds as many in some seconds."""
 
@@ -92,7 +95,8 @@ def _load_formulation(view: View, library: Library) -> Formulation:
         for gpu, counts in zip(view.working.tolist(), by_gpu, strict=True)
         for expert, count in enumerate(counts)
     }
-    return _formulation(view, library, program.model, copies, 1 / program.scale, program.placement)
+    scale, cost_rows = 1 / program.scale, program.separate_costs()
+    return _formulation(view, library, program.model, copies, scale, program.placement, cost_rows)
 
 
 def _affinity_formulation(view: View) -> Formulation:
@@ -143,6 +147,7 @@ def _formulation(
     copies: dict[tuple[int, int, int], Any],
     scale: float,
     placement: Callable[[FloatArray], IntArray],
+    cost_rows: Set[str] = frozenset(),
 ) -> Formulation:
     def decode(values: FloatArray) -> Placement:
         placed, shares = placement(values), None
@@ -152,12 +157,15 @@ def _formulation(
             shares = best_shares(view, placed, Run())
         return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
 
-    def encode(plan: Placement) -> list[tuple[Any, int]]:
-        held = Counter(
-            (layer, int(expert), int(view.working[gpu]))
-            for (layer, gpu, _), expert in np.ndenumerate(plan.by_gpu(view))
-        )
-        return [(variable, held[key]) for key, variable in copies.items()]
+    def agreement(plan: Placement) -> Agreement:
+        placed, kept = plan.by_gpu(view), {}
+        loads = slot_loads(view.profile.loads, placed, None)
+        for (layer, gpu, slot), expert in np.ndenumerate(placed):
+            share = loads[layer, gpu, slot] / (loads[layer].max() or 1.0)
+            kept[layer, expert, view.working[gpu]] = _KEPT + round(_HEAVIEST * share)
+        bonus = _REPLICATED * (by_expert(placed, view.experts) > 1)
+        weights = [(each, kept.get(key, 0) + int(bonus[key[:2]])) for key, each in copies.items()]
+        return Agreement(weights, cost_rows)
 
     objective = view.fields.objective
     return Formulation(
@@ -169,7 +177,7 @@ def _formulation(
         scale=scale,
         scope="every placement within the limits",
         decode=decode,
-        encode=encode,
+        agreement=agreement,
     )
 
 

@@ -107,8 +107,8 @@ def _build(instance: FlowSplitting) -> Formulation:
         for row in model.problem.constraints():
             problem += row, prefix + row.name
         names = [prefix + name for name in _flow_names(step.flows)]
-        for name, flow in zip(names, step.flows.crosses.tolist(), strict=True):
-            ends[name] = nodes[step.flows.source[flow]], nodes[step.flows.target[flow]]
+        pairs = zip(names, *step.flows.crossing[:2], strict=True)
+        ends |= {name: (nodes[source], nodes[target]) for name, source, target in pairs}
         shares |= {
             (names[flow], *choices[choice]): variable
             for (flow, choice), variable in model.shares.items()

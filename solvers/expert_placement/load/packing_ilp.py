@@ -299,6 +299,14 @@ class PackingProgram:
             )
         return on_gpu
 
+    def separate_costs(self) -> set[str]:
+        """Return the names of the rows that only price a placement, and add what they imply."""
+        for count in self.counts:
+            for copies in zip(*count, strict=True):
+                self._add("served", sum(copies) >= 1)
+        families = ("peak", "replica_count", "replicas", "replica_set", "copies")
+        return {f"{family}_{row}" for family in families for row in range(self.rows[family])}
+
     def solve(self, run: Run) -> Outcome:
         """Return what CP-SAT or HiGHS finds."""
         if self.is_integral:
