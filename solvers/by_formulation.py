@@ -82,10 +82,7 @@ def solve_model(
     has_limit = run.remaining() is not None
     part = run if has_limit else run.part(seconds=DEFAULT_SECONDS)
     solve = partial(_run_engine, formulation.library, backend)
-    if start is None or formulation.agreement is None:
-        outcome, notes = solve(formulation.model, part, report), list[str]()
-    else:
-        outcome, notes = solve_from(formulation.agreement(start), formulation, solve, part, report)
+    outcome, notes = solve_from(start, formulation, solve, part, report)
     on_outcome(outcome)
     answer = answer_for(outcome.values, outcome.bound)
     return replace(
@@ -138,8 +135,6 @@ def _run_engine(
         start = None if hint is None else dict(zip(names, hint.tolist(), strict=True))
         return solve_pulp(model, run=run, backend=backend, hint=start, on_solution=report)
     if library == "cpsat":
-        if model.proto.has_floating_point_objective():
-            raise CapabilityError("CP-SAT needs an integer objective; scale and round its terms")
         if hint is not None:
             model = model.clone()
             model.clear_hints()
@@ -163,7 +158,5 @@ def _advice(outcome: Outcome, change: Change, *, has_limit: bool) -> Iterator[st
     if change == "objective" and outcome.objective is not None:
         value = f"{outcome.objective:.6g} ({outcome.status.value}, solver-reported)"
         yield f"The model has another objective, which reaches {value} and gives no bound here."
-    if outcome.stopped_by is None and not outcome.has_solution and change:
-        yield f"The solver reports that the changed model is {outcome.status.value}."
-    elif outcome.stopped_by is None and not outcome.has_solution:
-        yield "The solver found no solution of the model; `auto` may find a plan or name the cause."
+    if outcome.stopped_by is None and not outcome.has_solution:
+        yield f"The solver found no solution, and reports the model as {outcome.status.value}."

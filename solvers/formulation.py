@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.evaluation import PlanWarning
-from planner.solvers.engines.names import Keyed, keyed
+from planner.models.base.keyed import Keyed, keyed
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.method import Method
 
@@ -91,9 +91,8 @@ class Formulation:
 
     def __post_init__(self) -> None:
         """Let a wrong name or key raise an error that shows the right ones."""
-        self.variables = keyed("variables", self.variables)
-        self.constraints = keyed("constraints", self.constraints)
-        self.data = keyed("data", self.data)
+        self.variables, self.data = keyed(self.variables), keyed(self.data)
+        self.constraints = keyed(self.constraints)
 
     def plan(self, solution: Any = None) -> Plan:
         """Return a solution of the model as a plan for `evaluate`.
@@ -118,7 +117,8 @@ class Formulation:
         rows = [("objective", f"{self.objective} [{self.unit}] = {self.scale:.6g} x the model's")]
         for part in ("variables", "constraints", "data"):
             for name, family in getattr(self, part).items():
-                rows.append((part, family.example if isinstance(family, Keyed) else name))
+                keys = list(family) if isinstance(family, Keyed) else []
+                rows.append((part, f"{name}: {len(keys):,}, such as {keys[0]!r}" if keys else name))
         rows.append(("scope", self.scope))
         if self.bound_scope:
             rows.append(("bounds", f'valid only for the plans "{self.bound_scope}"'))

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from planner.models.base.artefacts import Plan
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import CLOSED, OnSolution, Outcome, Status
 from planner.solvers.engines.pulp_arrays import sense_of
@@ -18,7 +19,7 @@ _AGREEMENT_SHARE = 0.5
 
 
 def solve_from(
-    agreement: Agreement,
+    plan: Plan | None,
     formulation: Formulation,
     solve: Callable[..., Outcome],
     run: Run,
@@ -26,9 +27,12 @@ def solve_from(
 ) -> tuple[Outcome, list[str]]:
     """Return the outcome of `solve(model, run, report, hint)`, and what it gained on its start."""
     model, is_cp = formulation.model, formulation.library == "cpsat"
+    if plan is None or formulation.agreement is None:
+        return solve(model, run, report), []
+    agreement = formulation.agreement(plan)
     nearest = solve(_agreement_model(model, agreement, is_cp=is_cp), run.part(_AGREEMENT_SHARE))
     if (values := nearest.values) is None:
-        return solve(model, run, report), []
+        return replace(nearest, bound=None), []  # Its rows are rows of the model, too.
     # With the main variables fixed, presolve finds the others, such as the peak loads.
     clock, fixed = run.part(), model.clone() if is_cp else model.copy()
     if not is_cp:

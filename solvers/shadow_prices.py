@@ -1,7 +1,7 @@
 """Shadow prices: the dual values of an LP or SDP, in the units of the objective and the limits."""
 
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 
@@ -11,22 +11,13 @@ from planner.solvers.formulation import Formulation, Limit
 UNLABELLED = "added"
 """The label of an added constraint that has none."""
 _OWN_UNIT = Limit("unit", lambda key: 1.0)
-
-
-class Price(NamedTuple):
-    """The change of the objective per unit by which a constraint is loosened."""
-
-    constraint: str
-    key: object
-    price: float
-    unit: str
+Price = tuple[str, object, float, str]
+COLUMNS = ["constraint", "key", "price", "unit"]
 
 
 def rows_of(formulation: Formulation) -> list[Any]:
     """Return the constraints of a PuLP or CVXPY model; CP-SAT's have no dual values."""
-    if formulation.library == "cpsat":
-        return []
-    rows = formulation.model.constraints
+    rows: Any = [] if formulation.library == "cpsat" else formulation.model.constraints
     return list(rows() if formulation.library == "pulp" else rows)
 
 
@@ -55,8 +46,7 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
         limit = formulation.limits.get(name, _OWN_UNIT) if id(row) in internal else _OWN_UNIT
         for index, value in np.ndenumerate(dual):
             price = float(value) * formulation.scale * limit.slack(key) + 0.0  # No negative zero.
-            place = (key, *index) if index else key
-            yield Price(name, place, price, f"{measure} per {limit.unit}")
+            yield name, (key, *index) if index else key, price, f"{measure} per {limit.unit}"
 
 
 def _duals(formulation: Formulation, outcome: Outcome) -> Iterator[tuple[Any, str | None, Any]]:

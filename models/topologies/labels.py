@@ -4,6 +4,7 @@ import re
 from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
+from planner.models.base.keyed import Keyed
 from planner.models.base.record import node_name
 
 NODE_OBJECTS = "_node_objects"
@@ -31,7 +32,7 @@ def node_labels(instance: object, names: Sequence[str]) -> list[Hashable]:
     ]
 
 
-class EdgeMapping(dict[Any, Any]):
+class EdgeMapping(Keyed):
     """Values by pair of names. A key may be node objects, or reversed if that is no other entry."""
 
     def __init__(self, values: Mapping[Any, Any]) -> None:

@@ -2,10 +2,11 @@
 
 import inspect
 import logging
+from dataclasses import fields
 from typing import Any
 
 from planner.api.evaluate import GIVEN
-from planner.api.formulation import Formulation, Origin, answer_of, published, solve_by_auto
+from planner.api.formulation import Formulation, Origin, answer_of, solve_by_auto
 from planner.api.solve import solve
 from planner.api.sources import InstanceSource, PlanSource, instance_of, prepared_with_plan
 from planner.formats.formulations import builder_of
@@ -14,6 +15,8 @@ from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.instance import Instance
 from planner.results.judge import Circumstances, judge
 from planner.solvers.contract import Answer, Run
+from planner.solvers.engines.snapshots import snapshot
+from planner.solvers.shadow_prices import rows_of
 
 log = logging.getLogger(__name__)
 
@@ -87,7 +90,8 @@ def formulate(
         for warning in built.warnings(None) if kind is None and outer is None else ():
             log.warning("%s", warning.message)
         outer = None  # Its plan may be of another mode than `kind`.
-    return published(built, Origin(loaded, builder, outer))
+    origin = Origin(loaded, builder, outer, snapshot(built.library, built.model), rows_of(built))
+    return Formulation(**{x.name: getattr(built, x.name) for x in fields(built)}, _origin=origin)
 
 
 def solve_formulation(instance: Instance, run: Run) -> Answer:

@@ -1,9 +1,9 @@
 """The public `Formulation`, and the one path by which it and the method `formulation` solve."""
 
-from collections.abc import Callable, Generator, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Generator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from planner.api.interrupts import held
 from planner.api.request import AUTO, Request, request
@@ -12,6 +12,7 @@ from planner.api.solve import solve_loaded
 from planner.api.sources import problem_of
 from planner.models.base.errors import CapabilityError
 from planner.models.base.instance import Instance
+from planner.models.base.keyed import Keyed
 from planner.results.assessment import is_better
 from planner.results.judge import Circumstances, judge
 from planner.results.records import Timing
@@ -19,11 +20,11 @@ from planner.results.result import Result
 from planner.results.shown import brief
 from planner.solvers import formulation as models
 from planner.solvers.contract import Answer, Run
-from planner.solvers.engines.names import Keyed, legal
+from planner.solvers.engines.names import legal
 from planner.solvers.engines.outcome import Outcome
-from planner.solvers.engines.snapshots import Snapshot, snapshot
+from planner.solvers.engines.snapshots import snapshot
 from planner.solvers.engines.usage import recording
-from planner.solvers.shadow_prices import UNLABELLED, Price, prices, rows_of, why_no_prices
+from planner.solvers.shadow_prices import COLUMNS, UNLABELLED, Price, prices, why_no_prices
 
 if TYPE_CHECKING:
     import pandas
@@ -34,14 +35,16 @@ _READING = 3
 """How many snapshots take as long as reading a solution back."""
 
 
-@dataclass(frozen=True, slots=True)
-class Origin:
+class Origin(NamedTuple):
     """What a model was built from."""
 
     instance: Instance
     builder: models.Builder
     outer: Result | None
     """The result whose plan the model is built around, or starts from."""
+    state: tuple[object, object] = (None, None)
+    """The model's `snapshot` before any change."""
+    rows: Sequence[Any] = ()
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -49,8 +52,6 @@ class Formulation(models.Formulation):
     """A solver model of an instance: `add` constraints to it, then `solve` it."""
 
     _origin: Origin | None = None
-    _built: Snapshot | None = None
-    _built_rows: list[Any] = field(default_factory=list)
     _prices: list[Price] | str = "there are no shadow prices yet; call `solve` first"
 
     def add(self, constraints: Any, label: str = UNLABELLED) -> None:
@@ -58,7 +59,7 @@ class Formulation(models.Formulation):
 
         They appear in `constraints[label]` and in `shadow_prices`, by the dict's keys or numbered.
         """
-        family = self.constraints.setdefault(label, Keyed(label, {}))
+        family = self.constraints.setdefault(label, Keyed())
         if not isinstance(constraints, Mapping):
             is_many = isinstance(constraints, list | tuple | Generator)
             constraints = dict(enumerate(constraints if is_many else [constraints], len(family)))
@@ -88,21 +89,26 @@ class Formulation(models.Formulation):
         changed, the result `is_extended`: the solver's bound or infeasibility holds only with the
         added constraints, and nothing is compared with it. Another objective gives no bound.
         """
-        if (origin := self._origin) is None or self._built is None:
+        if (origin := self._origin) is None:
             raise CapabilityError("only a model from `planner.formulate` knows its instance")
         options = {} if backend is None else {"backend": backend}
         limits: dict[str, Any] = {"time_limit": time_limit, "gap": gap, "workers": workers}
         asked = request(budget=None, seed=seed, options=options, progress=None, **limits)
         run = Run(asked.budget, seed=asked.seed, options=options)
-        now, change = snapshot(self.library, self.model), None
+        objective, constraints = snapshot(self.library, self.model)
+        change: models.Change = None
         run.reserve = _READING * run.elapsed()
-        if now != self._built:
-            change = "constraints" if now.objective == self._built.objective else "objective"
+        if (objective, constraints) != origin.state:
+            change = "constraints" if objective == origin.state[0] else "objective"
         if origin.outer is None and origin.builder.takes_plan == "start":
-            origin = replace(origin, outer=solve_by_auto(origin.instance, run, is_within=False))
+            origin = origin._replace(outer=solve_by_auto(origin.instance, run, is_within=False))
+        priced = replace(self, scale=1.0, unit="your objective") if change == "objective" else self
+
+        def keep_prices(outcome: Outcome) -> None:
+            self._prices = why_no_prices(self, outcome) or [*prices(priced, outcome, origin.rows)]
+
         with held(run.stop), recording() as with_programs:
-            keep = partial(self._keep_prices, has_own_objective=change == "objective")
-            answer = with_programs(answer_of(self, origin, run, change, keep))
+            answer = with_programs(answer_of(self, origin, run, change, keep_prices))
             recorded = asked.as_options(models.FORMULATION)
             about = Circumstances(
                 method=models.FORMULATION,
@@ -124,18 +130,7 @@ class Formulation(models.Formulation):
 
         if isinstance(self._prices, str):
             raise CapabilityError(self._prices)
-        return pandas.DataFrame(self._prices, columns=list(Price._fields))
-
-    def _keep_prices(self, outcome: Outcome, *, has_own_objective: bool) -> None:
-        own = replace(self, scale=1.0, unit="your objective") if has_own_objective else self
-        self._prices = why_no_prices(self, outcome) or list(prices(own, outcome, self._built_rows))
-
-
-def published(built: models.Formulation, origin: Origin) -> Formulation:
-    """Return a builder's model as a user gets it, with its state before any change."""
-    given = {name: getattr(built, name) for name in built.__dataclass_fields__}
-    before = snapshot(built.library, built.model)
-    return Formulation(**given, _origin=origin, _built=before, _built_rows=rows_of(built))
+        return pandas.DataFrame(self._prices, columns=COLUMNS)
 
 
 def solve_by_auto(instance: Instance, run: Run, *, is_within: bool) -> Result:

@@ -76,7 +76,7 @@ def solve_cpsat(
     if blank.stopped_by is not None:
         return blank
     if model.proto.has_floating_point_objective():
-        raise ValueError("CP-SAT is given whole-number objectives only; multiply, and say `scale`")
+        raise ValueError("CP-SAT needs a whole-number objective; scale and round its coefficients")
     record("constraint program", "cpsat", "OR-Tools")
     relay = _CallbackRelay(_ScaledObjective(model, scale), on_solution, on_bound)
     return _solve(model, relay, run, options or {}, blank)

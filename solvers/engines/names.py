@@ -1,49 +1,14 @@
-"""Variables and rows by the user's keys, with names that every solver's file format accepts."""
+"""Names of variables that every solver's file format accepts, whatever the user's names are."""
 
-import difflib
 import functools
 import re
 import unicodedata
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from planner.models.topologies.labels import EdgeMapping
-
 _MAX_NAME_LENGTH = 90
 """Characters before a suffix; PuLP's own LP writer accepts 100."""
 _MAX_KEY_LENGTH = 40
-_SHOWN_KEYS = 5
-
-
-class Keyed(dict[Any, Any]):
-    """A dict whose `KeyError` shows the nearest keys."""
-
-    def __init__(self, name: str, members: Mapping[Any, Any]) -> None:
-        super().__init__(members)
-        self.name = name
-
-    @property
-    def example(self) -> str:
-        """The name with the first key, and the number of keys."""
-        first = repr(next(iter(self), ...)).removeprefix("(").removesuffix(")")
-        return f"{self.name}[{first}], of {len(self):,}"
-
-    def __missing__(self, key: object) -> Any:
-        nearest = difflib.get_close_matches(repr(key), list(map(repr, self)), _SHOWN_KEYS, 0)
-        raise KeyError(f"`{self.name}` has no {key!r}; its nearest keys: {', '.join(nearest)}")
-
-
-class _KeyedEdges(Keyed, EdgeMapping):
-    """The same for edges, which may be given in either direction."""
-
-
-def keyed(name: str, members: Any) -> Any:
-    """Return nested dicts as `Keyed`, and anything else, such as a PuLP expression, unchanged."""
-    if type(members) is EdgeMapping:
-        return _KeyedEdges(name, members)
-    if type(members) is not dict:
-        return members
-    return Keyed(name, {key: keyed(key, member) for key, member in members.items()})
 
 
 def name_variables(families: Mapping[str, Any], text: Callable[[Any], str] = str) -> dict[str, Any]:

@@ -21,19 +21,20 @@ def to_linear(problem: Any) -> Linear:
 
     if problem.sos1 or problem.sos2:
         raise ValueError("special ordered sets are not supported; write them as binaries")
-    problem.checkDuplicateVars()
     variables = problem.variables()
-    position = {variable: index for index, variable in enumerate(variables)}
+    if len({variable.name for variable in variables}) < len(variables):
+        problem.checkDuplicateVars()
+    position = {id(variable): index for index, variable in enumerate(variables)}
     cost = np.zeros(len(variables))
     offset = 0.0
     sign = sense_of(problem)
     if problem.objective is not None:
         offset = sign * float(problem.objective.constant)
         for variable, coefficient in problem.objective.items():
-            cost[position[variable]] = sign * coefficient
+            cost[position[id(variable)]] = sign * coefficient
     constraints = problem.constraints()
     data = [float(coefficient) for row in constraints for coefficient in row.values()]
-    column = [position[variable] for row in constraints for variable in row]
+    column = [position[id(variable)] for row in constraints for variable in row]
     start = np.cumsum([0, *(len(row) for row in constraints)])
     shape = (len(constraints), len(variables))
     limits = np.array([-float(row.constant) for row in constraints])

@@ -1,29 +1,21 @@
 """Snapshots of PuLP, CVXPY and CP-SAT models, which show whether a user has changed one."""
 
-from typing import Any, NamedTuple
+from typing import Any
 
 
-class Snapshot(NamedTuple):
-    """Values that compare equal as long as that part of a model is the same."""
-
-    objective: object
-    constraints: object
-    """With the bounds and types of the variables."""
-
-
-def snapshot(library: str, model: Any) -> Snapshot:
-    """Return the current state of a model."""
+def snapshot(library: str, model: Any) -> tuple[object, object]:
+    """Return the objective and the feasible set, as values that are equal until they change."""
     if library == "cvxpy":  # Its expressions are immutable.
         objective = type(model.objective), model.objective.expr.id
-        return Snapshot(objective, [row.id for row in model.constraints])
+        return objective, [row.id for row in model.constraints]
     if library == "cpsat":
         # Looking at an objective that is not there would create an empty one.
         proto = model.proto
-        return Snapshot(proto.has_objective() and str(proto.objective), hash(str(proto)))
+        return proto.has_objective() and str(proto.objective), hash(str(proto))
     rows = [(row.sense, _terms(row)) for row in model.constraints()]
     columns = [(each.lowBound, each.upBound, each.cat) for each in model.variables()]
     cost = None if model.objective is None else _terms(model.objective)
-    return Snapshot((model.sense, cost), (rows, columns, bool(model.sos1 or model.sos2)))
+    return (model.sense, cost), (rows, columns, bool(model.sos1 or model.sos2))
 
 
 def _terms(expression: Any) -> object:

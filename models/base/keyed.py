@@ -1,0 +1,20 @@
+"""Dicts by the user's names, whose `KeyError` shows the keys that were probably meant."""
+
+import difflib
+from typing import Any
+
+_SHOWN_KEYS = 5
+
+
+class Keyed(dict[Any, Any]):
+    """A dict that names the nearest keys when one is missing."""
+
+    def __missing__(self, key: object) -> Any:
+        nearest = difflib.get_close_matches(repr(key), list(map(repr, self)), _SHOWN_KEYS, 0)
+        raise KeyError(f"there is no {key!r}; the nearest keys are {', '.join(nearest) or 'none'}")
+
+
+def keyed(members: Any) -> Any:
+    """Return nested dicts as `Keyed`, and anything else, such as a PuLP expression, unchanged."""
+    is_plain = type(members) is dict
+    return Keyed({key: keyed(each) for key, each in members.items()}) if is_plain else members
