@@ -48,9 +48,8 @@ def solve_from(
         return last, []
     sign = math.copysign(1, model.proto.objective.scaling_factor) if is_cp else sense_of(model)
     # CP-SAT may return a solution that is worse than its complete hint.
-    if last.objective is None or sign * last.objective >= sign * first.objective:
-        status = Status.OPTIMAL if last.status is Status.OPTIMAL else Status.FEASIBLE
-        last = replace(last, status=status, objective=first.objective, values=first.values)
+    if last.objective is None or sign * last.objective > sign * first.objective:
+        last = replace(last, status=Status.FEASIBLE, objective=first.objective, values=first.values)
     gain = abs(last.objective - first.objective) / (abs(first.objective) or 1.0)
     amount = f"{100 * gain:.2g} %" if gain > CLOSED else "nothing"
     return last, [f"The solver started as near to a known plan as it could, and gained {amount}."]

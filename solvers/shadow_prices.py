@@ -25,10 +25,7 @@ def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
     """Return why a solver's outcome gives no shadow prices, or `None`."""
     library = formulation.library
     if library == "cpsat" or (library == "pulp" and formulation.model.isMIP()):
-        return (
-            "an integer model has no shadow prices, because its optimum changes in steps; "
-            "solve it again with another limit, and compare the values"
-        )
+        return "an integer model has no shadow prices, as its optimum changes in steps"
     if outcome.status is not Status.OPTIMAL:
         return f"shadow prices need a proved optimum, and `{outcome.backend}` reported none"
     return None

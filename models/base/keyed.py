@@ -3,14 +3,12 @@
 import difflib
 from typing import Any
 
-_SHOWN_KEYS = 5
-
 
 class Keyed(dict[Any, Any]):
     """A dict that names the nearest keys when one is missing."""
 
     def __missing__(self, key: object) -> Any:
-        nearest = difflib.get_close_matches(repr(key), list(map(repr, self)), _SHOWN_KEYS, 0)
+        nearest = difflib.get_close_matches(repr(key), list(map(repr, self)), cutoff=0)
         raise KeyError(f"there is no {key!r}; the nearest keys are {', '.join(nearest) or 'none'}")
 
 

@@ -164,19 +164,18 @@ def answer_of(
     answer = solve_model(formulation, evaluate, run, change, start, on_outcome)
     if outer is not None:
         answer = replace(
-            answer if change or outer.violations else _no_worse_than(outer, answer),
+            answer if change else _no_worse_than(outer, answer),
             stopped_by=answer.stopped_by or outer.stopped_by,
             deterministic=answer.deterministic and outer.deterministic,
         )
     # A certificate bounds all plans, so added constraints leave it valid.
-    is_bounded = change != "objective" and not answer.infeasible
-    warnings = formulation.warnings(answer.objective)
-    return replace(answer, certificate=certificate if is_bounded else None, warnings=warnings)
+    proof = None if change == "objective" or answer.infeasible else certificate
+    return replace(answer, certificate=proof, warnings=formulation.warnings(answer.objective))
 
 
 def _no_worse_than(outer: Result, answer: Answer) -> Answer:
     """Return the answer of an unchanged model, with the known plan unless it has a better one."""
-    if outer.objective is None or outer.value is None:
+    if outer.objective is None or outer.value is None or outer.violations:
         return answer
     value = brief(outer.value, outer.problem, outer.objective, outer.metrics)
     note = f"The model was given the plan of `{outer.method}`, which reaches {value}."

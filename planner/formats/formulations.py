@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from planner.models.base.instance import Instance
     from planner.results.result import Result
     from planner.solvers.engines.linear import Linear
-    from planner.solvers.formulation import Builder, Formulation
+    from planner.solvers.formulation import Builder
 
 INPUT_ERRORS = {
     "formulation-unknown": (
@@ -85,11 +85,8 @@ def target(name: str) -> Target:
 
 def needs_result(instance: "Instance") -> bool:
     """Return whether the linear model of an instance is built around a plan."""
-    return instance.problem in PROBLEMS and _linear(instance).needs_plan(instance)
-
-
-def _linear(instance: "Instance") -> "Builder":
-    return builder_of(instance, get(instance.problem).linear)
+    kind = get(instance.problem).linear
+    return instance.problem in PROBLEMS and builder_of(instance, kind).needs_plan(instance)
 
 
 def check(result: "Result | None", instance: "Instance") -> None:
@@ -109,7 +106,7 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
     factor = options.positive("scale", 1.0)
     check(result, instance)
     plans = [result.plan] if result is not None and needs_result(instance) else []
-    formulation: Formulation = _linear(instance).build(instance, *plans)
+    formulation = builder_of(instance, get(instance.problem).linear).build(instance, *plans)
     problem, scale = formulation.model, formulation.scale * factor
     times = "" if factor == 1 else f", times {factor:g}"
     # Readers disagree on how a file asks for a maximum.

@@ -148,9 +148,8 @@ def other_mode_warnings(
     instance: EntanglementScheduling, planned: str, other_kind: str, value: float | None
 ) -> tuple[PlanWarning, ...]:
     """Warn that a solver model plans one of two modes, unless its value serves every demand."""
-    if instance.mode != "auto" or not instance._allows_reservations:
-        return ()
-    if value is not None and agrees(value, demand_values(instance.view).sum()):
+    is_open = instance.mode == "auto" and instance._allows_reservations
+    if not is_open or agrees(value or 0.0, demand_values(instance.view).sum()):
         return ()
     message = (
         f"This model plans only {planned}, and `mode: auto` allows another mode that may serve "

@@ -95,8 +95,7 @@ def _build(instance: FlowSplitting) -> Formulation:
     steps = zip(view.steps, lower_bounds, strict=True)
     models = [_step_model(view, step.flows, lower_bound or 1.0) for step, lower_bound in steps]
     capacity, busy, limit = _link_rows(instance, models, lower_bounds)
-    shares: dict[tuple[object, ...], object] = {}
-    ends = {}
+    shares, ends = dict[tuple[object, ...], object](), dict[str, tuple[str, str]]()
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
         prefix = f"step{number}_" if len(view.steps) > 1 else ""
         if view.splitting != "whole":

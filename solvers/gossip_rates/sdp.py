@@ -1,7 +1,7 @@
 """Reference semidefinite programs (SDPs) of the gossip objectives, in CVXPY.
 
 On the space orthogonal to constants (Q a basis, D = Q^T B) the Laplacian of rates is
-D diag(rate) D^T, the identity is Q^T Q, and R_e <= 1 / a is the same as L >= a b_e b_e^T:
+D diag(rate) D^T, I stands for Q^T Q, and R_e <= 1 / a is the same as L >= a b_e b_e^T:
 
     fastest_mixing    max s                  L >= s I
     fewest_messages   min c^T rate           L >= s I,  L >= a d_e d_e^T for every edge,  a s >= 1
@@ -49,7 +49,7 @@ from planner.solvers.gossip_rates.newton.polish import polished
 from planner.solvers.gossip_rates.newton.programs import interior_rates
 
 MAX_NODES, MAX_EDGES = 400, 2_000
-MAX_CLIQUE = 60
+MAX_DENSE = 60
 """Rows of the largest dense block; an iteration's work grows with their sixth power."""
 MAX_BLOCK_ROWS = 2_000
 """Nodes times edges, where each edge has a matrix inequality."""
@@ -65,32 +65,37 @@ def refuses(instance: GossipRates) -> str | None:
     has_blocks = view.objective in ("fewest_messages", "gradient_rate")
     is_large = view.nodes > MAX_NODES or view.edges > MAX_EDGES
     is_large |= has_blocks and view.nodes * view.edges > MAX_BLOCK_ROWS
-    if is_large or (view.nodes > MAX_CLIQUE and _largest_clique(view) > MAX_CLIQUE):
+    if is_large or (view.nodes > MAX_DENSE and not _is_sparse(view)):
         return f"{view.nodes} nodes and {view.edges} edges are too many; use `newton`"
     return None
 
 
+def _is_sparse(view: NetworkView) -> bool:
+    """Return whether chordal decomposition leaves small blocks: twice the treewidth or degree."""
+    import networkx as nx
+
+    width, _ = nx.approximation.treewidth_min_degree(nx.Graph(view.ends.tolist()))
+    degree = np.bincount(view.ends.ravel()).max(initial=0)
+    return view.objective != "total_resistance" and 2 * max(width, degree) <= MAX_DENSE
+
+
 def _basis(view: NetworkView) -> Any:
-    """Return a basis (n, n - 1) of the vectors with sum zero: the edges of a spanning tree."""
+    """Return a sparse basis (n, n - 1) of the vectors with sum zero."""
     import networkx as nx
 
-    if view.objective == "total_resistance":  # The trace of an inverse needs an orthonormal one.
-        return np.linalg.qr(np.c_[np.ones(view.nodes), np.eye(view.nodes)[:, 1:]])[0][:, 1:]
-    # Breadth-first search gives a better conditioned Q^T Q than depth-first search.
-    graph = nx.Graph(view.ends[view.usable].tolist())
-    graph.add_node(0)
-    return incidence(view.nodes, np.array(list(nx.bfs_edges(graph, 0))).reshape(-1, 2))
-
-
-def _largest_clique(view: NetworkView) -> int:
-    """Estimate the largest block that the solver's chordal decomposition leaves."""
-    import networkx as nx
-    from scipy import sparse
-
-    touched = abs(_basis(view).T @ incidence(view.nodes, view.ends[view.usable]))
-    pattern = nx.Graph(sparse.triu(touched @ touched.T, 1))
-    width, _ = nx.approximation.treewidth_min_degree(pattern)
-    return int(width) + 1
+    if view.nodes > MAX_DENSE:  # A spanning tree is sparsest, but too ill-conditioned for SCS.
+        tree = nx.bfs_edges(nx.Graph(view.ends.tolist()), 0)
+        return incidence(view.nodes, np.array(list(tree))).toarray()
+    # Orthonormal Haar wavelets: each contrasts two small, connected clusters, which then merge.
+    cluster, basis = np.arange(view.nodes), np.zeros((view.nodes, view.nodes - 1))
+    for vector in basis.T:
+        sides = cluster[view.ends]
+        pairs, links = np.unique(np.sort(sides[np.not_equal(*sides.T)]), axis=0, return_counts=True)
+        kept, merged = pairs[np.argmin(np.bincount(cluster)[pairs].sum(axis=1) / links)]
+        first, second = cluster == kept, cluster == merged
+        vector += first / first.sum() - second / second.sum()
+        cluster[second] = kept
+    return basis / np.linalg.norm(basis, axis=0)
 
 
 def solve(instance: GossipRates, run: Run) -> Answer:
@@ -136,6 +141,8 @@ class GossipSdp:
         self.used = np.flatnonzero(view.usable)
         self.incidence, self.basis = incidence(view.nodes, view.ends[self.used]), _basis(view)
         self.projected_incidence = self.basis.T @ self.incidence
+        # Rounding errors in place of zeros would make the matrices dense.
+        self.identity = (self.basis.T @ self.basis).round(12)
         self.rate = cp.Variable(len(self.used), name="scaled_rate")
         self.laplacian = self.projected_incidence @ cp.diag(self.rate) @ self.projected_incidence.T
         self.unit, self.rows = 1.0, []
@@ -170,7 +177,7 @@ class GossipSdp:
         """Return the `cvxpy.Problem` of the objective."""
         import cvxpy as cp
 
-        view, eye = self.view, self.basis.T @ self.basis
+        view, eye = self.view, self.identity
         if view.objective in SYNCHRONOUS:
             return self._synchronous()
         constraints = [*self.limits, *self.bounds, *self.caps.values()]
@@ -183,7 +190,7 @@ class GossipSdp:
             return cp.Problem(cp.Maximize(connectivity), [*constraints, *self.eigen])
         self.blocks = [
             (self.laplacian - conductance * np.outer(b, b) >> 0).set_label(f"resistance_{edge}")
-            for edge, b in enumerate(self.projected_incidence.T.toarray())
+            for edge, b in enumerate(self.projected_incidence.T)
         ]
         matrices = [*self.eigen, *self.blocks]
         if view.objective == "gradient_rate":
@@ -197,7 +204,7 @@ class GossipSdp:
     def _synchronous(self) -> Any:
         import cvxpy as cp
 
-        view, eye, radius = self.view, self.basis.T @ self.basis, cp.Variable(name="radius")
+        view, eye, radius = self.view, self.identity, cp.Variable(name="radius")
         self.eigen = [(self.laplacian - (1 - radius) * eye >> 0).set_label("radius_upper")]
         # An upper limit on eigenvalues holds for constants too, so it needs no change of basis.
         eye, whole = np.eye(view.nodes), self.incidence @ cp.diag(self.rate) @ self.incidence.T
@@ -264,7 +271,7 @@ class GossipSdp:
         """
         view, used = self.view, self.used
         inverse = np.linalg.inv(self.laplacian.value * self.unit)
-        columns = self.projected_incidence.toarray()
+        columns = self.projected_incidence
         resistance = np.einsum("ie,ij,je->e", columns, inverse, columns)
         pairs = zip(columns.T, self.blocks, strict=True)
         along = [max(float(column @ block.dual_value @ column), 0.0) for column, block in pairs]

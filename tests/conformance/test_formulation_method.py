@@ -121,7 +121,7 @@ def test_decoding_an_incumbent_may_call_highs_again():
 
 def test_refusals_say_what_to_do():
     with pytest.raises(pl.CapabilityError, match=r"too many.*use `auto`"):
-        pl.solve(ring(61, "fastest_mixing"), "formulation")
+        pl.solve(ring(401, "fastest_mixing"), "formulation")
     with pytest.raises(pl.CapabilityError, match="`highs` or `cbc`"):
         pl.solve(flows(), "formulation", options={"backend": "scs"})
     with pytest.raises(pl.InputError, match="linear"):

@@ -67,5 +67,5 @@ def test_the_page_names_every_family_of_constraints():
     rows = [row for each in instances for row in pl.formulate(each).model.constraints()]
     page = Path(__file__).parents[2] / "docs/problems/flow_splitting.md"
     table = page.read_text().split("| constraint |")[1].split("\n\n")[0]
-    families = {re.split(r"_(\d|up|down)", row.name)[0] for row in rows}
+    families = {re.split(r"\(|_(\d|up|down)", row.name)[0] for row in rows}
     assert families == set(re.findall(r"^\| `(\w+)`", table, re.MULTILINE))

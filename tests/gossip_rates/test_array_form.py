@@ -143,7 +143,7 @@ def test_the_manual_lists_the_constraints_of_the_model():
     page = (Path(__file__).parents[2] / "docs/problems/gossip_rates.md").read_text(encoding="utf-8")
     table = page.partition("| constraint |")[2].partition("\n\n")[0]
     models = [pl.formulate(load({"edges": PAIRS}, kind)).model for kind in KINDS[:-1]]
-    families = {row.label.rstrip("_0123456789") for each in models for row in each.constraints}
+    families = {re.split(r"\(|_\d", row.label)[0] for each in models for row in each.constraints}
     assert families == set(re.findall(r"^\| `(\w+)`", table, re.MULTILINE))
 
 
