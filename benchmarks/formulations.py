@@ -1,14 +1,21 @@
 """`auto` against `--method formulation` on the templates of the six core problems.
 
 Each runs once, with a time limit of 25 s. Times are wall-clock seconds, and include loading, model
-building and verification. A template that has no model is changed as the table says. The training
-model is built around the plan of `auto`, so its time includes that search, and it has no bound.
-The second table gives the time in which a larger instance is refused.
+building and verification. The training and expert models need the plan of `auto`, so their time
+includes that search. The second table gives the time in which a larger instance is refused.
+
+The third gives the CPU time of CVXPY and Clarabel on gossip SDPs, and their distance from the value
+of `auto`. The ratio is to the same call in release 0.2.0, which is read from the git history and
+refused the larger graphs. The objectives with resistances are shown near their limit of size.
 """
 
+import subprocess
+import sys
+import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from importlib import resources
+from pathlib import Path
 from typing import Any
 
 import planner as pl
@@ -16,15 +23,14 @@ from benchmarks.driver import Figure
 from planner.catalog import get
 
 LIMIT = 25.0
-ACCEPTED: dict[str, dict[str, Any]] = {
-    "flow_splitting": {},
-    "heterogeneous_training": {},
-    "hierarchical_sharding": {},
-    "expert_placement": {"model.layers": 4},
-    "gossip_rates": {},
-    "entanglement_scheduling": {},
-}
-"""The least changes with which `formulate` accepts each template."""
+CORE = (
+    "flow_splitting",
+    "heterogeneous_training",
+    "hierarchical_sharding",
+    "expert_placement",
+    "gossip_rates",
+    "entanglement_scheduling",
+)
 DEMANDS = 1000 * [{"from": "a", "to": "b", "min_fidelity": 0.8, "rate": "4 Hz"}]
 TOO_LARGE: dict[str, dict[str, Any]] = {
     "flow_splitting": {
@@ -38,13 +44,41 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
         "policy.frameworks": ["any"],
         "policy.mixed": True,
     },
-    "expert_placement": {"model.layers": 5},
+    "expert_placement": {"cluster.nodes": 2},
     "gossip_rates": {
         "topology": {"kind": "family", "family": "grid", "size": [8, 8], "bandwidth": "10 Gbit/s"}
     },
     "entanglement_scheduling": {"workload.demands": DEMANDS},
 }
 """The training model is absent: it has one layout, so it does not grow with the cluster."""
+RELEASE = "5a5dd57"
+BUDGET = {"budget": {"node": 1}}
+GRAPHS = {
+    "small world": "nx.connected_watts_strogatz_graph({}, 4, 0.1, seed=0)",
+    "random cubic": "nx.random_regular_graph(3, {}, seed=0)",
+    "grid": "nx.grid_2d_graph(8, {} // 8)",
+}
+SDPS = [
+    ("small world", 50, "fdla"),
+    ("random cubic", 50, "fdla"),
+    ("grid", 200, "fdla"),
+    ("grid", 200, "fastest_mixing"),
+    ("small world", 30, "gradient_rate"),
+    ("small world", 40, "total_resistance"),
+]
+SOLVE_SDP = """
+import time, cvxpy, networkx as nx, planner as pl
+instance = pl.load({{"problem": "gossip_rates", "topology": {graph}, **{fields}}})
+try:
+    formulation = pl.formulate(instance)
+except pl.CapabilityError:
+    raise SystemExit
+begun = time.process_time()
+formulation.model.solve("CLARABEL", max_threads=1)
+seconds = time.process_time() - begun
+value = pl.evaluate(instance, formulation.plan()).value
+print(seconds, abs(value / pl.solve(instance).value - 1))
+"""
 
 
 def timed(problem: str, changes: Mapping[str, Any], method: str) -> str:
@@ -70,16 +104,43 @@ def row(problem: str, changes: Mapping[str, Any], *methods: str) -> str:
     return f"| {' | '.join(cells)} |"
 
 
+def sdp_seconds(checkout: Path, graph: str, fields: Mapping[str, Any]) -> list[float] | None:
+    """Return the CPU time and the relative error of an SDP in a checkout; `None` if it refuses."""
+    command = [sys.executable, "-c", SOLVE_SDP.format(graph=graph, fields=fields)]
+    done = subprocess.run(command, cwd=checkout, check=True, capture_output=True, text=True)
+    return [float(word) for word in done.stdout.split()] or None
+
+
+def sdp_table() -> Iterator[str]:
+    """Yield the lines of the table of SDPs."""
+    root = Path(__file__).parents[1]
+    yield "\n| graph, workers | objective | CPU s | relative error | times as fast as 0.2.0 |"
+    yield "|---|---|--:|--:|--:|"
+    with tempfile.TemporaryDirectory() as released:
+        archive = ["git", "archive", RELEASE, "planner", "models", "solvers"]
+        packed = subprocess.run(archive, cwd=root, check=True, capture_output=True).stdout
+        subprocess.run(["tar", "-x"], cwd=released, check=True, input=packed)
+        for name, workers, objective in SDPS:
+            fields = {"objective": objective} | ({} if objective == "fdla" else BUDGET)
+            graph = GRAPHS[name].format(workers)
+            now, before = (sdp_seconds(each, graph, fields) for each in (root, Path(released)))
+            assert now is not None
+            seconds, error = now
+            ratio = f"{before[0] / seconds:.1f}" if before else "refused then"
+            yield f"| {name}, {workers} | `{objective}` | {seconds:.2f} | {error:.0e} | {ratio} |"
+
+
 def report(*, quick: bool, repeats: int) -> str:
-    """Return both tables; `quick` runs only the flow template."""
-    problems = ["flow_splitting"] if quick else list(ACCEPTED)
+    """Return the tables; `quick` runs only the flow template."""
+    problems = ["flow_splitting"] if quick else list(CORE)
     lines = [
         "| template | changes | `auto` (proof) | wall s | `formulation` (proof) | wall s |",
         "|---|---|---|--:|---|--:|",
-        *(row(name, ACCEPTED[name], "auto", "formulation") for name in problems),
+        *(row(name, {}, "auto", "formulation") for name in problems),
         "",
         "| template | changes | `formulation` | wall s |",
         "|---|---|---|--:|",
         *(row(name, TOO_LARGE[name], "formulation") for name in problems if name in TOO_LARGE),
+        *([] if quick else sdp_table()),
     ]
     return "\n".join(lines)

@@ -11,7 +11,7 @@ from typing import Any
 from planner.models.base.artefacts import Plan
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import CLOSED, OnSolution, Outcome, Status
-from planner.solvers.engines.pulp_arrays import sense_of
+from planner.solvers.engines.pulp_arrays import sense_of, values_of
 from planner.solvers.formulation import Agreement, Formulation
 
 _AGREEMENT_SHARE = 0.5
@@ -35,11 +35,11 @@ def solve_from(
         return replace(nearest, bound=None), []  # Its rows are rows of the model, too.
     # With the main variables fixed, presolve finds the others, such as the peak loads.
     clock, fixed = run.part(), model.clone() if is_cp else model.copy()
-    if not is_cp:
-        fixed.addVariables(model.variables())
     for variable, _ in agreement.weights:
         fixed.add(variable == round(values[variable.index] if is_cp else variable.varValue))
     first = solve(fixed, run)
+    if first.has_solution and not is_cp:  # The copy lacks any variable that is no longer used.
+        first = replace(first, values=values_of(model.variables()))
     # The start is optimal only among the fixed values, so it proves nothing.
     last = replace(first, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
     if not clock.is_late():

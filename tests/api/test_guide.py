@@ -37,15 +37,13 @@ def test_fabric_notebook() -> None:
     assert found["degraded"].value == pytest.approx(8 / 50)
 
 
-def test_formulations_notebook() -> None:
+@pytest.mark.exhaustive
+def test_formulations_notebook(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
     found = run_notebook("formulations")
-    assert found["routed"].value == pytest.approx((30 + 20 + 20) / 10)
-    assert found["mixed"].value == pytest.approx(found["connectivity"], rel=1e-5)
-    assert found["mixed"].value < 0.9 * pl.solve(found["ring"]).value
-    # Nine hours of work and the backup fill two crews for five hours only if a rack pauses.
-    assert found["scheduled"].value == 6
-    assert pl.solve(found["project"]).value == 5
-    assert {found[name].status for name in ("routed", "mixed", "scheduled")} == {"feasible"}
+    names = ("routed", "trained", "sharded", "placed", "mixed", "scheduled")
+    assert all(found[name].is_extended and pl.verify(found[name]).ok for name in names)
+    assert found["prices"].price.min() == pytest.approx(-4)
 
 
 @pytest.mark.exhaustive

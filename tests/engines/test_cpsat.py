@@ -179,9 +179,10 @@ def test_a_fractional_objective_is_refused() -> None:
 
 @pytest.mark.exhaustive
 def test_series_still_work() -> None:
-    """The module is loaded without pandas, and finds it when somebody uses its functions on it."""
+    """A worker loads the module without pandas, which it finds when its functions are used."""
     code = (
         "import sys; from planner.solvers.engines.cp_model import load_cp_model\n"
+        "sys.modules[load_cp_model.__module__].owns_process = True\n"
         "cp_model = load_cp_model(); assert 'pandas' not in sys.modules\n"
         "import pandas; model = cp_model.CpModel()\n"
         "series = model.new_int_var_series('x', pandas.Index([1, 2]), 0, 5)\n"

@@ -1,0 +1,185 @@
+"""Shadow prices agree with finite differences of `auto`'s optimum, and carry the user's labels."""
+
+import networkx as nx
+import numpy as np
+import pytest
+from repeats import repeated
+
+import planner as pl
+
+STEP = 1e-2
+"""Relative change of a limit; it must exceed the noise of an optimum that is good to 1e-6."""
+LINKS = {
+    ("ams", "fra"): 100,
+    ("fra", "par"): 40,
+    ("ams", "lon"): 100,
+    ("lon", "par"): 60,
+    ("fra", "mil"): 40,
+    ("par", "mil"): 10,
+}
+DEMANDS = [("ams", "par", 50), ("lon", "mil", 30)]
+
+
+def wan(links=LINKS, demands=DEMANDS):
+    """Return a WAN with one arc for each key of `links`, or with both if it is `LINKS`."""
+    graph = nx.Graph() if links is LINKS else nx.DiGraph()
+    graph.add_edges_from((a, b, {"capacity_gbps": rate}) for (a, b), rate in links.items())
+    listed = [{"from": a, "to": b, "rate": f"{rate} Gbit/s"} for a, b, rate in demands]
+    return {"problem": "flow_splitting", "topology": graph, "workload": {"demands": listed}}
+
+
+def table(formulation):
+    assert formulation.solve().is_optimal
+    return {(row.constraint, row.key): row for row in formulation.shadow_prices().itertuples()}
+
+
+def assert_between_differences(price, optimum, limit, value):
+    """`optimum(limit)` is `value`. A price of zero is compared to 0.02 % of value / limit."""
+    step = STEP * limit
+    low, high = sorted(
+        [(optimum(limit + step) - value) / step, (value - optimum(limit - step)) / step]
+    )
+    slack = 0.02 * max(abs(low), abs(high), 0.01 * value / limit)
+    assert low - slack <= price <= high + slack
+
+
+@repeated("seed", range(20), quick=1, in_ci=3)
+def test_every_arc_of_a_wan(seed):
+    rng, nodes = np.random.default_rng(seed), 5 + seed % 4
+    graph = nx.connected_watts_strogatz_graph(nodes, 4 if seed % 2 else 2, 0.4, seed=seed)
+    arcs = {(f"n{a}", f"n{b}"): float(rng.integers(10, 100)) for a, b in graph.to_directed().edges}
+    pairs = (rng.choice(nodes, 2, replace=False) for _ in range(4))
+    demands = [(f"n{a}", f"n{b}", int(rng.integers(5, 40))) for a, b in pairs]
+    prices, value = table(pl.formulate(wan(arcs, demands))), pl.solve(wan(arcs, demands)).value
+    assert any(row.price < 0 for row in prices.values())
+    for (_, arc), row in prices.items():
+
+        def optimum(rate, arc=arc):
+            return pl.solve(wan(arcs | {arc: rate}, demands)).value
+
+        assert_between_differences(row.price, optimum, arcs[arc], value)
+
+
+def gossip(objective, concurrency, edges, total):
+    return {
+        "problem": "gossip_rates",
+        "objective": objective,
+        "budget": {"node": 1, "total": total},
+        "topology": {
+            "kind": "graph",
+            "workers": [{"node": name, "concurrency": k} for name, k in concurrency.items()],
+            "edges": [{"a": a, "b": b, "max_rate": most} for (a, b), most in edges.items()],
+        },
+    }
+
+
+@repeated("seed", range(20), quick=1, in_ci=3)
+def test_every_budget_of_a_gossip_graph(seed):
+    rng = np.random.default_rng(seed)
+    objective = ("fastest_mixing", "gradient_rate", "total_resistance")[seed % 3]
+    graph = nx.connected_watts_strogatz_graph(5 + seed % 4, 4 if seed % 2 else 2, 0.4, seed=seed)
+    limits = {
+        "node": {f"n{node}": rng.uniform(1, 2) for node in graph},
+        "max_rate": {(f"n{a}", f"n{b}"): rng.uniform(0.5, 0.9) for a, b in graph.edges},
+        "total": {"all": rng.uniform(0.5, 0.8) * len(graph)},
+    }
+
+    def instance(node, max_rate, total):
+        return gossip(objective, node, max_rate, total["all"])
+
+    prices, value = table(pl.formulate(instance(**limits))), pl.solve(instance(**limits)).value
+    assert len(prices) == sum(map(len, limits.values()))
+    for (family, key), row in prices.items():
+        key = key if key in limits[family] else key[::-1]
+
+        def optimum(limit, family=family, key=key):
+            return pl.solve(instance(**limits | {family: limits[family] | {key: limit}})).value
+
+        assert_between_differences(row.price, optimum, limits[family][key], value)
+
+
+def test_the_links_of_the_bottleneck_cut_are_priced_by_name():
+    """The utilisation is 30 / (40 + 10), although a precomputed bound says the same."""
+    formulation = pl.formulate(wan())
+    prices = {key: row for (_, key), row in table(formulation).items() if row.price}
+    assert prices.keys() == {("fra", "mil"), ("par", "mil")}
+    for row in prices.values():
+        assert (row.price, row.unit) == (pytest.approx(-30 / 50**2), "max_utilisation per Gbit/s")
+    assert formulation.constraints["capacity"]["fra", "mil"].name == "capacity(fra,mil)"
+
+
+@pytest.mark.parametrize("backend", ["highs", pytest.param("cbc", marks=pytest.mark.exhaustive)])
+def test_an_added_row_is_priced_as_it_is_loosened(backend):
+    """With the share s of 30 Gbit/s on the link of 10 Gbit/s, the utilisation is 3 s."""
+    for written, price in (
+        (lambda s: s >= 0.3, -3),
+        (lambda s: -s <= -0.3, -3),
+        (lambda s: s == 0.3, 3),
+    ):
+        formulation = pl.formulate(wan())
+        formulation.model += written(formulation.variables["share"]["flow1", "par", "mil"]), "mine"
+        assert formulation.solve(backend=backend).value == pytest.approx(0.9)
+        prices = formulation.shadow_prices().set_index("constraint")
+        assert prices.price["mine"] == pytest.approx(price)
+
+
+@pytest.mark.parametrize(
+    ("fields", "family", "price"),
+    [
+        ({"objective": "fastest_mixing", "budget": {"node": 1}}, "rate", 2),
+        ({"algorithm": "dsgd"}, "weight", -2),
+    ],
+)
+def test_the_sign_in_an_sdp_follows_its_sense(fields, family, price):
+    """Two workers with the rate w have the connectivity 2 w and the factor 1 - 2 w."""
+    for written in (lambda w: w <= 0.2, lambda w: w == 0.2):
+        formulation = pl.formulate(
+            {"problem": "gossip_rates", "topology": nx.path_graph(2), **fields}
+        )
+        formulation.add({"west": written(formulation.variables[family][0, 1])}, "mine")
+        assert table(formulation)["mine", "west"].price == pytest.approx(price, rel=1e-5)
+
+
+def test_a_fabric_is_priced_in_seconds_unless_its_nics_bind():
+    """60 GB cross two spines of 80 Gbit/s in 480 / 160 s; the slower uplinks decide."""
+    slow = [{"leaf": "leaf0", "spine": f"spine{k}", "up_rate": "80 Gbit/s"} for k in range(2)]
+    topology = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 1}
+    data = {
+        "problem": "flow_splitting",
+        "topology": topology | {"link_rate": "400 Gbit/s", "link_overrides": slow},
+        "workload": {
+            "splitting": "free",
+            "flows": [{"from": "host0", "to": "host1", "size": "60 GB"}],
+        },
+    }
+    prices = table(pl.formulate(data))
+    assert {key: (row.price, row.unit) for (_, key), row in prices.items() if row.price} == {
+        ("leaf0", f"spine{k}"): (pytest.approx(-480 / 160**2), "s per Gbit/s") for k in range(2)
+    }
+    prices = table(pl.formulate(data, overrides={"topology.nic_rate": "100 Gbit/s"}))
+    assert not any(row.price for row in prices.values())
+
+
+def test_another_objective_is_priced_in_its_own_unit():
+    formulation = pl.formulate(wan())
+    share = formulation.variables["share"]["flow1", "fra", "mil"]
+    formulation.add(formulation.variables["utilisation"]["par", "mil"] <= 0.6, "old link")
+    formulation.model.setObjective(share)
+    formulation.solve()
+    row = formulation.shadow_prices().set_index("constraint").loc["old link"]
+    assert (row.price, row.unit) == (pytest.approx(-10 / 30), "your objective per unit")
+
+
+def test_why_there_are_none():
+    formulation = pl.formulate(wan())
+    with pytest.raises(pl.CapabilityError, match="call `solve` first"):
+        formulation.shadow_prices()
+    formulation.solve()
+    formulation.add(formulation.variables["max_utilisation"] <= 0.5)
+    assert formulation.solve().is_infeasible
+    with pytest.raises(pl.CapabilityError, match="need a proved optimum"):
+        formulation.shadow_prices()
+    whole = pl.formulate(wan(), overrides={"workload.splitting": "whole"})
+    whole.solve()
+    with pytest.raises(pl.CapabilityError, match="an integer model has no shadow prices"):
+        whole.shadow_prices()
