@@ -46,9 +46,8 @@ def performance_of(result: ResultRecord, seconds: float | None = None) -> Perfor
     """
     memo, stored = result._memo, result.stored_performance
     if memo.performance is None and _is_feasible(result):
-        is_final = stored is not None and stored.skipped in (None, "too_large")
         start = time.perf_counter()
-        memo.performance = stored if is_final else _compared(result, seconds)
+        memo.performance = stored if stored and stored.is_final else _compared(result, seconds)
         memo.seconds = time.perf_counter() - start
     return memo.performance
 
@@ -81,12 +80,6 @@ def headline_parts(result: ResultRecord) -> Headline | None:
 def declares_figures(problem: str) -> bool:
     """Return whether a problem has figures of its own, which replace metrics in short answers."""
     return _hook(problem, "figures") is not None
-
-
-def parts_of(result: ResultRecord, instance: Instance) -> Headline | None:
-    """Return what the problem's hook says of a feasible plan, before any baseline is run."""
-    parts: Headline | None = _from_hook("headline", result, instance)
-    return parts
 
 
 def _with_advice(

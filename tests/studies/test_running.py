@@ -14,6 +14,7 @@ from repeats import repeated
 
 import planner as pl
 from planner.studies import cluster
+from planner.studies.views import error_line
 
 
 def table(run):
@@ -205,3 +206,27 @@ def test_dask_waits_for_workers_and_skips_a_mismatched_one(write, caplog, monkey
         study = pl.study(write(range(20), limits={"total_time": 120}))
         run = study.run(cluster=dask.scheduler_address, progress=follow)
     assert (script, run.statuses) == ([], {"optimal": 20})
+
+
+def test_a_study_whose_cases_all_crashed_leads_with_the_crash(write):
+    run = pl.study(write([1003])).run(1)
+    assert run.headline.startswith("Every case crashed: the solver process ended with exit code 7.")
+
+
+def test_a_crash_beside_an_infeasible_case_is_not_the_headline(write):
+    run = pl.study(write([1003, 5], axes={"choose": [9]})).run(1)
+    assert run.statuses.keys() == {"crashed", "infeasible"}
+    assert run.headline.startswith("No case has a feasible plan.")
+
+
+def test_a_worker_that_fails_as_it_starts_is_named_by_its_exception():
+    message = (
+        "the solver process ended with exit code 1:\nTraceback:\n  File a.py\nTypeError: slots"
+    )
+    assert error_line(message) == "TypeError: slots"
+
+
+def test_different_crashes_are_led_by_the_commonest(write):
+    run = pl.study(write([1001, 1003, 1003.5])).run(1)
+    assert run.headline.startswith("Every case crashed, 2 of them with this error: ")
+    assert "exit code 7" in run.headline

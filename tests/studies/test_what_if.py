@@ -10,7 +10,6 @@ from click.testing import CliRunner
 
 import planner as pl
 from planner.cli.main import main
-from planner.studies.across_cases import UNMET
 from planner.studies.effects import effects
 from planner.studies.headline import leading_case
 from planner.studies.pictures import pictures
@@ -80,7 +79,8 @@ def test_what_ifs_share_their_cases_and_keep_the_files_of_the_user():
     assert Path("racks.study-1.yaml").read_text() == "mine"
     # A leaf sends 8 x 40 x 10 MB over links of 50 GB/s.
     assert first["rows"][1]["completion_time [s]"] == pytest.approx(0.032)
-    assert "to 14.7 GB/s with 2 spines" in first["headline"]  # 47/48 of 480 MB in that time.
+    # That is 47/48 of 480 MB in that time and a start-up of 0.1 to 0.3 ms.
+    assert "to 14.6 GB/s with 2 spines" in first["headline"]
     assert pl.study("racks.yaml", axes={SPINES: [1, 2]}).run(1).headline == first["headline"]
     assert answer(f"{first['file']} --vary {SPINES}=1,2,3")["run"]["reused"] == 3
 
@@ -161,13 +161,18 @@ def test_the_advice_comes_from_the_deciding_failure():
     Path("s.json").write_text(json.dumps(study))
     planned = answer(f"s.json --vary {SPINES}=4,5")["headline"]
     assert planned.startswith("Use 4 spines: completion time 21.3 ms")
-    for words in ("replanning", "deciding case (one)", "missed by ECMP", "--vary method=ecmp"):
+    for words in (
+        "replanning",
+        "deciding case (failure one)",
+        "missed by ECMP",
+        "--vary method=ecmp",
+    ):
         assert words in planned
     hashed = answer(f"s.json --vary {SPINES}=4,5 --vary method=ecmp")["headline"]
     assert hashed.startswith("Use 5 spines: completion time 19")
     assert "replanning" not in hashed
     tied = answer(f"s.json --vary {SPINES}=5")["headline"]
-    assert "deciding case (one)" in tied
+    assert "deciding case (failure one)" in tied
     assert "missed by" not in tied
 
 
@@ -188,7 +193,9 @@ def test_a_plan_that_misses_its_own_requirements_is_passed_over():
 
 def test_every_missed_requirement_is_a_documented_warning():
     reference = "".join(x.read_text() for x in (Path(__file__).parents[2] / "docs").rglob("*.md"))
-    assert [code for code in UNMET if f"`{code}`" not in reference] == []
+    codes = [code for problem in pl.problems() for code in problem.shortfalls]
+    assert "link-overloaded" in codes
+    assert [code for code in codes if f"`{code}`" not in reference] == []
 
 
 @pytest.mark.exhaustive
@@ -216,7 +223,7 @@ def test_a_priced_job_is_compared_by_cost_too():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert text.partition("The cost is best at")[2].partition("price ")[2].startswith("2;")
+    assert text.partition("The cost falls")[2].partition("with price ")[2].startswith("2.")
     assert "in each case: duration" in text
 
 
