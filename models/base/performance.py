@@ -82,7 +82,7 @@ class Performance(Record):
     @property
     def is_final(self) -> bool:
         """Whether all baselines have run that ever will."""
-        return self.skipped in (None, "too_large")
+        return self.skipped in (None, "too_large", "extended")
 
     @property
     def gain(self) -> float | None:

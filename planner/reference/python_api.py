@@ -68,12 +68,12 @@ def _fields(value: type) -> dict[str, str | None]:
     """Return the fields of a record or a dataclass with their docstrings."""
     if issubclass(value, BaseModel):
         return dict.fromkeys(value.model_fields) | field_descriptions(value)
-    source = inspect.getsource(value)
+    source = "".join(inspect.getsource(x) for x in value.__mro__ if "planner." in x.__module__)
     found: dict[str, str | None] = {}
     for name in getattr(value, "__dataclass_fields__", getattr(value, "_fields", ())):
         match = re.search(rf'^    {name}: [^\n]*\n    """(.*?)"""', source, re.M | re.S)
         found[name] = match and match[1]
-    return found
+    return {name: meaning for name, meaning in found.items() if not name.startswith("_")}
 
 
 def _parameters(function: Any) -> str:

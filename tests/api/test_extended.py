@@ -350,7 +350,7 @@ def test_cvxpy_s_default_solver_converges():
 def _drain(formulation, best):
     share = formulation.variables["share"]
     formulation.add(x == 0 for (_, spine), x in share.items() if spine == "spine0")
-    return lambda result: 0 not in result.plan.spine
+    return lambda result: "spine0" not in set(result.to_frame()["spine"])
 
 
 def _first_stage(formulation, best):
