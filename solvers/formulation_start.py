@@ -10,12 +10,13 @@ from typing import Any
 
 from planner.models.base.artefacts import Plan
 from planner.solvers.contract import Run
-from planner.solvers.engines.outcome import CLOSED, OnSolution, Outcome, Status
+from planner.solvers.engines.outcome import OnSolution, Outcome, Status
 from planner.solvers.engines.pulp_arrays import sense_of, values_of
 from planner.solvers.formulation import Agreement, Formulation
 
-_AGREEMENT_SHARE = 0.5
-"""Share of the time left in which the agreement is maximised."""
+_AGREEMENT_SHARE, _SETUP = 0.5, 4
+"""Share of the time left in which the agreement is maximised, and the time that the search needs
+before it can be interrupted, in multiples of that for completing the start."""
 
 
 def solve_from(
@@ -34,7 +35,7 @@ def solve_from(
     if (values := nearest.values) is None:
         return replace(nearest, bound=None), []  # Its rows are rows of the model, too.
     # With the main variables fixed, presolve finds the others, such as the peak loads.
-    clock, fixed = run.part(), model.clone() if is_cp else model.copy()
+    began, fixed = run.elapsed(), model.clone() if is_cp else model.copy()
     for variable, _ in agreement.weights:
         fixed.add(variable == round(values[variable.index] if is_cp else variable.varValue))
     first = solve(fixed, run)
@@ -42,7 +43,7 @@ def solve_from(
         first = replace(first, values=values_of(model.variables()))
     # The start is optimal only among the fixed values, so it proves nothing.
     last = replace(first, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
-    if not clock.is_late():
+    if not run.part().lacks(_SETUP * (run.elapsed() - began)):
         last = solve(model, run, report, first.values)
     if first.objective is None:
         return last, []
@@ -50,9 +51,8 @@ def solve_from(
     # CP-SAT may return a solution that is worse than its complete hint.
     if last.objective is None or sign * last.objective > sign * first.objective:
         last = replace(last, status=Status.FEASIBLE, objective=first.objective, values=first.values)
-    gain = abs(last.objective - first.objective) / (abs(first.objective) or 1.0)
-    amount = f"{100 * gain:.2g} %" if gain > CLOSED else "nothing"
-    return last, [f"The solver started as near to a known plan as it could, and gained {amount}."]
+    gain = abs((last.objective or 0.0) - first.objective) / (abs(first.objective) or 1.0)
+    return last, [f"The solver gained {100 * gain:.2f} % over the plan that it started from."]
 
 
 def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:

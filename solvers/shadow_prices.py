@@ -12,7 +12,6 @@ UNLABELLED = "added"
 """The label of an added constraint that has none."""
 _OWN_UNIT = Limit("unit", lambda key: 1.0)
 Price = tuple[str, object, float, str]
-COLUMNS = ["constraint", "key", "price", "unit"]
 
 
 def rows_of(formulation: Formulation) -> list[Any]:

@@ -73,7 +73,7 @@ def formulate(
         if name not in known:
             fix = f"Its options: {', '.join(f'`{each}`' for each in known) or 'none'}."
             raise refuse("option-unknown", f"this formulation has no option `{name}`", fix, name)
-    plans = []
+    plans: list[Any] = []
     if builder.needs_plan(loaded):
         outer = outer or solve(loaded)
         if outer.plan is None:

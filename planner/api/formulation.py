@@ -24,7 +24,7 @@ from planner.solvers.engines.names import legal
 from planner.solvers.engines.outcome import Outcome
 from planner.solvers.engines.snapshots import snapshot
 from planner.solvers.engines.usage import recording
-from planner.solvers.shadow_prices import COLUMNS, UNLABELLED, Price, prices, why_no_prices
+from planner.solvers.shadow_prices import UNLABELLED, Price, prices, why_no_prices
 
 if TYPE_CHECKING:
     import pandas
@@ -130,7 +130,7 @@ class Formulation(models.Formulation):
 
         if isinstance(self._prices, str):
             raise CapabilityError(self._prices)
-        return pandas.DataFrame(self._prices, columns=COLUMNS)
+        return pandas.DataFrame(self._prices, columns=["constraint", "key", "price", "unit"])
 
 
 def solve_by_auto(instance: Instance, run: Run, *, is_within: bool) -> Result:

@@ -158,10 +158,10 @@ def _formulation(
         return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
 
     def agreement(plan: Placement) -> Agreement:
-        placed, kept = plan.by_gpu(view), {}
+        placed, kept = plan.by_gpu(view), dict[Any, int]()
         loads = slot_loads(view.profile.loads, placed, None)
         for (layer, gpu, slot), expert in np.ndenumerate(placed):
-            share = loads[layer, gpu, slot] / (loads[layer].max() or 1.0)
+            share = float(loads[layer, gpu, slot] / (loads[layer].max() or 1.0))
             kept[layer, expert, view.working[gpu]] = _KEPT + round(_HEAVIEST * share)
         bonus = _REPLICATED * (by_expert(placed, view.experts) > 1)
         weights = [(each, kept.get(key, 0) + int(bonus[key[:2]])) for key, each in copies.items()]

@@ -193,6 +193,7 @@ def _compare_per_step(summary: Headline, view: View, plan: Placement, outcome: O
     words, remark = _FIGURES[figure][2], _NO_TRIAL if view.trial else _UNTESTED
     if figure == "max_to_mean" and view.profile.step_count > 1:
         words += " per step"
+    words += " on the planned steps" * (outcome.method == "formulation" and not is_held_out)
     if is_held_out:
         words, remark = f"{words} on {counted(routing.step_count, 'held-out step')}", ""
     if is_held_out and view.trial and routing.step_count == 1:

@@ -56,7 +56,7 @@ class _StepModel:
     """The duration of the step, in multiples of its lower bound."""
     shares: Mapping[Any, Any]
     """By (place among the flows that leave their leaf or node, spine or arc)."""
-    capacity: Mapping[tuple[int, ...], Any]
+    capacity: Mapping[Any, Any]
     """The row of each link, by (arc) or by (direction, leaf, spine) and, if they differ, lane."""
     routing: Callable[[], Routed | ExplicitPathsPlan]
     """Decodes the current values of the variables."""

@@ -242,7 +242,7 @@ def test_the_solver_improves_a_given_start(kind):
     poor = {"kind": "placement", "experts": [[0, 3, 1, 2]]}
     result = pl.formulate(EXPERTS, kind, around=poor).solve(workers=1)
     assert (result.value, result.status) == (10, "optimal")
-    assert "gained 29 %" in str(result.provenance.notes)
+    assert "gained 28.57 %" in str(result.provenance.notes)
 
 
 def test_the_expert_template_is_counted_by_its_variables():
