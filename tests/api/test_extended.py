@@ -1,5 +1,7 @@
 """`Formulation.solve`: a result keeps the user's constraints, and claims no more than it may."""
 
+from dataclasses import replace
+
 import highspy
 import networkx as nx
 import numpy as np
@@ -10,6 +12,7 @@ from planner.formats.applicable import main_export
 from planner.solvers import by_formulation
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.formulation import ADDED
+from planner.solvers.run import Part
 
 FABRIC = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 1}
 SIZES = {"primary": 30, "backup": 30, "logs": 50}
@@ -245,6 +248,30 @@ def test_the_solver_improves_a_given_start(kind):
     assert "gained 28.57 %" in str(result.provenance.notes)
 
 
+def test_a_start_without_time_for_a_search_has_no_bound(monkeypatch):
+    monkeypatch.setattr(Part, "lacks", lambda run, seconds: True)
+    formulation = pl.formulate(EXPERTS, around={"kind": "placement", "experts": [[0, 3, 1, 2]]})
+    formulation.add(formulation.variables["copies"][0, 0, 0] == 1)
+    result = formulation.solve()
+    assert (result.value, result.status, result.bound) == (14, "feasible", None)
+
+
+def test_a_start_is_kept_if_the_solver_returns_a_worse_solution(monkeypatch):
+    engine = by_formulation._run_engine
+    formulation = pl.formulate(EXPERTS, around={"kind": "placement", "experts": [[0, 1, 2, 3]]})
+    copies = formulation.variables["copies"]
+    formulation.add(copies[0, 0, 0] == 1)
+
+    def worse(library, backend, model, run, report=None, hint=None):
+        if hint is not None:
+            model = model.copy()
+            model.add(copies[0, 3, 0] == 1)
+        return replace(engine(library, backend, model, run), bound=None)
+
+    monkeypatch.setattr(by_formulation, "_run_engine", worse)
+    assert formulation.solve().value == 10
+
+
 def test_the_expert_template_is_counted_by_its_variables():
     from planner.solvers.expert_placement.formulation import LINEAR
 
@@ -282,6 +309,15 @@ def test_a_demand_avoids_a_repeater(kind, choice, avoided, other):
     result = formulation.solve(workers=1)
     assert result.value == has_detour
     assert result.to_networkx().edges["a", avoided]["admitted_rate"] == 0
+
+
+def test_a_demand_s_memories_count_the_qubits_that_it_holds_at_once():
+    """A repeater holds a qubit towards each neighbour while it swaps."""
+    for kind in ("cp", "reservations"):
+        formulation = pl.formulate(SQUARE, kind)
+        memories = formulation.variables["memories"]
+        formulation.add(memories["ac", "b"] + memories["ac", "d"] <= 1)
+        assert formulation.solve(workers=1).value == 0
 
 
 def test_a_maximisation_is_exported_as_mps(tmp_path):

@@ -235,3 +235,15 @@ def test_the_manual_lists_the_constraints(shipped):
     models = pl.formulate(instance, around=plan), pl.formulate(shipped("one_f_one_b_even"))
     names = [row.name for each in models for row in each.model.constraints()]
     assert {next(filter(name.startswith, families), name) for name in names} == set(families)
+
+
+def test_an_extended_model_proves_nothing_about_other_degrees():
+    instance, around = job()
+    formulation = pl.formulate(instance, around=around)
+    formulation.add(formulation.variables["layers"][0] == 1)
+    result = formulation.solve()
+    assert (result.plan.stages[0].layers, result.status, result.bound) == (1, "feasible", None)
+    with pytest.raises(pl.CapabilityError, match="ignore the added constraints"):
+        pl.trials(result)
+    formulation.add(formulation.variables["layers"][0] == 2)
+    assert formulation.solve().status == "unknown"
