@@ -238,7 +238,7 @@ def test_the_manual_lists_the_constraints(shipped):
 
 
 def test_an_extended_model_proves_nothing_about_other_degrees():
-    instance, around = job()
+    instance, around = job(model=SHAPE)
     formulation = pl.formulate(instance, around=around)
     formulation.add(formulation.variables["layers"][0] == 1)
     result = formulation.solve()
