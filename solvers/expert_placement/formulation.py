@@ -5,12 +5,13 @@ first minimises the summed peak GPU loads, the second the cost of tokens that ch
 layers.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.expert_placement.costs import by_expert, slot_loads
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import METRICS
 from planner.models.expert_placement.plan import Placement, into_slots
@@ -20,7 +21,13 @@ from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
 from planner.solvers.expert_placement.load.packing_ilp import PackingProgram, has_integer_loads
-from planner.solvers.formulation import Builder, Formulation, Library, too_large
+from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
+
+_KEPT, _HEAVIEST, _REPLICATED = 100, 20, 300
+"""Agreement of a replica that stays, more if it is heavy, and of any of a replicated expert: moving
+light replicas, even two, harms the balance less than taking one from a busy expert."""
+_MOST_COEFFICIENTS = 2_000_000
+"""Of the load rows, which every step repeats; PuLP builds as many in some seconds."""
 
 
 def _refuses_linear(instance: ExpertPlacement) -> str | None:
@@ -43,10 +50,13 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
 def _refuses_load(view: View) -> str | None:
     if view.planning_rule and not replica_sets.can_enumerate(view):
         return f"`split: {view.fields.split}` leaves too many ways to place an expert"
-    per_gpu = 1 + (1 if view.fields.split == "uneven" else replica_sets.max_replicas(view))
-    # Every step repeats the load rows, whose terms take as long to build as variables.
-    peaks = view.layers * (view.profile.step_count if view.sums_steps else 1)
-    return too_large(peaks * view.experts * view.gpus * per_gpu, "use fewer layers, GPUs or steps")
+    choices = 1 if view.fields.split == "uneven" else replica_sets.max_replicas(view)
+    steps = view.profile.step_count if view.sums_steps else 1
+    shares, advice = view.layers * view.experts * view.gpus * choices, "use fewer layers or GPUs"
+    if steps * shares > _MOST_COEFFICIENTS:
+        return f"its load rows would have {steps * shares:,} coefficients; {advice}, or fewer steps"
+    others = view.layers * (view.experts * (view.gpus + choices) + steps)
+    return too_large(shares + others, advice)
 
 
 def _refuses_affinity(view: View) -> str | None:
@@ -85,7 +95,8 @@ def _load_formulation(view: View, library: Library) -> Formulation:
         for gpu, counts in zip(view.working.tolist(), by_gpu, strict=True)
         for expert, count in enumerate(counts)
     }
-    return _formulation(view, library, program.model, copies, 1 / program.scale, program.placement)
+    scale, cost_rows = 1 / program.scale, program.separate_costs()
+    return _formulation(view, library, program.model, copies, scale, program.placement, cost_rows)
 
 
 def _affinity_formulation(view: View) -> Formulation:
@@ -136,6 +147,7 @@ def _formulation(
     copies: dict[tuple[int, int, int], Any],
     scale: float,
     placement: Callable[[FloatArray], IntArray],
+    cost_rows: Set[str] = frozenset(),
 ) -> Formulation:
     def decode(values: FloatArray) -> Placement:
         placed, shares = placement(values), None
@@ -144,6 +156,16 @@ def _formulation(
 
             shares = best_shares(view, placed, Run())
         return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
+
+    def agreement(plan: Placement) -> Agreement:
+        placed, kept = plan.by_gpu(view), dict[Any, int]()
+        loads = slot_loads(view.profile.loads, placed, None)
+        for (layer, gpu, slot), expert in np.ndenumerate(placed):
+            share = float(loads[layer, gpu, slot] / (loads[layer].max() or 1.0))
+            kept[layer, expert, view.working[gpu]] = _KEPT + round(_HEAVIEST * share)
+        bonus = _REPLICATED * (by_expert(placed, view.experts) > 1)
+        weights = [(each, kept.get(key, 0) + int(bonus[key[:2]])) for key, each in copies.items()]
+        return Agreement(weights, cost_rows)
 
     objective = view.fields.objective
     return Formulation(
@@ -155,8 +177,13 @@ def _formulation(
         scale=scale,
         scope="every placement within the limits",
         decode=decode,
+        agreement=agreement,
     )
 
 
-LINEAR = Builder(build=_linear, refuses=_refuses_linear)
-CP = Builder(build=lambda instance: _load_formulation(instance.view, "cpsat"), refuses=_refuses_cp)
+LINEAR = Builder(build=_linear, refuses=_refuses_linear, takes_plan="start")
+CP = Builder(
+    build=lambda instance: _load_formulation(instance.view, "cpsat"),
+    refuses=_refuses_cp,
+    takes_plan="start",
+)
