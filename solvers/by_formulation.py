@@ -48,7 +48,7 @@ def solve_model(
     extended = f"{scope} and {ADDED}" if scope else ADDED
     blank = Answer(solver=SOLVER_NAMES[backend], solver_scope=extended if change else scope)
     if not is_proof:
-        note = f"The model covers only {formulation.scope}. It proves nothing about the instance."
+        note = f"The model proves nothing about the instance; it covers {formulation.scope}."
         blank = replace(blank, notes=(note,))
 
     def answer_for(values: FloatArray | None, bound: float | None) -> Answer:
@@ -160,3 +160,5 @@ def _advice(outcome: Outcome, change: Change, *, has_limit: bool) -> Iterator[st
         yield f"The model has another objective, which reaches {value} and gives no bound here."
     if outcome.stopped_by is None and not outcome.has_solution:
         yield f"The solver found no solution, and reports the model as {outcome.status.value}."
+        if outcome.status is Status.UNKNOWN and outcome.backend == "clarabel":
+            yield "The constraints may be infeasible; the back end `scs` may decide that."

@@ -7,6 +7,7 @@ import math
 import pkgutil
 from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import Any, Literal, NamedTuple
 
 from planner.models.base.arrays import FloatArray
@@ -50,6 +51,10 @@ class Limit(NamedTuple):
     unit: str
     slack: Callable[[Any], float]
     """By key: the slack that one more `unit` gives that row, at the current solution."""
+    markers: Mapping[Any, tuple[Any, Any]] = MappingProxyType({})
+    """By key, if users get an expression that depends on the limit: a PuLP variable that is fixed
+    at zero and added to it, and the expression's derivative by the limit. The variable's reduced
+    cost tells what the user's own rows and objective add to the price."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
@@ -118,7 +123,8 @@ class Formulation:
         for part in ("variables", "constraints", "data"):
             for name, family in getattr(self, part).items():
                 keys = list(family) if isinstance(family, Keyed) else []
-                rows.append((part, f"{name}: {len(keys):,}, such as {keys[0]!r}" if keys else name))
+                bare = f"{name}: none" if isinstance(family, Keyed) else name
+                rows.append((part, f"{name}: {len(keys):,}, such as {keys[0]!r}" if keys else bare))
         rows.append(("scope", self.scope))
         if self.bound_scope:
             rows.append(("bounds", f'valid only for the plans "{self.bound_scope}"'))

@@ -1,5 +1,6 @@
 """Shadow prices: the dual values of an LP or SDP, in the units of the objective and the limits."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -35,14 +36,30 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
     families, internal = formulation.constraints, set(map(id, built))
     keys = {id(row): (name, key) for name, rows in families.items() for key, row in rows.items()}
     measure = formulation.objective if formulation.unit == "1" else formulation.unit
+    reduced = _reduced_costs(formulation, outcome)
     for row, label, dual in _duals(formulation, outcome):
         if id(row) in internal and id(row) not in keys:
             continue
         name, key = keys.get(id(row), (label or UNLABELLED, 0))
         limit = formulation.limits.get(name, _OWN_UNIT) if id(row) in internal else _OWN_UNIT
+        marker, derivative = limit.markers.get(key, (None, None))
+        indirect = reduced[marker.name] * derivative.value() if marker is not None else 0.0
         for index, value in np.ndenumerate(dual):
-            price = float(value) * formulation.scale * limit.slack(key) + 0.0  # No negative zero.
+            # Adding zero turns a negative zero into a plain one.
+            price = (float(value) * limit.slack(key) + indirect) * formulation.scale + 0.0
             yield name, (key, *index) if index else key, price, f"{measure} per {limit.unit}"
+
+
+def _reduced_costs(formulation: Formulation, outcome: Outcome) -> dict[str, float]:
+    """Return the reduced cost of each variable of a PuLP model by name, and zero for any other."""
+    costs: dict[str, float] = defaultdict(float)
+    if formulation.library == "pulp":
+        assert outcome.duals is not None
+        rows = zip(rows_of(formulation), -outcome.duals, strict=True)
+        for expression, factor in ((formulation.model.objective, 1.0), *rows):
+            for variable, coefficient in expression.items():
+                costs[variable.name] += factor * coefficient
+    return costs
 
 
 def _duals(formulation: Formulation, outcome: Outcome) -> Iterator[tuple[Any, str | None, Any]]:

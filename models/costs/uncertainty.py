@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from planner.models.base.measures import Measure
-from planner.models.descriptions.hardware import Gpu
 from planner.models.descriptions.shipped import lacks_bf16
 
 COVERAGE = 0.8
@@ -33,10 +32,13 @@ RANGE_METRICS = {
 }
 
 
-def slow_hardware(gpus: Sequence[Gpu], count: int, *, uses_tcp: bool) -> list[str]:
-    """Return the links and GPUs of a job on `count` GPUs with which published runs were slowest."""
-    uses_pcie = count > 1 and any(gpu.link == "pcie" for gpu in gpus)
-    old = dict.fromkeys(f"the GPU `{gpu.name}`" for gpu in gpus if lacks_bf16(gpu.name))
+def slow_hardware(gpus: Sequence[tuple[str, str]], count: int, *, uses_tcp: bool) -> list[str]:
+    """Return the links and GPUs of a job on `count` GPUs with which published runs were slowest.
+
+    `gpus` has the name of each GPU in use, and its link within a node.
+    """
+    uses_pcie = count > 1 and any(link == "pcie" for _, link in gpus)
+    old = dict.fromkeys(f"the GPU `{name}`" for name, _ in gpus if lacks_bf16(name))
     return ["TCP between nodes"] * uses_tcp + ["PCIe between GPUs"] * uses_pcie + list(old)
 
 

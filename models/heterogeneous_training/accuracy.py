@@ -206,7 +206,8 @@ def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
 
 def _slow_hardware(iteration: Iteration) -> list[str]:
     gpus = [iteration.view.clusters[index].gpu for index in _used_clusters(iteration)]
-    return slow_hardware(gpus, _gpus(iteration), uses_tcp=_uses_tcp(iteration))
+    named = [(gpu.name, gpu.link) for gpu in gpus]
+    return slow_hardware(named, _gpus(iteration), uses_tcp=_uses_tcp(iteration))
 
 
 def _poor_fit(iteration: Iteration) -> Iterator[str]:

@@ -98,7 +98,7 @@ def estimated_step(
     uses_tcp = pool.gpus > pool.gpus_per_domain and all(x.protocol == "tcp" for x in pool.nics)
     if calibration.name != SHIPPED:
         batch["slow_end"] = 1.0
-    elif slow_hardware([pool.gpu], pool.gpus, uses_tcp=uses_tcp):
+    elif slow_hardware([(pool.gpu.name, pool.gpu.link)], pool.gpus, uses_tcp=uses_tcp):
         batch["slow_end"] = SLOWEST_ON_SLOW_HARDWARE
     step = {"batch": batch, "coverable": 1 - model.vocabulary * model.hidden / model.parameters}
     if model.tied:

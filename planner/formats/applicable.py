@@ -102,6 +102,7 @@ def _trial(kind: Format, result: "Result", instance: "Instance", file: str = "")
             skipping_generated(),
             without_logging(),
         ):
+            kind.check_extended(result)
             if kind.check is not None:
                 resolve(kind.check)(result, instance)
             else:

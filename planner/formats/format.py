@@ -2,6 +2,12 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from planner.models.base.errors import CapabilityError
+
+if TYPE_CHECKING:
+    from planner.results.result import Result
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +55,8 @@ class Format:
     """Whether an unsolved instance can be exported too; the exporter's `result` may be `None`."""
     target: Target | None = None
     """The program that loads the export; `None` for a table, plot or report for general use."""
+    has_alternatives: bool = False
+    """Whether the export holds other plans, which would ignore a user's changes to the model."""
     is_deprecated: bool = False
     """Whether the format is kept only for compatibility; the manual leaves it out."""
 
@@ -61,6 +69,12 @@ class Format:
     def writes(self) -> bool:
         """Whether results can be exported to it."""
         return self.write is not None
+
+    def check_extended(self, result: "Result | None") -> None:
+        """Raise `CapabilityError` if the export would ignore the changes to a result's model."""
+        if self.has_alternatives and result is not None and result.is_extended:
+            message = f"`{self.name}` holds other plans, which would ignore the added constraints"
+            raise CapabilityError(f"{message}; export this plan in another format")
 
     def serves(self, problem: str) -> bool:
         """Return whether the format supports this problem."""

@@ -128,6 +128,7 @@ def export_file(
         message = f"results of `{instance.problem}` cannot be exported as `{format}`"
         fix = f"Formats to export: {', '.join(served)}."
         raise refuse("file-format-export", message, fix, "format")
+    kind.check_extended(result)
     written: list[Path] = resolve(kind.write)(result, instance, Path(path), Options(kind, options))
     return written
 

@@ -163,7 +163,7 @@ def _link_rows(
     """Return by directed link the capacity row and load / rate, and the unit of their prices."""
     view, labels, arcs = instance.view, Labels(instance), _choice_names(instance)
     unit, size = ("unit of rate", 1.0) if instance.is_normalised else ("Gbit/s", 1e9 / 8)
-    rows, busy, slack = {}, {}, {}
+    rows, busy, slack, markers = {}, {}, {}, {}
     for number, model in enumerate(models):
         for link, row in model.capacity.items():
             if view.fabric is not None:
@@ -175,11 +175,14 @@ def _link_rows(
                 key, rate = arcs[link[0]], view.network.rate[link[0]]
             key, weight = (number, *key) if len(models) > 1 else key, -row[model.time]
             rows[key] = row
-            busy[key] = (row.expr + weight * model.time) * (lower_bounds[number] / weight)
+            marker = model.problem.add_variable(f"link_marker_{len(markers)}", 0, 0)
+            marker.varValue = 0.0
+            load = (row.expr + weight * model.time) * (lower_bounds[number] / weight)
+            busy[key], markers[key] = load + marker, (marker, load * float(-size / rate))
             # A binding row is load / rate = time, so a unit of rate adds time / rate to its slack.
             slack[key] = float(weight * size / rate) * model.time
     name_variables({"capacity": rows})
-    return rows, busy, Limit(unit, lambda key: slack[key].value())
+    return rows, busy, Limit(unit, lambda key: slack[key].value(), markers)
 
 
 def _hashing_warnings(view: View, value: float | None) -> tuple[PlanWarning, ...]:

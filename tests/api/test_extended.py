@@ -468,3 +468,11 @@ def test_the_method_is_no_worse_than_auto_on_the_expert_template(kind):
     template = pl.load(pl.new("expert_placement"), overrides={"model.layers": 4})
     result = pl.solve(template, "formulation", options={"kind": kind})
     assert result.value <= pl.solve(template).value
+
+
+def test_exports_of_other_plans_refuse_an_extended_result(tmp_path):
+    formulation = pl.formulate(pl.new("flow_splitting"), overrides={"cluster.pools[0].nodes": 4})
+    assert pl.export(formulation.solve(), "nccl-env", tmp_path / "plain.sh")
+    formulation.add(next(iter(formulation.variables["share"].values())) == 0)
+    with pytest.raises(pl.CapabilityError, match="would ignore the added constraints"):
+        pl.export(formulation.solve(), "nccl-env", tmp_path / "extended.sh")

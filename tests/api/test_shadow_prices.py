@@ -183,3 +183,26 @@ def test_why_there_are_none():
     whole.solve()
     with pytest.raises(pl.CapabilityError, match="an integer model has no shadow prices"):
         whole.shadow_prices()
+
+
+@pytest.mark.parametrize("use", ["at most", "at least", "objective"])
+def test_a_link_is_priced_through_added_uses_of_its_utilisation(use):
+    arcs = {**LINKS, **{(b, a): rate for (a, b), rate in LINKS.items()}}
+
+    def solved(rate):
+        formulation = pl.formulate(wan(arcs | {("fra", "mil"): rate}))
+        utilisation = formulation.variables["utilisation"]
+        if use == "objective":
+            formulation.model.setObjective(sum(utilisation.values()))
+        else:
+            busy = utilisation["fra", "mil"]
+            formulation.add(busy <= 0.55 if use == "at most" else 0.55 - busy >= 0)
+        value = formulation.solve().value
+        return formulation, formulation.model.objective.value() if use == "objective" else value
+
+    formulation, value = solved(40)
+    prices = formulation.shadow_prices()
+    [price] = prices[prices.key == ("fra", "mil")].price
+    assert_between_differences(price, lambda rate: solved(rate)[1], 40, value)
+    # A Gbit/s takes 0.55 Gbit/s off the link of 10 Gbit/s; alone, the link carries 30 of 40.
+    assert price == pytest.approx(-30 / 40**2 if use == "objective" else -0.055)

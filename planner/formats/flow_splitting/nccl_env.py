@@ -26,6 +26,7 @@ FORMAT = Format(
     problems=("flow_splitting",),
     suffixes=(".env", ".sh"),
     write="planner.formats.flow_splitting.nccl_env:write",
+    has_alternatives=True,
     target=Target(program="NCCL"),
 )
 

@@ -22,6 +22,7 @@ FORMAT = Format(
     problems=PROBLEMS,
     suffixes=(".csv",),
     write="planner.formats.heterogeneous_training.settings_csv:write",
+    has_alternatives=True,
 )
 _COLUMNS = (
     *("tensor", "pipeline", "data", "micro_batch", "interleave", "recompute", "sharded_optimizer"),

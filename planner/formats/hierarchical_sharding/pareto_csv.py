@@ -20,6 +20,7 @@ FORMAT = Format(
     problems=("hierarchical_sharding",),
     suffixes=(".csv",),
     write="planner.formats.hierarchical_sharding.pareto_csv:write",
+    has_alternatives=True,
     check="planner.formats.hierarchical_sharding.pareto_csv:check_front",
 )
 

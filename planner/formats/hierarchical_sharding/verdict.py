@@ -24,6 +24,7 @@ FORMAT = Format(
     problems=("hierarchical_sharding",),
     suffixes=(".json", ".csv"),
     write="planner.formats.hierarchical_sharding.verdict:write",
+    has_alternatives=True,
     check="planner.formats.hierarchical_sharding.frameworks:plan_of",
     options={"form": "`json` or `csv` (default: from the file name extension, else `json`)"},
 )
