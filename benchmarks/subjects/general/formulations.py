@@ -46,7 +46,7 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
     },
     "expert_placement": {"cluster.nodes": 2},
     "gossip_rates": {
-        "topology": {"kind": "family", "family": "grid", "size": [8, 8], "bandwidth": "10 Gbit/s"}
+        "topology": {"kind": "family", "family": "grid", "size": [21, 21], "bandwidth": "10 Gbit/s"}
     },
     "entanglement_scheduling": {"workload.demands": DEMANDS},
 }
@@ -113,7 +113,7 @@ def sdp_seconds(checkout: Path, graph: str, fields: Mapping[str, Any]) -> list[f
 
 def sdp_table() -> Iterator[str]:
     """Yield the lines of the table of SDPs."""
-    root = Path(__file__).parents[1]
+    root = Path(__file__).parents[3]
     yield "\n| graph, workers | objective | CPU s | relative error | times as fast as 0.2.0 |"
     yield "|---|---|--:|--:|--:|"
     with tempfile.TemporaryDirectory() as released:
