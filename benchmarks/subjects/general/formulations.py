@@ -48,7 +48,7 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
     "gossip_rates": {
         "topology": {"kind": "family", "family": "grid", "size": [21, 21], "bandwidth": "10 Gbit/s"}
     },
-    "entanglement_scheduling": {"workload.demands": DEMANDS},
+    "entanglement_scheduling": {"workload.demands": DEMANDS, "mode": "timetable"},
 }
 """The training model is absent: it has one layout, so it does not grow with the cluster."""
 RELEASE = "5a5dd57"
