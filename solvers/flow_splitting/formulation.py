@@ -163,7 +163,7 @@ def _link_rows(
     """Return by directed link the capacity row and load / rate, and the unit of their prices."""
     view, labels, arcs = instance.view, Labels(instance), _choice_names(instance)
     unit, size = ("unit of rate", 1.0) if instance.is_normalised else ("Gbit/s", 1e9 / 8)
-    rows, busy, slack, markers = {}, {}, {}, {}
+    rows, busy, slack, markers = {}, {}, {}, dict[Any, Any]()
     for number, model in enumerate(models):
         for link, row in model.capacity.items():
             if view.fabric is not None:
