@@ -46,9 +46,9 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
     },
     "expert_placement": {"cluster.nodes": 2},
     "gossip_rates": {
-        "topology": {"kind": "family", "family": "grid", "size": [8, 8], "bandwidth": "10 Gbit/s"}
+        "topology": {"kind": "family", "family": "grid", "size": [21, 21], "bandwidth": "10 Gbit/s"}
     },
-    "entanglement_scheduling": {"workload.demands": DEMANDS},
+    "entanglement_scheduling": {"workload.demands": DEMANDS, "mode": "timetable"},
 }
 """The training model is absent: it has one layout, so it does not grow with the cluster."""
 RELEASE = "5a5dd57"
@@ -113,7 +113,7 @@ def sdp_seconds(checkout: Path, graph: str, fields: Mapping[str, Any]) -> list[f
 
 def sdp_table() -> Iterator[str]:
     """Yield the lines of the table of SDPs."""
-    root = Path(__file__).parents[1]
+    root = Path(__file__).parents[3]
     yield "\n| graph, workers | objective | CPU s | relative error | times as fast as 0.2.0 |"
     yield "|---|---|--:|--:|--:|"
     with tempfile.TemporaryDirectory() as released:
