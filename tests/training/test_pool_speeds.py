@@ -8,6 +8,7 @@ from repeats import ALL, repeated
 import planner as pl
 from benchmarks.support.simulated_pools import NICS, case, drawn, losses_of
 from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.trials import identity
 from planner.cli.main import main
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.heterogeneous_training.pool_speeds import loading_plans
@@ -211,3 +212,11 @@ def test_an_untried_pool_does_not_win_by_its_uncorrected_time():
     assert len(result.plan.clusters) == 2
     # Once a pool has run alone as predicted, the link is to blame.
     assert fitted(across + runs(described, split(40)), job).plan.clusters == {"b"}
+
+
+def test_a_corrected_prediction_keeps_the_digest_in_a_trials_log():
+    def digest(**job):
+        trial = pl.evaluate(JOB | {"job": JOB["job"] | job}, split(20))
+        return identity(trial, trial.plan)
+
+    assert digest() == digest(reduction_queue=False) != digest(global_batch=64)
