@@ -118,5 +118,5 @@ def test_fsdp2_fits_below_the_general_count_of_42_gib(gib, status):
     )
     result = pl.solve(instance)
     assert result.status == status
-    assert "FSDP2" in result.headline
+    assert "FSDP2" in (result.why[0].message if result.why else result.headline)
     assert "FSDP2" in str(pl.explain(result))

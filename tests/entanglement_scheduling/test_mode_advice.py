@@ -114,9 +114,10 @@ def test_an_answer_names_the_mode_that_its_proof_leaves_open():
     assert "A better timetable is not ruled out" in result.headline
     assert "a bound of 10." in result.provenance.notes[-1]
     assert "with 80 of the 90 pairs/s requested" in pl.report(result)
-    assert "`auto` also tries `mode: reservations`" in pl.solve(data, "formulation").headline
-    budgeted = pl.solve(data, "formulation", overrides=["topology.qubit_budget=3"])
-    assert "`auto` also tries `mode: timetable`" in budgeted.headline
+    for overrides, other in (([], "reservations"), (["topology.qubit_budget=3"], "cp")):
+        warnings = pl.solve(data, "formulation", overrides=overrides).warnings
+        [message] = [each.message for each in warnings if each.code == "model-restricted"]
+        assert f"solve the model of the kind `{other}`" in message
 
 
 def test_the_root_bound_outlasts_an_ilp_that_uses_all_the_time(monkeypatch):

@@ -245,7 +245,7 @@ def test_study_names_its_best_and_worst_case():
     slowest, _, fastest = (shown.quantity(entry.row.objective, "s") for entry in run)
     ratio = run[0].row.objective / run[2].row.objective
     assert study.headline.startswith(
-        f"The latency falls {ratio:.0f}-fold, from {slowest} (uplink bandwidth 1 Mbit/s) "
+        f"The latency falls {ratio:.0f}-fold, from {slowest} (1 Mbit/s) "
         f"to {fastest} with uplink bandwidth 1 Gbit/s;"
     )
     assert escape(run.headline) in run._repr_html_()
