@@ -8,7 +8,8 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.formats.applicable import main_export
+from planner.formats.applicable import main_export, refusal_of
+from planner.formats.registry import get_format
 from planner.solvers import by_formulation
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.formulation import ADDED
@@ -474,5 +475,7 @@ def test_exports_of_other_plans_refuse_an_extended_result(tmp_path):
     formulation = pl.formulate(pl.new("flow_splitting"), overrides={"cluster.pools[0].nodes": 4})
     assert pl.export(formulation.solve(), "nccl-env", tmp_path / "plain.sh")
     formulation.add(next(iter(formulation.variables["share"].values())) == 0)
+    extended = formulation.solve()
     with pytest.raises(pl.CapabilityError, match="would ignore the added constraints"):
-        pl.export(formulation.solve(), "nccl-env", tmp_path / "extended.sh")
+        pl.export(extended, "nccl-env", tmp_path / "extended.sh")
+    assert refusal_of(get_format("nccl-env"), extended) is not None

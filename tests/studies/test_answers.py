@@ -128,6 +128,12 @@ def test_an_entry_of_a_list_is_titled_by_its_name():
     assert axis_titles([first], {"cluster": {"pools": pools[:1]}}) == {first: "speed"}
 
 
+def test_an_ignored_axis_is_named_before_the_conclusion(write):
+    run = totals(write, [10], axes={"numbers[0]": [10, 25], "description": ["a", "b"]})
+    assert run.headline.startswith("The model ignores `description`")
+    assert run.headline.count("The model ignores") == 1
+
+
 def test_of_two_equally_long_axes_the_first_is_swept(write):
     run = totals(write, [10], axes={"numbers[0]": [10, 25], "numbers[1]": [20, 30]})
     assert run.headline.startswith("With numbers[1] 20, the total is best at")
@@ -229,6 +235,7 @@ def test_the_worst_of_several_failures_is_named(preloaded_workers):
     worst = max(figure.sign * value for value in figure.values)
     assert figure.sign * figure.values[leading_case(run)] == pytest.approx(worst)
     assert "tied with 3 others as the worst case" in run.headline
+    assert "; the mildest case, loss " in run.headline
 
 
 def test_the_next_commands_of_a_grid_work(tmp_path, monkeypatch, preloaded_workers):
