@@ -216,6 +216,7 @@ class ResultRecord(Record):
         default=None,
         validation_alias=AliasChoices("performance", "stored_performance"),
         serialization_alias="performance",
+        exclude_if=lambda performance: performance is None,
     )
     """The field's figure and the comparison with current practice, as the command line and the
     service store them under the key `performance`. In Python, read `Result.performance`."""
@@ -292,8 +293,6 @@ def absent_keys(result: ResultRecord) -> dict[str, Any]:
     Writing them would break its digest.
     """
     absent: dict[str, Any] = dict.fromkeys(OPTIONAL_KEYS - result.model_fields_set, True)
-    if result.stored_performance is None:
-        absent["stored_performance"] = True
     optional = ("written", "written_sha256")
     absent["instance"] = {key for key in optional if getattr(result.instance, key) is None}
     added = ("build", "programs")

@@ -266,3 +266,8 @@ def test_words_of_the_field_for_gossip():
 def test_hsdp_is_a_method_of_sharding():
     data = yaml.safe_load(pl.new("hierarchical_sharding"))
     assert pl.solve(data, "hsdp").plan == pl.solve(data, "mics").plan
+
+
+def test_a_plain_dump_of_an_uncompared_result_verifies(tmp_path):
+    (file := tmp_path / "dumped.json").write_text(pl.solve(fabric()).model_dump_json(by_alias=True))
+    assert pl.verify(file).ok

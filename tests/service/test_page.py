@@ -306,12 +306,12 @@ def test_from_the_start_page_to_a_sizing_report(page):
     page.click("text=LLM training on")
     fill(page, {"Question": "Which GPUs, how many?", "Model": "llama-3-8b", "GPU count": "1"})
     fill(page, {"Up to": "4", "Second GPU type": "None", "Training method": "LoRA"})
-    fill(page, {"Price per GPU-hour": "2", "Training tokens": "1B", "Deadline": "22 h"})
+    fill(page, {"Price per GPU-hour": "2", "Training tokens": "1B", "Deadline": "32 h"})
     click(page, "Solve")
     with page.expect_popup() as report:
         page.click("text=Open the report")
     assert "2 H100-80G" in see(page, ".answer h2")
-    assert "1B tokens within 22 h" in see(report.value, "h1")
+    assert "1B tokens within 32 h" in see(report.value, "h1")
     for view in (page, report.value):
         view.set_viewport_size({"width": 360, "height": 800})
         see(view, "td[data-label=layout]")

@@ -107,7 +107,7 @@ def test_a_result_with_data_files_is_varied_and_the_next_steps_work():
 @pytest.mark.slow
 def test_a_result_of_train_is_planned_again_and_ranked_by_throughput():
     result = pl.train("llama-3-8b", gpus="H100:16", batch=256, sequence=4096).result
-    axes = {"cluster.pools[0].nodes": [4], "job.global_batch": [128, 512]}
+    axes = {"cluster.pools[0].nodes": [4], "job.global_batch": [32, 512]}
     run = pl.study(result, axes=axes).run(1)
     assert run.series("gpus").values == [32, 32]
     assert run.headline.startswith("The throughput rises")
