@@ -170,6 +170,7 @@ def test_the_exports_deliver_the_value_and_beat_ecmp(seed):
     assert time <= 1.01 * mean_time(instance, {}, 16, samples=500)
 
 
+@pytest.mark.exhaustive
 def test_plain_ecmp_wins_on_thin_links_and_its_export_clears_old_routes(tmp_path):
     result = pl.solve(small(spines=32, link_rate="0.5 GB/s"))
     assert result.headline.startswith("Leave all flows to ECMP")
@@ -180,6 +181,7 @@ def test_plain_ecmp_wins_on_thin_links_and_its_export_clears_old_routes(tmp_path
         assert "set origin" not in commands
 
 
+@pytest.mark.exhaustive
 def test_queue_pairs_are_no_more_than_help_or_are_allowed():
     assert pl.solve(small(spines=256, link_rate="0.5 GB/s")).plan.queue_pairs == 4
     limited = small() | {"limits": {"parts_per_flow": 2}}

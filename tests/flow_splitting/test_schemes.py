@@ -29,6 +29,7 @@ def study(instance, **fields):
     return pl.study({"study": 1, "name": "schemes", "instance": instance, **fields}).run(1)
 
 
+@pytest.mark.exhaustive
 def test_compare_shows_the_schemes_with_the_times_of_solve_and_its_headline():
     rows = {row.method: row.objective.value for row in pl.compare(template()).rows}
     assert list(rows) == SCHEMES

@@ -65,6 +65,7 @@ def test_a_proof_for_the_newer_gpus_does_not_end_the_search():
     assert "v100" in pl.solve(data, gap=0.5).plan.clusters
 
 
+@pytest.mark.exhaustive
 def test_a_plan_is_evaluated_with_the_kernels_of_its_gpus(long, short):
     for data, result in ((question(), long), (SHORT, short)):
         assert pl.evaluate(data, result.plan).value == pytest.approx(result.value)

@@ -92,8 +92,11 @@ def test_the_defaults_of_a_released_schema_version_are_fixed(path: Path) -> None
     for default in now._defaults:
         if default.record(now) is not None:
             stored = reduce(dict.get, default.path.split("."), then["instance"]["data"])
-            # Solving replaces `auto` by the value that it chose.
-            assert default.stored(now) in (stored, "auto"), default.path
+            # Solving replaces `auto` by the value that it chose, and may take the finer slot.
+            is_finer = default.path == "hardware.slot" and stored == now.data()["hardware"].get(
+                "fine_slot"
+            )
+            assert is_finer or default.stored(now) in (stored, "auto"), default.path
 
 
 @pytest.mark.exhaustive

@@ -218,6 +218,7 @@ def test_ctrl_c_during_the_comparison_keeps_the_plan(path_file, monkeypatch, pre
     assert pl.verify("path.result.json").ok
 
 
+@pytest.mark.exhaustive
 def test_large_networks_are_compared_or_the_answer_says_why_not(monkeypatch):
     result = pl.solve(gossip("random_tree", 420, objective="fewest_messages"))
     assert performance_of(result.model_copy(update={"method": result.method})).gain > 1

@@ -149,6 +149,7 @@ def test_frequent_probes_share_a_trial_write_and_see_the_failures_of_others(tmp_
 
 
 @linux
+@pytest.mark.exhaustive
 def test_the_limit_counts_used_memory_and_not_reserved_stacks(monkeypatch):
     monkeypatch.setattr(resources, "memory_limit", 400e6)
     budget = Budget(time_limit=120, workers=7)

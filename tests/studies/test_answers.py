@@ -157,6 +157,7 @@ def test_a_difference_within_the_gaps_is_no_trend(write, monkeypatch):
     assert "is best at 60" in totals(write, [10, 14]).headline
 
 
+@pytest.mark.exhaustive
 def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
     data = {"problem": "heterogeneous_training", "cluster": "H100:1,A100-80G:1", "model": "gpt2"}
     data |= {"job": {"sequence": 1024, "global_batch": 64}, "search": NARROW}
@@ -227,6 +228,7 @@ def test_only_axes_of_several_fabrics_are_titled_by_their_fabric():
     assert list(titles.values()) == ["eth spines", "ib spines", "leaves"]
 
 
+@pytest.mark.exhaustive
 def test_the_worst_of_several_failures_is_named(preloaded_workers):
     edges = [{"a": a, "b": b} for a, b in ("ab", "bc", "ca", "cd", "da")]
     gossip = {"problem": "gossip_rates", "topology": {"kind": "graph", "edges": edges}}

@@ -84,6 +84,7 @@ def test_without_a_safe_case_the_prediction_decides_with_a_warning(buyer):
 
 
 @pytest.mark.parametrize(("likely", "nodes"), [((0.85, 1.19), 16), ((0.98, 1.77), 32)])
+@pytest.mark.exhaustive
 def test_cases_of_earlier_releases_keep_their_rule(buyer, monkeypatch, likely, nodes):
     def as_released(store, identity, read=Store.row, **options):
         row = read(store, identity, **options)
@@ -114,6 +115,7 @@ def test_without_an_eligible_case_the_closest_is_named(buyer):
     assert "can finish within 60 s. The closest is H200, XDR, 32 nodes" in run.headline
 
 
+@pytest.mark.exhaustive
 def test_a_study_without_a_choice_keeps_the_error_and_idle_gpus(buyer):
     run = pl.study(BUYER, choose=None).results(buyer.store)
     assert "(likely " in run.headline

@@ -175,6 +175,7 @@ def test_a_new_partition_needs_no_margin_over_a_trial():
     assert pl.evaluate(real(1, 0.88), result.plan).value == pytest.approx(best)
 
 
+@pytest.mark.exhaustive
 def test_the_commands_write_a_trial_per_pool_and_state_the_speeds(tmp_path):
     written = pl.trials(pl.solve(JOB), tmp_path)
     plans = [trial.plan for trial in written.values()]

@@ -29,6 +29,7 @@ def test_adapters_under_fsdp1_may_need_more(tmp_path, batch, is_doubtful):
 
 
 @pytest.mark.parametrize(("gpu", "is_doubtful"), [("RTX-4090", True), ("A100-80G", False)])
+@pytest.mark.exhaustive
 def test_frozen_weights_in_32_bits_need_twice_their_price(tmp_path, gpu, is_doubtful):
     text = "trl sft --model_name_or_path Qwen/Qwen3-8B --use_peft --dtype float32 --max_length 256"
     found = diagnosed(tmp_path, text + " --per_device_train_batch_size 1", f"{gpu}:1")
@@ -39,6 +40,7 @@ def test_frozen_weights_in_32_bits_need_twice_their_price(tmp_path, gpu, is_doub
     ("model", "length", "depends_on_length"),
     [("Qwen/Qwen3-32B", 512, False), ("Qwen/Qwen3-8B", 32768, True)],
 )
+@pytest.mark.exhaustive
 def test_weights_that_exceed_the_gpu_fit_at_no_length(tmp_path, model, length, depends_on_length):
     text = f"model_name_or_path: {model}\nstage: sft\nbf16: true\ncutoff_len: {length}\n"
     found = diagnosed(tmp_path, text + "per_device_train_batch_size: 2", "A100-40G:1", "job.yaml")
