@@ -175,6 +175,11 @@ class Instance(Record):
         """Whether a bound without a scope also holds for the other variants of the instance."""
         return True
 
+    @property
+    def _is_last_resort(self) -> bool:
+        """Whether this second variant is worth a search only if the first has no plan."""
+        return False
+
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         """Yield the instance with such fields as a bare plan may rest on, the likeliest first."""
         yield self

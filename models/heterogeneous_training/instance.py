@@ -12,7 +12,7 @@ from planner.models.heterogeneous_training.costs.layout_model import LayoutCosts
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.defaults import DEFAULTS
 from planner.models.heterogeneous_training.fields import Fields, Limits, Training
-from planner.models.heterogeneous_training.machines import Nic, needs_fp16
+from planner.models.heterogeneous_training.machines import Nic, has_few_old_gpus, needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.profiles.cost_model import PerLayerCosts
 from planner.models.heterogeneous_training.validation import find_issues, issue
@@ -126,6 +126,10 @@ class HeterogeneousTraining(Fields):
     @property
     def _shares_bounds_with_variants(self) -> bool:
         return False
+
+    @property
+    def _is_last_resort(self) -> bool:
+        return has_few_old_gpus(self.clusters)
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         return self._with_flash_attention(stored.get("training", {}).get("flash_attention", True))

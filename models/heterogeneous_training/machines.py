@@ -1,6 +1,6 @@
 """Input schema of the hardware: clusters, GPUs, NICs, links and scattered devices."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Annotated
 
 from pydantic import Field
@@ -41,6 +41,10 @@ __all__ = [
     "Region",
     "Scattered",
 ]
+
+_USEFUL_PEAK_SHARE = 0.05
+_USEFUL_MEMORY_SHARE = 0.1
+"""Tuning values: the shares of all FLOP/s and of all memory from which old GPUs are searched."""
 
 
 class Gpu(Record):
@@ -119,6 +123,19 @@ class Cluster(NamedRecord):
 def needs_fp16(clusters: Iterable[Cluster]) -> bool:
     """Return whether any GPU of the clusters is too old for bf16 and FlashAttention 2."""
     return any(each.nodes and lacks_bf16(each.gpu.name) for each in clusters)
+
+
+def has_few_old_gpus(clusters: Sequence[Cluster]) -> bool:
+    """Return whether the GPUs without FlashAttention add too little to make up for its loss."""
+    old = [each for each in clusters if needs_fp16([each])]
+
+    def share(per_gpu: Callable[[Gpu], float]) -> float:
+        total = sum(each.gpus * per_gpu(each.gpu) for each in clusters)
+        return sum(each.gpus * per_gpu(each.gpu) for each in old) / total
+
+    adds_speed = share(lambda gpu: gpu.peak or 0) >= _USEFUL_PEAK_SHARE
+    adds_memory = share(lambda gpu: gpu.memory) >= _USEFUL_MEMORY_SHARE
+    return not adds_speed and not adds_memory
 
 
 class Region(Record):

@@ -65,6 +65,11 @@ class PipelinePlan(Plan):
         return {host.cluster for stage in self.stages for host in stage.hosts}
 
     @property
+    def gpus(self) -> int:
+        """The number of GPUs in use."""
+        return sum(stage.tensor for stage in self.stages) * self.data * self.context
+
+    @property
     def effective_sharding(self) -> Sharding:
         """`sharding` or its default."""
         return self.sharding or ("optimizer" if self.sharded_optimizer else "none")

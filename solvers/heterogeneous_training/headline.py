@@ -11,6 +11,7 @@ from planner.models.heterogeneous_training.fields import Training
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import needs_fp16
+from planner.models.heterogeneous_training.pacing import pacing_link
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
 from planner.solvers.contract import Run
@@ -53,7 +54,8 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     decision = f"Train on {counted(outcome.metrics['gpus'], 'GPU')} with {layout}"
     if len(plan.stages) > 1:
         decision += f", layers {_by_stage([stage.layers for stage in plan.stages])}"
-    sockets = _sockets(Iteration(instance.view, plan, simulate=False))
+    iteration = Iteration(instance.view, plan, simulate=False)
+    details = {"limit": _slow_link(iteration, outcome.value), "sockets": _sockets(iteration)}
     baselines, is_too_large = _baselines(instance, plan, outcome)
     return Headline(
         decision=decision,
@@ -62,7 +64,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         is_too_large=is_too_large,
         failures={"memory-over-limit": "does not fit in memory"},
         remark=_old_gpus(instance, outcome),
-        details=[("sockets", sockets)] if sockets else [],
+        details=[(label, text) for label, text in details.items() if text],
         exports=[instance.launch_format],
     )
 
@@ -122,6 +124,17 @@ def _old_gpus(instance: HeterogeneousTraining, outcome: Outcome) -> str:
     other = outcome.baselines.get(WITHOUT_FLASH_ATTENTION)
     cost = f", and without it a step takes {other:.3g} s, not {outcome.value:.3g}" if other else ""
     return f"The {old} stay idle: they cannot run FlashAttention{cost}."
+
+
+def _slow_link(iteration: Iteration, step_time: float) -> str:
+    """Return which link between pools sets the pace of the pipeline, if one does."""
+    link = pacing_link(iteration, step_time)
+    if link is None:
+        return ""
+    return (
+        f"The link between `{link.sender}` and `{link.receiver}` sets the pace: its sends take "
+        f"{100 * link.seconds / step_time:.0f} % of the step."
+    )
 
 
 def _sockets(iteration: Iteration) -> str:

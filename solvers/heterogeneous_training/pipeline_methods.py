@@ -29,6 +29,7 @@ from planner.solvers.heterogeneous_training.layouts.baselines import (
     in_one_cluster,
 )
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
+from planner.solvers.heterogeneous_training.layouts.shrinking import prefer_fewer_gpus
 from planner.solvers.heterogeneous_training.profiles import baselines as profile_baselines
 from planner.solvers.heterogeneous_training.profiles import method as profile_method
 from planner.solvers.heterogeneous_training.profiles.baselines import baseline_answer
@@ -42,6 +43,7 @@ def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
     if instance.view.costs.prices_layouts:
         search = LayoutSearch(instance, run)
         layout_method.run_phases(search)
+        prefer_fewer_gpus(search)
         answer = choose_plan(search)
         if not instance.search.simplest_within:
             answer = prefer_measured(search, answer)

@@ -166,18 +166,10 @@ def test_kept_partitions_change_neither_the_plans_nor_the_effort(monkeypatch):
 
 
 @pytest.mark.exhaustive
-def test_a_second_ranking_searches_no_kind_again(monkeypatch):
-    instance = Job("llama-3-8b", {"H100": 8}, 32).instance()
-    best = quick_search(instance, Run(), steps=0)
-
-    def runners_up(seconds):
-        given = alternatives.TimedPlan(seconds, best.solution)
-        return alternatives.Alternatives(instance, given, Run(), is_optimal=False).runners_up()
-
-    first = runners_up(best.objective)
-    assert len({each.time for each in first}) == alternatives.RUNNERS_UP
-    monkeypatch.delattr(alternatives, "search_within")
-    assert runners_up(best.objective * (1 + 1e-15)) == first
+def test_solving_searches_for_no_runners_up(monkeypatch):
+    monkeypatch.delattr(alternatives, "Alternatives")
+    result = pl.solve(RECORDED["layer_moves"][0].instance())
+    assert result.gap > 0.02
 
 
 @pytest.mark.exhaustive

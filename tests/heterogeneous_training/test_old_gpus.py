@@ -1,12 +1,16 @@
 """Clusters with GPUs that have neither bf16 nor FlashAttention."""
 
+from collections import Counter
+
 import pytest
 from narrow_search import NARROW
 
 import planner as pl
 from planner.api.training.diagnosis_text import training_instance
+from planner.models.heterogeneous_training.machines import has_few_old_gpus
 from planner.solvers.headline import Outcome
 from planner.solvers.heterogeneous_training.headline import headline
+from planner.solvers.heterogeneous_training.layouts import best_first, method
 
 
 def question(cluster="A100-80G:2,V100-32G:1", sequence=8192, **job):
@@ -50,6 +54,45 @@ def test_all_gpus_run_without_it_where_that_is_faster(short):
     assert "than the newer GPUs alone" in short.headline
     assert "FlashAttention is off, because the 4 V100-32G cannot run it." in short.headline
     assert pl.verify(short).ok
+
+
+def test_a_few_old_gpus_get_no_search_of_their_own(long):
+    assert "without_flash_attention" in long.baselines
+
+    # One V100 has 2.4 % of the FLOP/s and 2.4 % of the memory.
+    result = pl.solve(question("A100-80G:16,V100-32G:1"))
+    assert "without_flash_attention" not in result.baselines
+    assert "The 1 V100-32G stay idle: they cannot run FlashAttention." in result.headline
+
+
+def test_a_few_old_gpus_are_searched_if_the_others_have_no_plan():
+    data = question("A100-80G:16,V100-32G:1", sequence=256)
+    data["search"] = data["search"] | {"pipeline": 1, "data": 17}
+    data["job"]["global_batch"] = 17
+    assert pl.solve(data).plan.clusters == {"a100", "v100"}
+
+
+@pytest.mark.parametrize(
+    ("cluster", "is_few"),
+    [
+        ("A100-80G:8,V100-32G:1", True),  # 4.8 % of the FLOP/s, and 4.8 % of the memory.
+        ("A100-80G:7,V100-32G:1", False),  # 5.4 % of the FLOP/s.
+        ("H100-80G:4,V100-32G:1", True),  # 3.1 % of the FLOP/s, and 9.1 % of the memory.
+        ("H100-80G:3,V100-32G:1", False),  # 11.8 % of the memory.
+    ],
+)
+def test_old_gpus_are_few_by_both_their_speed_and_their_memory(cluster, is_few):
+    assert has_few_old_gpus(pl.load(question(cluster)).clusters) == is_few
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("time_limit", "rounds"), [(None, [1, 1]), (600, [3, 3])])
+def test_only_a_limit_of_the_user_buys_further_rounds(monkeypatch, time_limit, rounds):
+    searches = []
+    stages = (best_first.shortlist_configurations, searches.append)
+    monkeypatch.setattr(method, "ROUND_STAGES", stages)
+    pl.solve(question("A100-80G:2,V100-32G:2", sequence=256), time_limit=time_limit)
+    assert list(Counter(searches).values()) == rounds
 
 
 def test_a_gain_within_the_expected_error_is_called_so(short):

@@ -274,7 +274,7 @@ def layout_words(instance: HeterogeneousTraining, given: object) -> str:
     modules = ", ".join(view.training.recompute_modules)
     recomputation = f"recomputes {modules}" if modules else words.recomputation_words(plan)
     layout = f"{degrees}, micro-batch {plan.micro_batch}, {recomputation}"
-    gpus = sum(stage.tensor for stage in plan.stages) * plan.data * plan.context
+    gpus = plan.gpus
     part = f", on {gpus:,} GPUs of {' and '.join(sorted(plan.clusters))}" * (1 < gpus < view.gpus)
     return (trainer_settings(view.training, plan) or layout) + part
 

@@ -22,6 +22,7 @@ from planner.models.heterogeneous_training.layouts.pipeline import (
     PipelineFactory,
 )
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.layouts import parameters
 
 _MOVES = 2 * ("move_run",) + ("reverse", "move_stage", "drop", "add", "replace") + 3 * ("swap",)
@@ -36,6 +37,21 @@ class Allocation(NamedTuple):
 
 
 Arrangement = tuple[Allocation, ...]
+
+
+def arrangement_of(places: Sequence[Place]) -> Arrangement:
+    """Return the arrangement of placed stages."""
+    return tuple(
+        Allocation(place.tensor, tuple((part.cluster, part.replicas) for part in place.parts))
+        for place in places
+    )
+
+
+def allows_stage_count(view: View, degrees: Degrees, stages: int) -> bool:
+    """Return whether a configuration can change to this number of stages within its family."""
+    is_offered = stages in view.pipelines and (stages > 1) == (degrees.stages > 1)
+    batch = degrees.data, degrees.micro_batch
+    return is_offered and not view.indivisible(*batch, degrees.interleave, stages)
 
 
 class Arranger:

@@ -11,9 +11,11 @@ import numpy as np
 
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.layouts import parameters
-from planner.solvers.heterogeneous_training.layouts.arrangement import Allocation
+from planner.solvers.heterogeneous_training.layouts.arrangement import (
+    allows_stage_count,
+    arrangement_of,
+)
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch, by_time
 from planner.solvers.heterogeneous_training.proof import TIE
 
@@ -52,10 +54,7 @@ def _climb(
     """Climb from `start`, and return the best simulated plan of the configuration reached."""
     degrees, step_limit = start.pipeline.degrees, search.steps + effort
     arranger = search.arranger(degrees)
-    current = tuple(
-        Allocation(tensor, tuple((cluster, replicas) for cluster, _, replicas in parts))
-        for tensor, parts in start.pipeline.places
-    )
+    current = arrangement_of(start.pipeline.places)
     best = search.candidate_on(arranger, current) or start
     seen, failed_moves = {current}, 0
     while search.steps < step_limit and failed_moves < parameters.MAX_FAILED_MOVES:
@@ -64,7 +63,7 @@ def _climb(
             neighbour = arranger.random_neighbour(neighbour, rng)
         search.spend(60)
         failed_moves += 1
-        if neighbour not in seen and _allows_stage_count(search.view, degrees, len(neighbour)):
+        if neighbour not in seen and allows_stage_count(search.view, degrees, len(neighbour)):
             seen.add(neighbour)
             if candidate := search.candidate_on(arranger, neighbour):
                 failed_moves = 0
@@ -73,10 +72,3 @@ def _climb(
     if best.pipeline.places != start.pipeline.places:
         search.improve_and_submit(best, margin=parameters.CLIMB_MARGIN)
     return search.simulated.get(best.pipeline.degrees, start)
-
-
-def _allows_stage_count(view: View, degrees: Degrees, stages: int) -> bool:
-    """Return whether a configuration can change to this number of stages within its family."""
-    is_offered = stages in view.pipelines and (stages > 1) == (degrees.stages > 1)
-    batch = degrees.data, degrees.micro_batch
-    return is_offered and not view.indivisible(*batch, degrees.interleave, stages)

@@ -14,6 +14,7 @@ MAX_ROUND_STEPS = 4 * STEPS_PER_SECOND
 BRIEF_EFFORT_SHARE = 0.25  # Of a round, in the searches for runners-up.
 ALONE_STEPS = 500_000  # For the best plan on one cluster or GPU type alone.
 OUT_OF_SCOPE_MARGIN = 0.005  # Gain required of a plan whose stage placement is not contiguous.
+FEWER_GPUS_MARGIN = 0.005  # Loss accepted for a plan that needs fewer GPU seconds.
 
 # First plan and shortlist. Numbers of configurations are divided by the number of clusters.
 FIRST_FAMILIES = 400

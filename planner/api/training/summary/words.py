@@ -131,7 +131,7 @@ def layout_words(view: View, plan: PipelinePlan) -> str:
         words += [f"micro-batch {plan.micro_batch}"] * (plan.micro_batch > 1)
         words += [recomputation_words(plan)] * any(x.recompute != "none" for x in plan.stages)
         words += ["chunked loss"] * ((plan.loss_chunks or 1) > 1)
-    gpus = sum(stage.tensor for stage in plan.stages) * plan.data * plan.context
+    gpus = plan.gpus
     return ", ".join(words + [f"on {gpus:,} of the GPUs"] * (gpus < view.gpus))
 
 

@@ -1,0 +1,104 @@
+"""Sites whose links set the pace: further sites are left out, and the answer names the link."""
+
+from itertools import combinations
+from types import SimpleNamespace
+
+import pytest
+from narrow_search import NARROW
+
+import planner as pl
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.pacing import pacing_link
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.layouts import best_first, shrinking
+from planner.solvers.heterogeneous_training.layouts.arrangement import Allocation
+from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
+
+
+def sites(count, trunk="1 Gbit/s", **search):
+    """Return sites of one GPU each, with a trunk between any two."""
+    nics = [{"fabric": "wan", "profile": "TCP-100"}]
+    names = [f"s{number}" for number in range(count)]
+    pools = [
+        {"name": x, "gpu": "H100", "nodes": 1, "gpus_per_node": 1, "nics": nics} for x in names
+    ]
+    links = [{"a": a, "b": b, "trunk": trunk} for a, b in combinations(names, 2)]
+    return pl.load(
+        {
+            "problem": "heterogeneous_training",
+            "cluster": {"pools": pools, "links": links},
+            "model": "llama-3-8b",
+            "job": {"sequence": 4096, "global_batch": 64},
+            "search": NARROW | {"tensor": 1, "data": 1, "interleave": [1, 2]} | search,
+        }
+    )
+
+
+def chain(layers, **degrees):
+    stages = [{"hosts": [{"cluster": f"s{at}"}], "layers": x} for at, x in enumerate(layers)]
+    return PipelinePlan(stages=stages, sharding="optimizer", sharded_optimizer=True, **degrees)
+
+
+def started_on_every_site(instance, micro_batch=1):
+    """Return a search whose only plan has a stage on each site."""
+    search = LayoutSearch(instance, Run())
+    best_first.certify_work_bound(search)
+    count = len(instance.clusters)
+    degrees = Degrees.of(chain([1] * count, micro_batch=micro_batch))
+    stages = tuple(Allocation(1, ((site, 1),)) for site in range(count))
+    search.improve_and_submit(search.candidate_on(search.arranger(degrees), stages))
+    return search
+
+
+def test_sites_that_add_no_speed_are_dropped_with_a_smaller_micro_batch():
+    search = started_on_every_site(sites(8, trunk="100 Mbit/s", micro_batch=[1, 2]), 2)
+    before = search.objective
+
+    shrinking.eliminate_clusters(search)
+    assert search.objective < before
+    assert (search.solution.clusters, search.solution.micro_batch) == ({"s0", "s1", "s2"}, 1)
+
+
+def test_sites_that_add_speed_are_kept():
+    search = started_on_every_site(sites(6, trunk="100 Gbit/s"))
+    shrinking.eliminate_clusters(search)
+    shrinking.prefer_fewer_gpus(search)
+    assert search.solution.gpus == 6
+
+
+@pytest.mark.parametrize(
+    ("slowdown", "is_proved", "gpus"), [(1.004, False, 5), (1.006, False, 6), (1.004, True, 6)]
+)
+def test_fewer_gpus_win_within_half_a_percent_unless_a_proof_would_be_lost(
+    slowdown, is_proved, gpus
+):
+    instance = sites(6, trunk="100 Gbit/s")
+    search, smaller = started_on_every_site(instance), chain([7, 7, 6, 6, 6])
+    pipeline = SimpleNamespace(places=instance.view.places(smaller))
+    time = slowdown * search.objective
+    candidate = SimpleNamespace(time=time, pipeline=pipeline, plan=lambda: smaller)
+    search.simulated[Degrees.of(smaller)] = candidate
+    if is_proved:
+        search.bound = search.objective
+
+    shrinking.prefer_fewer_gpus(search)
+    assert search.solution.gpus == gpus
+
+
+@pytest.mark.parametrize(("interleave", "crossings"), [(1, 1), (2, 4)])
+def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
+    iteration = Iteration(sites(2, "100 Mbit/s").view, chain([16, 16], interleave=interleave))
+    link = pacing_link(iteration, iteration.time)
+
+    # With two chunks, a micro-batch crosses twice, and shares the trunk with its way back.
+    seconds = crossings * 64 * (4096 * 4096 * 2) / 12.5e6
+    assert (link.sender, link.receiver) == ("s0", "s1")
+    assert link.seconds == pytest.approx(seconds, rel=0.02)
+
+
+@pytest.mark.parametrize(("trunk", "is_named"), [("100 Mbit/s", True), ("100 Gbit/s", False)])
+def test_the_answer_names_a_link_only_if_it_sets_the_pace(trunk, is_named):
+    answer = str(pl.evaluate(sites(4, trunk), chain([8, 8, 8, 8])))
+    assert ("The link between `s0` and `s1` sets the pace" in answer) == is_named
