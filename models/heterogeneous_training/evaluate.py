@@ -13,13 +13,19 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
+from planner.models.costs.layout import Layout
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.graphs.costs import evaluate_graph
 from planner.models.heterogeneous_training.grids.costs import evaluate_grid
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.layouts.part_costs import block_gpus
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.placements import SCOPE, is_contiguous_placement
+from planner.models.heterogeneous_training.placements import (
+    SCOPE,
+    is_contiguous_placement,
+    spreading_error,
+)
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.run_cost import run_metrics
 from planner.models.heterogeneous_training.view import View
@@ -111,10 +117,27 @@ def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]
         yield from violations
         return
     errors = list(_schedule_errors(view, plan))
-    for index, place in enumerate(view.places(plan)):
+    places = view.places(plan)
+    for index, place in enumerate(places):
         errors += view.costs.stage_errors(plan, index, layouts[index], place)
+    errors += _spreading_errors(view, plan, places, layouts)
     for where in dict.fromkeys(filter(None, errors)):
         yield _violation("stages-malformed", "training", where)
+
+
+def _spreading_errors(
+    view: View, plan: PipelinePlan, places: list[Place], layouts: list[Layout]
+) -> Iterator[str]:
+    for name in plan.spread:
+        if name not in plan.clusters:
+            yield f"`spread` names {name}, which has no stage"
+    for place, layout in zip(places, layouts, strict=True):
+        for part in place.parts:
+            name = view.clusters[part.cluster].name
+            if name not in plan.spread:
+                continue
+            if cause := spreading_error(view, places, part.cluster, int(block_gpus(layout))):
+                yield f"the stages in {name} cannot be spread: {cause}"
 
 
 def _has_empty_chunk(plan: PipelinePlan) -> bool:
@@ -182,6 +205,8 @@ def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
                 f"stage {index} names a cluster twice; its GPUs there must be one entry of `hosts`"
             )
             yield _violation("outside-search", "clusters", where)
+    if iteration.plan.spread and not search.spread_stages:
+        yield _violation("outside-search", "search.spread_stages", "stages are spread over nodes")
     if search.every_cluster and set(view.alive).difference(*members):
         yield _violation("outside-search", "search.every_cluster", "a cluster is not used")
 

@@ -235,6 +235,10 @@ class Search(Record):
     consecutive_ranks: bool = False
     """With a `model`, whether the search skips plans whose ranks leave a node and return to it.
     Only the launch files of Megatron-LM and TorchTitan can start those."""
+    spread_stages: bool | None = None
+    """With a `model`, whether the stages of a cluster may be spread over all its nodes, to use
+    their NICs towards other clusters. In version 2, they may by default where such NICs are slower
+    than the cluster's own fabric."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
     untried_margin: Share = 0.12

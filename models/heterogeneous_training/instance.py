@@ -13,6 +13,7 @@ from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.defaults import DEFAULTS
 from planner.models.heterogeneous_training.fields import Fields, Limits, Training
 from planner.models.heterogeneous_training.machines import Nic, has_few_old_gpus, needs_fp16
+from planner.models.heterogeneous_training.placements import has_nic_bound_links
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.profiles.cost_model import PerLayerCosts
 from planner.models.heterogeneous_training.validation import find_issues, issue
@@ -81,6 +82,11 @@ class HeterogeneousTraining(Fields):
             )
         if len(self.clusters) > FEW_CLUSTERS and self.search.mixed_stages is None:
             changes["search"] = self.search.model_copy(update={"mixed_stages": True})
+        # Files of version 1 keep their search space, and the plans that every export can write.
+        is_spreading_open = self.search.spread_stages is None and self.schema_version > 1
+        if has_layouts and is_spreading_open and has_nic_bound_links(self):
+            search = changes.get("search", self.search)
+            changes["search"] = search.model_copy(update={"spread_stages": True})
         if has_layouts and self.limits.reserved is None:
             # Whoever raises the share has chosen a smaller safety margin.
             is_usual = self.limits.memory_share <= Limits().memory_share

@@ -1,8 +1,9 @@
-"""The link between two clusters that sets the pace of a pipeline."""
+"""The sends between the clusters of a pipeline: their nodes, and whether they set the pace."""
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
-from planner.models.heterogeneous_training.costs.network import facing
+from planner.models.heterogeneous_training.costs.network import Part, facing
 from planner.models.heterogeneous_training.iteration import Iteration
 
 _LEAST_SHARE = 1 / 3
@@ -17,27 +18,49 @@ class PacingLink(NamedTuple):
     seconds: float
 
 
+class _Crossing(NamedTuple):
+    """Replicas that send from a stage to the next in another cluster."""
+
+    stage: int
+    next_stage: int
+    senders: Part
+    receivers: Part
+
+
+def _crossings(iteration: Iteration) -> Iterator[_Crossing]:
+    places = iteration.places
+    for stage in range(min(len(places), len(iteration.boundaries))):
+        next_stage = (stage + 1) % len(places)
+        for senders, receivers in facing(places[stage], places[next_stage]):
+            if senders.cluster != receivers.cluster:
+                yield _Crossing(stage, next_stage, senders, receivers)
+
+
+def border_nodes(iteration: Iteration) -> set[tuple[int, int]]:
+    """Return the cluster and the number of each node that sends to another cluster."""
+    network, places = iteration.view.network, iteration.places
+    nodes: set[tuple[int, int]] = set()
+    for stage, next_stage, senders, receivers in _crossings(iteration):
+        for place, part in ((places[stage], senders), (places[next_stage], receivers)):
+            nodes.update((part.cluster, node) for node in network.nodes(place, part))
+    return nodes
+
+
 def pacing_link(iteration: Iteration, step_time: float) -> PacingLink | None:
     """Return the slowest link between clusters whose sends outlast the work at both its ends."""
-    view, places, stages = iteration.view, iteration.places, iteration.stages
+    view, stages = iteration.view, iteration.stages
     blocks_sends = view.blocks_sends(iteration.plan.interleave)
 
     links = []
-    for index in range(min(len(places), len(iteration.boundaries))):
-        following = (index + 1) % len(places)
-        pairs = facing(places[index], places[following])
-        ends = next(((a.cluster, b.cluster) for a, b in pairs if a.cluster != b.cluster), None)
-        if ends is None:
-            continue
-
+    for stage, next_stage, senders, receivers in _crossings(iteration):
         # With interleaving, a micro-batch passes the boundary once for each chunk.
-        transfers = iteration.boundaries[index :: len(places)]
+        transfers = iteration.boundaries[stage :: len(stages)]
         seconds = sum(transfer.busy for transfer in transfers)
         if blocks_sends:
             seconds += sum(transfer.delay for transfer in transfers)
-        if seconds >= max(stages[index].work, stages[following].work):
-            sender, receiver = (view.clusters[cluster].name for cluster in ends)
-            links.append(PacingLink(sender, receiver, seconds * iteration.batches))
+        if seconds >= max(stages[stage].work, stages[next_stage].work):
+            names = view.clusters[senders.cluster].name, view.clusters[receivers.cluster].name
+            links.append(PacingLink(*names, seconds * iteration.batches))
 
     slowest = max(links, key=lambda link: link.seconds, default=None)
     if slowest is None or slowest.seconds < _LEAST_SHARE * step_time:

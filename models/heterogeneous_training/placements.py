@@ -9,10 +9,12 @@ pipeline then stays in one cluster, and all clusters but one hold as many pipeli
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import combinations, groupby
+from itertools import combinations, groupby, permutations
 from typing import NamedTuple
 
-from planner.models.heterogeneous_training.costs.network import Part, Place
+from planner.models.heterogeneous_training.costs.network import Network, Part, Place
+from planner.models.heterogeneous_training.fields import Fields
+from planner.models.heterogeneous_training.machines import Calibration
 from planner.models.heterogeneous_training.view import View
 
 SCOPE = "clusters filled in turn"
@@ -45,7 +47,7 @@ class Placements:
 
     def after(self, state: PlacementState) -> Iterator[PlacementState]:
         """Yield the placements of the stage that follows `state`."""
-        last_tensor, parts = state.place
+        last_tensor, parts, _ = state.place
         if state.stripes:
             moved = tuple(
                 Part(cluster, first + count * last_tensor, count) for cluster, first, count in parts
@@ -126,8 +128,49 @@ def is_contiguous_placement(view: View, places: Sequence[Place]) -> bool:
 def has_consecutive_ranks(view: View, places: Sequence[Place]) -> bool:
     """Return whether the ranks of each node follow each other, as launchers number them."""
     nodes: list[tuple[int, int]] = []
-    for tensor, parts in places:
-        for cluster, first, replicas in parts:
-            width, last = view.clusters[cluster].gpus_per_node, first + replicas * tensor - 1
-            nodes += ((cluster, node) for node in range(first // width, last // width + 1))
+    for place in places:
+        for part in place.parts:
+            nodes += ((part.cluster, node) for node, _ in groupby(view.network.nodes(place, part)))
     return len(list(groupby(nodes))) == len(set(nodes))
+
+
+def used_nodes(view: View, places: Sequence[Place]) -> dict[int, set[int]]:
+    """Return the nodes on which the stages have GPUs, for each cluster in use."""
+    nodes: dict[int, set[int]] = {}
+    for place in places:
+        for part in place.parts:
+            nodes.setdefault(part.cluster, set()).update(view.network.nodes(place, part))
+    return nodes
+
+
+def spreading_error(view: View, places: Sequence[Place], cluster: int, block: int) -> str | None:
+    """Return why the stages of a cluster cannot be spread in blocks of so many GPUs, or `None`."""
+    own = [place for place in places if any(part.cluster == cluster for part in place.parts)]
+    if any(len(place.parts) > 1 for place in own):
+        return "one of them has further `hosts`"
+    if len({place.tensor for place in own}) > 1:
+        return "they differ in their TP degree"
+    if view.clusters[cluster].gpus_per_node % block:
+        return f"groups of {block} GPUs do not fit evenly into a node"
+    return None
+
+
+def has_nic_bound_links(given: Fields) -> bool:
+    """Return whether a search may gain by spreading the stages of some cluster over its nodes.
+
+    That needs a cluster whose nodes reach another more slowly than each other, and a trunk that the
+    NICs of one node do not fill.
+    """
+    if given.training is None or given.training.uses_trainer or given.search.consecutive_ranks:
+        return False
+
+    network = Network(given, [Calibration()] * len(given.clusters))  # They do not affect NICs.
+    alive = [index for index, cluster in enumerate(given.clusters) if cluster.nodes]
+    for own, other in permutations(alive, 2):
+        inside, across = network.hop((own,)), network.hop((own, other))
+        if inside is None or across is None or given.clusters[own].nodes == 1:
+            continue
+        node_rate = across.cards[0]
+        if node_rate < min(inside.rate, across.trunk):
+            return True
+    return False

@@ -10,19 +10,20 @@ from planner.models.costs.layout import Recompute, Sharding
 from planner.models.heterogeneous_training.machines import Amount, Degree
 
 
-def _added(default: int | None) -> Any:
+def _added(default: object) -> Any:
     """Return a field that is not written at its default, so that old results keep their digest."""
     return Field(default=default, exclude_if=lambda value: value == default)
 
 
 class Host(Record):
-    """Replicas of a stage on consecutive GPUs of a cluster."""
+    """Replicas of a stage on consecutively numbered GPUs of a cluster."""
 
     cluster: Name
     replicas: Degree | None = None
     """Data-parallel replicas, each on TP x CP GPUs; by default all."""
     first_gpu: Amount | None = None
-    """Index within the cluster, node by node; by default the next free TP group."""
+    """Index within the cluster; by default the next free TP group. GPUs are numbered node by node,
+    or in a `spread` cluster one group of each node in turn."""
 
 
 class Stage(Record):
@@ -58,6 +59,9 @@ class PipelinePlan(Plan):
     """
     loss_chunks: Degree | None = _added(None)
     """TorchTitan: the chunks of the loss, unless `training.loss_chunks` gives them."""
+    spread: tuple[Name, ...] = _added(())
+    """The clusters whose replicas are placed on the nodes in turn, so that each stage has GPUs on
+    as many nodes as possible. TP, CP, EP and HSDP shard groups stay inside a node."""
 
     @property
     def clusters(self) -> set[str]:

@@ -5,7 +5,6 @@ and evaluation are not counted.
 """
 
 import math
-from collections import defaultdict
 from collections.abc import Mapping
 from typing import NamedTuple, cast
 
@@ -14,6 +13,7 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, PERCENT
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import Cluster
+from planner.models.heterogeneous_training.placements import used_nodes
 
 HOUR = 3_600
 
@@ -90,12 +90,7 @@ def run_metrics(iteration: Iteration, step: Mapping[str, Metric]) -> dict[str, M
 
 def _rentals(iteration: Iteration) -> list[_Rental]:
     clusters = iteration.view.clusters
-    nodes: dict[int, set[int]] = defaultdict(set)
-    for place in iteration.places:
-        for cluster, first_gpu, replicas in place.parts:
-            per_node = clusters[cluster].gpus_per_node
-            last_gpu = first_gpu + replicas * place.tensor - 1
-            nodes[cluster].update(range(first_gpu // per_node, last_gpu // per_node + 1))
+    nodes = used_nodes(iteration.view, iteration.places)
     return [_Rental(clusters[cluster], len(used)) for cluster, used in nodes.items()]
 
 

@@ -40,6 +40,8 @@ def training_traffic(
     Raises `CapabilityError` for tensor groups that span nodes, or for a plan on several fabrics,
     unless it `is_moved` to a cluster with one.
     """
+    if iteration.plan.spread:
+        raise _refusal("stages spread over nodes", "solve with `--set search.spread_stages=false`")
     nodes = _stages_by_node(iteration)
     _check_network(iteration, len(nodes), is_moved)
     _check_tensor_groups(iteration, nodes)

@@ -19,7 +19,7 @@ class Transports:
 
     def __init__(self, view: View, places: Sequence[Place], is_interleaved: bool) -> None:
         self._view = view
-        self._parts = [(place.tensor, part) for place in places for part in place.parts]
+        self._parts = [(place, part) for place in places for part in place.parts]
         self.members = tuple(dict.fromkeys(part.cluster for _, part in self._parts))
         self.names = [[self._name(a, b) for b in self.members] for a in self.members]
         """The network between each two `members`; `None` for a cloud's plugin."""
@@ -43,10 +43,9 @@ class Transports:
 
     def leaves_node(self, cluster: int) -> bool:
         """Return whether the stages use more than one NVLink domain of a cluster."""
-        gpus = max(
-            x.first + x.replicas * tensor for tensor, x in self._parts if x.cluster == cluster
-        )
-        return gpus > self._view.network.width[cluster]
+        network = self._view.network
+        own = (network.gpus(place, x) for place, x in self._parts if x.cluster == cluster)
+        return any(gpus.max() >= network.width[cluster] for gpus in own)
 
     def nics(self, cluster: int) -> dict[tuple[str | None, str], Nic]:
         """Return the NICs over which a cluster sends, by network and fabric, its own first."""

@@ -178,7 +178,7 @@ def per_layer_issues(given: Fields) -> Iterator[Issue]:
         yield from _unused(given, ("cost_model",), beside)
     else:
         yield from _unsupported_features(given.model)
-    for name in ("context", "expert", "expert_tensor", "sharding", "shard_group"):
+    for name in ("context", "expert", "expert_tensor", "sharding", "shard_group", "spread_stages"):
         if getattr(given.search, name) is not None:
             yield _unsupported(("search", name), beside)
     if given.training is None:

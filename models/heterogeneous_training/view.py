@@ -22,8 +22,8 @@ from planner.models.heterogeneous_training.costs.network import Network, Part, P
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
-from planner.models.heterogeneous_training.layouts.part_costs import PartCostModel
-from planner.models.heterogeneous_training.layouts.ranges import Ranges
+from planner.models.heterogeneous_training.layouts.part_costs import PartCostModel, block_gpus
+from planner.models.heterogeneous_training.layouts.ranges import Degrees, Ranges
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.profiles.layers import (
     LayerCosts,
@@ -196,7 +196,12 @@ class View:
                 )
                 next_gpu[cluster] = max(next_gpu[cluster], first + replicas * stage.tensor)
                 parts.append(Part(cluster, first, replicas))
-            places.append(Place(stage.tensor, tuple(parts)))
+
+            spread = 0
+            if stage.hosts[0].cluster in plan.spread:
+                layout = Degrees.of(plan).layout(self.training, stage.tensor, stage.recompute)
+                spread = int(block_gpus(layout))
+            places.append(Place(stage.tensor, tuple(parts), spread))
         return places
 
     def capacity(self, place: Place) -> float:

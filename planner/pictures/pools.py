@@ -72,6 +72,8 @@ def _key(iteration: Iteration) -> str:
         key += f", in {iteration.plan.interleave} interleaved chunks"
     if any(len({part.cluster for part in place.parts}) > 1 for place in iteration.places):
         key += "; a stage on several pools divides its replicas as the widths of its bars"
+    if iteration.plan.spread:
+        key += "; spread stages have GPUs on many nodes, to use their NICs to the other pools"
     return f"{key}."
 
 
@@ -110,6 +112,8 @@ def _pool(diagram: Diagram, iteration: Iteration, index: int, top: float) -> flo
         f"{nodes}; NICs per node:" if nics else nodes,
         *nics,
     ]
+    if pool.name in iteration.plan.spread:
+        lines.insert(1, "stages spread over nodes")
     bottom = top + max(LINE * len(lines), BAR_HEIGHT) + LINE + 2 * PAD
     diagram.frame(LEFT, top, RIGHT, bottom)
     space = FIRST_BAR - LEFT - PAD

@@ -521,6 +521,7 @@ else:
             extra_warmup: int = ...,
             mixed_stages: bool | None = ...,
             consecutive_ranks: bool = ...,
+            spread_stages: bool | None = ...,
             every_cluster: bool = ...,
             untried_margin: float | str = ...,
             simplest_within: float | str | None = ...,
@@ -572,6 +573,7 @@ else:
             sharding: _typing.Literal["none", "optimizer", "gradients", "parameters"] | None = ...,
             shard_group: int | None = ...,
             loss_chunks: int | None = ...,
+            spread: _abc.Sequence[str | int] | _input.Array = ...,
         ) -> None: ...
 
     class Stage(_Stage):
@@ -590,7 +592,7 @@ else:
         ) -> None: ...
 
     class Host(_Host):
-        """Replicas of a stage on consecutive GPUs of a cluster."""
+        """Replicas of a stage on consecutively numbered GPUs of a cluster."""
 
         def __init__(
             self,

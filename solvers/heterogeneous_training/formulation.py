@@ -98,7 +98,7 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     hosted: dict[tuple[int, str], list[Any]] = defaultdict(list)
     for stage, (candidates, binaries) in enumerate(zip(program.stages, program.picks, strict=True)):
         for index, binary in enumerate(binaries):
-            _, parts = graph.tables.graph.states[candidates.state[index]].place
+            parts = graph.tables.graph.states[candidates.state[index]].place.parts
             clusters = [view.clusters[part.cluster].name for part in parts]
             first, end = int(candidates.start[index]), int(candidates.end[index])
             picks[stage, ".".join(clusters), first, end, index] = binary

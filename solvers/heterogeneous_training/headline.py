@@ -12,6 +12,7 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.pacing import pacing_link
+from planner.models.heterogeneous_training.placements import used_nodes
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
 from planner.solvers.contract import Run
@@ -55,7 +56,11 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     if len(plan.stages) > 1:
         decision += f", layers {_by_stage([stage.layers for stage in plan.stages])}"
     iteration = Iteration(instance.view, plan, simulate=False)
-    details = {"limit": _slow_link(iteration, outcome.value), "sockets": _sockets(iteration)}
+    details = {
+        "nodes": _spreading(iteration),
+        "limit": _slow_link(iteration, outcome.value),
+        "sockets": _sockets(iteration),
+    }
     baselines, is_too_large = _baselines(instance, plan, outcome)
     return Headline(
         decision=decision,
@@ -124,6 +129,16 @@ def _old_gpus(instance: HeterogeneousTraining, outcome: Outcome) -> str:
     other = outcome.baselines.get(WITHOUT_FLASH_ATTENTION)
     cost = f", and without it a step takes {other:.3g} s, not {outcome.value:.3g}" if other else ""
     return f"The {old} stay idle: they cannot run FlashAttention{cost}."
+
+
+def _spreading(iteration: Iteration) -> str:
+    """Return over how many nodes the stages of each pool are spread, and why."""
+    view = iteration.view
+    nodes = used_nodes(view, iteration.places)
+    pools = [f"{len(nodes[view.index[name]])} nodes of `{name}`" for name in iteration.plan.spread]
+    if not pools:
+        return ""
+    return f"Stages are spread over the {joined(pools)}, to use their NICs to the other pools."
 
 
 def _slow_link(iteration: Iteration, step_time: float) -> str:

@@ -277,7 +277,7 @@ class LayoutCosts:
 
     def period_refusal(self, value: float) -> CheckedBound | None:
         """Return why the period bound does not prove `value`, or `None` if it does."""
-        if len(table_of(self.view).open_configurations(value).bound):
+        if len(table_of(self.view).for_all_placements.open_configurations(value).bound):
             return refused("certificate-value", f"the period bound does not reach {value!r} s")
         return None
 

@@ -11,6 +11,9 @@ Oversubscribed uplinks slow only what crosses them. Groups within a stage are pr
 groups filled the cluster and waited for the slowest. Their cost is then the same wherever the stage
 lies, so the bounds have it exactly. Pipeline sends are counted on the plan's own GPUs;
 `shared_nics` adds the contention between their two directions.
+
+Spread stages (see `spreading`) share their nodes with other stages, whose rings run at the same
+time. Each GPU of such a ring has its share of the node's NICs.
 """
 
 import functools
@@ -27,6 +30,11 @@ from planner.models.costs.groups import link_share, smallest_piece
 from planner.models.costs.parts import Links, Pattern
 from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.descriptions.hardware import LATENCY
+from planner.models.heterogeneous_training.costs.spreading import (
+    fewest_on_a_node,
+    most_on_a_node,
+    spread_gpus,
+)
 from planner.models.heterogeneous_training.fields import Fields, Training
 from planner.models.heterogeneous_training.machines import Calibration
 
@@ -37,7 +45,7 @@ INSIDE = "(node)"
 
 
 class Part(NamedTuple):
-    """Replicas of a stage on consecutive GPUs of one cluster."""
+    """Replicas of a stage with consecutive GPU numbers in one cluster."""
 
     cluster: int
     first: int
@@ -49,6 +57,8 @@ class Place(NamedTuple):
 
     tensor: int
     parts: tuple[Part, ...]
+    spread: int = 0
+    """The GPUs of a block if the stage is spread over the nodes of its one cluster; otherwise 0."""
 
 
 class Hop(NamedTuple):
@@ -118,6 +128,7 @@ class Network:
         self.width = [cluster.gpus_per_domain for cluster in given.clusters]
         """GPUs of an NVLink domain, which counts as one node but for the NICs within reach."""
         self._gpus = [cluster.gpus for cluster in given.clusters]
+        self._nodes = [max(cluster.nodes, 1) for cluster in given.clusters]
         self._per_node = [cluster.gpus_per_node for cluster in given.clusters]
         self.inside = [
             each.gpu.link_bandwidth * fit.link_efficiency
@@ -135,6 +146,35 @@ class Network:
             for fabric in {fabric for each in given.clusters for fabric in each.switches}
         }
         self._cached_uplink_times = functools.lru_cache(maxsize=4_096)(self._uplink_times)
+
+    def gpus(self, place: Place, part: Part) -> IntArray:
+        """Return the GPUs of some replicas of a stage in rank order, counted node by node."""
+        count = part.replicas * place.tensor
+        if not place.spread:
+            return part.first + np.arange(count)
+
+        cluster, first, replicas = place.parts[0]
+        nodes, node_gpus = self._nodes[cluster], self._per_node[cluster]
+        stage = spread_gpus(first, replicas * place.tensor, place.spread, nodes, node_gpus)
+        skipped = part.first - first
+        return stage[skipped : skipped + count]
+
+    def nodes(self, place: Place, part: Part) -> list[int]:
+        """Return the node of each GPU of some replicas of a stage, in rank order."""
+        return list((self.gpus(place, part) // self._per_node[part.cluster]).tolist())
+
+    def remote_replicas(
+        self, sender: Place, a: Part, receiver: Place, b: Part
+    ) -> tuple[IntArray, IntArray]:
+        """Return both ends of the facing replicas that need NICs, as `[replica, tensor rank]`."""
+        sources = self.gpus(sender, a).reshape(a.replicas, -1)
+        targets = self.gpus(receiver, b).reshape(b.replicas, -1)
+        if a.cluster != b.cluster:
+            return sources, targets
+
+        domains = np.hstack([sources, targets]) // self.width[a.cluster]
+        leaves = domains.min(axis=1) < domains.max(axis=1)
+        return sources[leaves], targets[leaves]
 
     def group_uplinks(self, cluster: int, pattern: Pattern, members: Any, stride: Any) -> Any:
         """Return the s/B that the uplinks take for groups that fill a cluster; arrays broadcast."""
@@ -156,13 +196,13 @@ class Network:
             return float(self.group_uplinks(parts[0].cluster, "ring", parts[0].replicas, tensor))
         # Several stages with the same clusters are taken to fill them side by side.
         runs = [Part(x.cluster, 0, x.replicas * stages) if stages > 1 else x for x in parts]
-        groups = [self._numbers(run, tensor).reshape(stages, -1, tensor) for run in runs]
+        place = Place(tensor, tuple(runs))
+        groups = [self._numbers(place, run).reshape(stages, -1, tensor) for run in runs]
         return self._uplinks[hop.fabric].rings(np.concatenate(groups, axis=1))
 
-    def _numbers(self, part: Part, tensor: int) -> IntArray:
+    def _numbers(self, place: Place, part: Part) -> IntArray:
         """Return the GPUs of a part as `Uplinks` numbers them, wrapping round its cluster."""
-        gpus = part.first + np.arange(part.replicas * tensor)
-        return sum(self._gpus[: part.cluster]) + gpus % self._gpus[part.cluster]
+        return sum(self._gpus[: part.cluster]) + self.gpus(place, part) % self._gpus[part.cluster]
 
     def _flows(self, fabric: str, pairs: Sequence[tuple[Place, Place]], slices: int) -> IntArray:
         """Return boundary, source and target as rows, for `slices` flows of each replica."""
@@ -170,8 +210,8 @@ class Network:
         for boundary, (sender, receiver) in enumerate(pairs):
             for a, b in facing(sender, receiver):
                 if (hop := self.hop((a.cluster, b.cluster))) and hop.fabric == fabric:
-                    source = self._numbers(a, sender.tensor).repeat(slices // sender.tensor)
-                    target = self._numbers(b, receiver.tensor).repeat(slices // receiver.tensor)
+                    source = self._numbers(sender, a).repeat(slices // sender.tensor)
+                    target = self._numbers(receiver, b).repeat(slices // receiver.tensor)
                     flows.append(np.array([np.full_like(source, boundary), source, target]))
         return np.hstack(flows)
 
@@ -308,13 +348,46 @@ class Network:
         rate = min([self._inter_node_rate(tensor, parts, hop, stages), *inner])
         return Ring((size - 1) * hop.latency, (1 - 1 / size) / rate, hop.fabric)
 
+    def _spread_ring(self, place: Place) -> Ring | None:
+        """Return the ring through the replicas of a spread stage; `None` without a fabric."""
+        cluster, _, size = place.parts[0]
+        # It is never faster than on consecutive GPUs, so the lower bounds hold for it too.
+        consecutive = self._flat_ring(place.tensor, (Part(cluster, 0, size),))
+        gpus = self.gpus(place, place.parts[0])
+        if self._in_node(cluster, int(gpus.min()), int(gpus.max()) + 1):
+            return consecutive
+        hop = self.hop((cluster,))
+        if hop is None or consecutive is None:
+            return None
+
+        # The node with the fewest members gives the ring the smallest share of its NICs.
+        members = fewest_on_a_node(len(gpus), place.spread, self._nodes[cluster]) // place.tensor
+        per_byte = self._per_node[cluster] / (members * hop.cards[0])
+        if hop.fabric in self._uplinks:
+            per_byte = max(per_byte, self._spread_ring_uplinks(place, hop.fabric))
+        per_byte = max((1 - 1 / size) * per_byte, consecutive.per_byte)
+        return Ring((size - 1) * hop.latency, per_byte, hop.fabric)
+
+    def _spread_ring_uplinks(self, place: Place, fabric: str) -> float:
+        """Return the s/B that the uplinks take for the rings of such stages that fill a cluster."""
+        cluster, _, size = place.parts[0]
+        count = size * place.tensor
+        firsts = range(0, max(self._gpus[cluster] // count, 1) * count, count)
+        stages = [place._replace(parts=(Part(cluster, first, size),)) for first in firsts]
+        # NCCL orders a ring by node, whatever the order of the ranks.
+        groups = np.sort([self._numbers(stage, stage.parts[0]) for stage in stages])
+        return self._uplinks[fabric].rings(groups.reshape(len(stages), size, place.tensor))
+
     def rings(self, place: Place, stages: int = 1) -> tuple[Ring, ...]:
         """Return the ways to reduce the gradients of a stage; none without a common fabric.
 
         If the path between clusters is slower than one inside, a hierarchical reduction follows the
         flat ring. `stages` stages cross between the same clusters, and share trunks and nodes.
         """
-        flat = self._flat_ring(*place, stages)
+        if place.spread:
+            flat = self._spread_ring(place)
+        else:
+            flat = self._flat_ring(place.tensor, place.parts, stages)
         members = tuple(part.cluster for part in place.parts)
         if flat is None or self._is_flat or len(members) == 1 or (hop := self.hop(members)) is None:
             return (flat,) if flat else ()
@@ -345,8 +418,11 @@ class Network:
         Each tensor rank sends its slice. The GPUs of a stage share the NICs of their node, and
         `crossings` transfers share a trunk. Uplinks are left out, so bounds may use any GPUs.
         """
+        is_in_one_cluster = sender.parts[0].cluster == receiver.parts[0].cluster
+        if sender.spread and receiver.spread and is_in_one_cluster:
+            return self._send_within_spread(sender, receiver)
+
         ranks = min(sender.tensor, receiver.tensor)
-        data = sum(part.replicas for part in sender.parts)
         rates, latency, handling = [], 0.0, 0.0
         for a, b in facing(sender, receiver):
             handling = max(handling, self._handling[a.cluster], self._handling[b.cluster])
@@ -356,12 +432,39 @@ class Network:
                 continue
             if (hop := self.hop((a.cluster, b.cluster))) is None:
                 return None
-            out = hop.cards[0] / min(data, self._per_node[a.cluster] / sender.tensor)
-            into = hop.cards[1] / min(data, self._per_node[b.cluster] / receiver.tensor)
+            out = hop.cards[0] / self.sharing_replicas(sender, a.cluster, hop.fabric)
+            into = hop.cards[1] / self.sharing_replicas(receiver, b.cluster, hop.fabric)
             rates.append((min(out, into, hop.trunk / crossings), hop.fabric))
             latency = max(latency, hop.latency)
         rate, fabric = min(rates)
         return Send(1 / rate, latency, handling / ranks, fabric)
+
+    def sharing_replicas(self, place: Place, cluster: int, fabric: str) -> float:
+        """Return among how many replicas of a stage the NICs of its fullest node are divided."""
+        replicas = sum(part.replicas for part in place.parts)
+        if not place.spread:
+            return min(replicas, self._per_node[cluster] / place.tensor)
+        gpus = most_on_a_node(replicas * place.tensor, place.spread, self._nodes[cluster])
+        return self._sharing_gpus(gpus, cluster, fabric) / place.tensor
+
+    def _sharing_gpus(self, senders: int, cluster: int, fabric: str) -> int:
+        """Return the divisor of a node's NIC rate: a GPU cannot use the NICs of idle neighbours."""
+        return max(senders, min(self.nics[cluster][fabric].count, self._per_node[cluster]))
+
+    def _send_within_spread(self, sender: Place, receiver: Place) -> Send | None:
+        """Return the boundary between two stages of one spread cluster."""
+        a, b, tensor = sender.parts[0], receiver.parts[0], sender.tensor
+        handling = self._handling[a.cluster] / tensor
+        inside = 1 / (self.inside[a.cluster] * tensor)
+        sources, _ = self.remote_replicas(sender, a, receiver, b)
+        if not sources.size:
+            return Send(inside, 0.0, handling, INSIDE)
+        if (hop := self.hop((a.cluster,))) is None:
+            return None
+
+        senders = int(np.bincount(sources.ravel() // self._per_node[a.cluster]).max())
+        outside = self._sharing_gpus(senders, a.cluster, hop.fabric) / (tensor * hop.cards[0])
+        return Send(max(inside, outside), hop.latency, handling, hop.fabric)
 
     def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
         """Return the boundary after each stage; with interleaving the last leads to the first."""

@@ -79,14 +79,8 @@ class SharedNics:
             hop = self._network.hop((a.cluster, b.cluster))
             if hop is None:
                 continue
-            # The GPUs at each end, as `[replica, tensor rank]`.
-            sources = a.first + np.arange(a.replicas * sender.tensor).reshape(a.replicas, -1)
-            targets = b.first + np.arange(b.replicas * receiver.tensor).reshape(b.replicas, -1)
-            if a.cluster == b.cluster:
-                domains = np.hstack([sources, targets]) // self._network.width[a.cluster]
-                leaves = domains.min(axis=1) < domains.max(axis=1)
-                sources, targets = sources[leaves], targets[leaves]
-            for part, gpus, rate in zip((a, b), (sources, targets), hop.cards, strict=True):
+            ends = self._network.remote_replicas(sender, a, receiver, b)
+            for part, gpus, rate in zip((a, b), ends, hop.cards, strict=True):
                 cluster = self._clusters[part.cluster]
                 # A plan that exceeds its cluster is timed too, beside its violation.
                 nodes = gpus.ravel() // cluster.gpus_per_node % max(cluster.nodes, 1)

@@ -75,7 +75,7 @@ def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[P
             continue
         for state in rules.after(states[-1]) if states else rules.first(degrees.stages):
             effort.spend(15)
-            tensor, parts = state.place
+            tensor, parts, _ = state.place
             free_gpus = sum(rules.gpus[cluster] for cluster in rules.unused(state.entered))
             for cluster, first, replicas in parts:
                 free_gpus += rules.gpus[cluster] - first - replicas * tensor

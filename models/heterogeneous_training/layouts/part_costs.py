@@ -113,19 +113,21 @@ class PartCostModel:
         `stages` is the number of stages that span the same clusters, and so share their trunks.
         """
 
-        def strided_ring(stride: int, parts: tuple[Part, ...]) -> Ring | None:
+        def strided_ring(stride: int, group: Place = place) -> Ring | None:
             """Return the ring of every `stride`-th GPU."""
-            members = tuple(x._replace(replicas=x.replicas * place.tensor // stride) for x in parts)
-            ring = self.gradient_ring(Place(stride, members), stages)
+            members = (
+                x._replace(replicas=x.replicas * place.tensor // stride) for x in group.parts
+            )
+            ring = self.gradient_ring(Place(stride, tuple(members), group.spread), stages)
             return ring and Ring(ring.latency, ring.per_byte, ring.fabric != INSIDE)
 
         strides = layout.tensor, layout.expert_gpus
         if layout.shard_group is None:
-            rings = [*(strided_ring(stride, place.parts) for stride in strides), Ring(), Ring()]
+            rings = [*(strided_ring(stride) for stride in strides), Ring(), Ring()]
         else:
-            groups = [(self._slowest_group(layout, part),) for part in place.parts]
+            groups = [Place(place.tensor, (self._slowest_group(layout, x),)) for x in place.parts]
             rings = [_slowest([strided_ring(stride, x) for x in groups]) for stride in strides]
-            rings += [strided_ring(layout.tensor * layout.shard_group, place.parts)] * 2
+            rings += [strided_ring(layout.tensor * layout.shard_group)] * 2
         reachable = [ring for ring in rings if ring is not None]
         return Rings(*reachable) if len(reachable) == len(rings) else None
 

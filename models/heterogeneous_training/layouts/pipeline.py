@@ -222,6 +222,11 @@ class PlacedPipeline:
         limits = [corrections.memory_limit(self.degrees, place) for place in self.places]
         self.memory_limit = np.minimum(self.memory_limit, limits)
 
+    @property
+    def spread_clusters(self) -> frozenset[int]:
+        """The clusters whose stages are spread over their nodes."""
+        return frozenset(place.parts[0].cluster for place in self.places if place.spread)
+
     @functools.cached_property
     def fixed(self) -> FloatArray:
         """The costs of each stage without layers, as `[recomputation, cluster, stage, metric]`."""
@@ -383,6 +388,7 @@ class PlacedPipeline:
             micro_batch=degrees.micro_batch,
             interleave=degrees.interleave,
             stages=stages,
+            spread=tuple(clusters[index].name for index in sorted(self.spread_clusters)),
         )
 
     def costs_by_layer_count(self, mix: FloatArray | None = None) -> tuple[FloatArray, FloatArray]:

@@ -83,6 +83,7 @@ def command_of(launch: Launch, options: Options) -> Command:
     )
     launch.allow_only(
         *("selective", "interleave", "mixed", "context", "fsdp", "experts", "software", "muon"),
+        "spread",
         obstacles=[*launch.broken_rules("megatron", job.layout), *job.obstacles()],
     )
     notes = [*_notes(job), *launch.framework_notes("megatron")]

@@ -43,6 +43,7 @@ _FEATURES: tuple[FeatureName, ...] = (
     "selective",
     "interleave",
     "mixed",
+    "spread",
     "context",
     "fsdp",
     "experts",

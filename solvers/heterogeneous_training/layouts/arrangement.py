@@ -7,7 +7,7 @@ stages from the clusters that can hold the most layers, and try several orders o
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import combinations, combinations_with_replacement, groupby, permutations
+from itertools import combinations, combinations_with_replacement, groupby, pairwise, permutations
 from typing import NamedTuple
 
 import numpy as np
@@ -22,6 +22,7 @@ from planner.models.heterogeneous_training.layouts.pipeline import (
     PipelineFactory,
 )
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.placements import spreading_error
 from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.layouts import parameters
 
@@ -58,16 +59,22 @@ class Arranger:
     """Generates arrangements for one configuration; moves may change its number of stages."""
 
     def __init__(
-        self, factory: PipelineFactory, degrees: Degrees, fastest_first: Sequence[int]
+        self,
+        factory: PipelineFactory,
+        degrees: Degrees,
+        fastest_first: Sequence[int],
+        spreadable: frozenset[int] = frozenset(),
     ) -> None:
         self.factory, self.view, self.degrees = factory, factory.view, degrees
         self.clusters = list(fastest_first)
+        self.spreadable = spreadable
+        """The clusters whose stages are spread over their nodes if that relieves their NICs."""
         self.replicas = degrees.data * degrees.context
         layouts = (degrees.layout(self.view.training, x, "none") for x in degrees.tensors)
         self._block = {layout.tensor: int(block_gpus(layout)) for layout in layouts}
 
     def places(self, arrangement: Arrangement) -> list[Place] | None:
-        """Return the stages on consecutive GPUs of their clusters, or `None` if these run out."""
+        """Return the stages on the next free GPUs of their clusters, or `None` if these run out."""
         next_gpu, places = [0] * len(self.view.clusters), []
         for tensor, shares in arrangement:
             parts = []
@@ -77,10 +84,35 @@ class Arranger:
                 if next_gpu[cluster] > self.view.clusters[cluster].gpus:
                     return None
                 parts.append(Part(cluster, first, replicas))
+            if not parts:
+                return None
             places.append(Place(tensor, tuple(parts)))
         if self.view.search.every_cluster and not all(next_gpu[i] for i in self.clusters):
             return None
-        return places
+        return self._spread(places) if self.spreadable else places
+
+    def _spread(self, places: list[Place]) -> list[Place]:
+        """Return the stages, spread in each cluster where that gives a border stage more NICs."""
+        network = self.view.network
+        route = [*places, places[0]] if self.degrees.interleave > 1 else places
+        relieved = set()
+        for pair in pairwise(route):
+            for own, other in (pair, pair[::-1]):
+                cluster, neighbour = own.parts[0].cluster, other.parts[-1].cluster
+                if cluster == neighbour or cluster not in self.spreadable:
+                    continue
+                block, hop = self._block[own.tensor], network.hop((cluster, neighbour))
+                if hop is None or spreading_error(self.view, places, cluster, block):
+                    continue
+                before = network.sharing_replicas(own, cluster, hop.fabric)
+                after = network.sharing_replicas(own._replace(spread=block), cluster, hop.fabric)
+                if after < before:
+                    relieved.add(cluster)
+
+        return [
+            x._replace(spread=self._block[x.tensor]) if x.parts[0].cluster in relieved else x
+            for x in places
+        ]
 
     def initial_arrangements(self, seconds: float) -> list[Arrangement]:
         """Return distinct greedy arrangements, for an expected iteration time of `seconds`."""

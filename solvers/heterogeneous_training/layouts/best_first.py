@@ -18,7 +18,8 @@ from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 
 def certify_work_bound(search: LayoutSearch) -> None:
     """List the families of configurations, and certify the lowest of their work bounds."""
-    table = search.table = table_of(search.view, search.tick)
+    table = table_of(search.view, search.tick)
+    search.table = table.for_all_placements if search.may_spread else table
     bounds = table.bounds[table.below(math.inf)]
     search.certify(PeriodCertificate(value=float(bounds[0]) if len(bounds) else None))
 

@@ -1,8 +1,9 @@
 """The search stages that certify a lower bound on the iteration time.
 
-The period bound is a relaxation, valid for every stage placement. The exhaustion is a branch and
-bound over the configurations that it leaves open, valid for contiguous placements. A certificate
-stores only the bound, so each stage confirms its value by the test that verification will run.
+The period bound is a relaxation, valid for every stage placement; where stages may be spread, it
+has a tighter form for consecutive GPUs. The exhaustion is a branch and bound over the
+configurations that it leaves open, valid for contiguous placements. A certificate stores only the
+bound, so each stage confirms its value by the test that verification will run.
 """
 
 import math
@@ -24,6 +25,10 @@ from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 def certify_period_bound(search: LayoutSearch) -> None:
     """Certify the highest time that the period bound refutes for all configurations."""
     table, value = search.table, min(search.unlisted_bound, search.target)
+    covers_all = search.may_spread or not search.view.search.spread_stages
+    if not covers_all and not search.best_in_scope:
+        return
+
     for batch in search.shortlist.doubling_batches(parameters.FIRST_BOUND_BATCH):
         refined = table.prune(batch, value, search.tick, parameters.BOUND_PRECISION, FINE)
         value = float(refined.bound.min(initial=value))
@@ -37,7 +42,12 @@ def certify_period_bound(search: LayoutSearch) -> None:
         if not len(unrefuted.bound):
             unrefuted = table.open_configurations(value, search.tick)
         if not len(unrefuted.bound):
-            search.certify(PeriodCertificate(value=value if value < math.inf else None))
+            if value == math.inf:  # Spreading makes no further plan fit.
+                search.certify(PeriodCertificate(value=None))
+            elif covers_all:
+                search.certify(PeriodCertificate(value=value))
+            else:  # It holds for contiguous placements, and leaves none of them to enumerate.
+                search.certify(ExhaustionCertificate(value=value))
             search.report("bound")
             return
         value = value / (1 + backoff) if value < math.inf else float(unrefuted.bound.min())

@@ -64,6 +64,7 @@ class LayoutSearch(PipelineSearch):
     """The best plan below `cutoff`, its bound, and the configurations that may have a better one.
 
     If `is_collecting`, the cutoff never falls, and the plans below it accumulate in `simulated`.
+    If it `may_spread`, stages are spread over their nodes wherever that speeds up their sends.
     """
 
     table: FamilyTable
@@ -77,9 +78,11 @@ class LayoutSearch(PipelineSearch):
         cutoff: float = math.inf,
         *,
         is_collecting: bool = False,
+        may_spread: bool = False,
     ) -> None:
         super().__init__(instance, run)
         self.objective, self.is_collecting = cutoff, is_collecting
+        self.may_spread = may_spread
         self.cluster_count = max(len(self.view.alive), 1)
         self.factory = PipelineFactory(self.view)
         self.best_in_scope = True
@@ -90,6 +93,7 @@ class LayoutSearch(PipelineSearch):
         self.simulated: dict[Degrees, Candidate] = {}
         """The fastest simulated plan of each configuration."""
         self.measured = list(measured_plans(instance))
+        self._period_certificate: PeriodCertificate | None = None
         self._explored: set[Degrees] = set()
         self._pending: list[Candidate] = []
         self._steps = 0
@@ -130,6 +134,8 @@ class LayoutSearch(PipelineSearch):
         if objective >= to_beat * (1 - self.tolerance / 2):
             return False
         self.solution, self.objective, self.best_in_scope = solution, objective, in_scope
+        if not in_scope and self._period_certificate:
+            self.certify(self._period_certificate)  # The exhaustion does not cover this plan.
         self.report("search")
         return True
 
@@ -146,6 +152,8 @@ class LayoutSearch(PipelineSearch):
     def certify(self, certificate: PeriodCertificate | ExhaustionCertificate) -> None:
         """Take the bound of a certificate; one without a value proves infeasibility."""
         self.certificate = certificate
+        if isinstance(certificate, PeriodCertificate):
+            self._period_certificate = certificate
         untried = math.inf if certificate.value is None else certificate.value
         self.bound = min([untried, *(seconds for seconds, _ in self.measured)])
 
@@ -184,7 +192,9 @@ class LayoutSearch(PipelineSearch):
 
     def arranger(self, degrees: Degrees) -> Arranger:
         """Return the generator of stage placements for a configuration."""
-        return Arranger(self.factory, degrees, self.table.best_case.clusters)
+        clusters = self.table.best_case.clusters
+        spreadable = frozenset(clusters if self.may_spread else ())
+        return Arranger(self.factory, degrees, clusters, spreadable)
 
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
@@ -198,14 +208,14 @@ class LayoutSearch(PipelineSearch):
         """Return the best candidate on a placement, over the allowed warm-up depths."""
         self.spend(30 + 5 * len(arrangement))
         degrees, places = arranger.degrees, arranger.places(arrangement)
-        if places is None or not all(place.parts for place in places):
+        if places is None:
             return None
         max_extra_warmup = self.view.search.extra_warmup if degrees.interleave == 1 else 0
         candidates = []
         for extra in range(max_extra_warmup + 1):
             pipeline = self.factory.build(degrees, places, [extra] * (len(places) - 1) + [0])
             self.spend(500 + 25 * len(places))
-            placement = arrangement, extra
+            placement = tuple(places), extra
             if pipeline is None or (candidate := self._partition(pipeline, placement)) is None:
                 continue
             # The estimate misses stalls behind slow links and between unequal chunks.

@@ -8,10 +8,13 @@ A stage is *pure* if it lies in one cluster, and *mixed* if its replicas span se
 costs at least as much as its replicas in any one cluster, given the fastest rings that leave that
 cluster. They can send over NVLink only to a stage with the same mix in the same domain, and the two
 stages then share its NICs.
+
+A spread stage costs at least as much as a pure one, but its transfers may be faster.
 """
 
 import functools
 from collections.abc import Callable, Sequence
+from itertools import product
 from typing import NamedTuple
 
 import numpy as np
@@ -99,8 +102,10 @@ def _stack_rings(*rings: Ring) -> Ring:
 class BestCaseModel:
     """Computes best-case costs for the clusters that have nodes, the fastest cluster first."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, *, covers_spread: bool = False) -> None:
         self.view = view
+        self.covers_spread = covers_spread
+        """Whether the transfer times also hold for stages that are spread over nodes."""
 
         def fastest_first(index: int) -> tuple[float, float]:
             cluster = view.clusters[index]
@@ -215,7 +220,8 @@ class BestCaseModel:
         domain = np.array([[self.view.network.width[index]] for index in self.clusters])
         over_nics = np.minimum(in_cluster, outer)
 
-        shares_domain = 2 * families.stage_gpus <= domain
+        # Spread stages of any size may share their nodes.
+        shares_domain = (2 * families.stage_gpus <= domain) | self.covers_spread
         inner = np.where(shares_domain, np.minimum(in_domain, over_nics), over_nics)
         # Where the mix changes, replicas cross between some two clusters.
         mixed = np.minimum(in_cluster, outer.min(axis=0))
@@ -250,18 +256,28 @@ class BestCaseModel:
         # An interleaved pipeline crosses a trunk a second time, back to its first stage.
         trunk_users = 2 * replicas if is_interleaved else replicas
 
-        def best(one: Part, others: list[Part]) -> list[float]:
+        def best(ones: list[Place], others: list[Place]) -> list[float]:
             sends = [
-                network.send(Place(tensor, (a,)), Place(tensor, (b,)), trunk_users)
-                for other in others
+                network.send(a, b, trunk_users)
+                for one, other in product(ones, others)
                 for a, b in ((one, other), (other, one))
             ]
             times = [(x.busy, x.handling, x.latency) for x in sends if x]
             return list(map(min, zip((NEVER,) * 3, *times, strict=True)))
 
+        def consecutive(index: int, first: int, count: int) -> list[Place]:
+            return [Place(tensor, (Part(index, first, count),))]
+
+        def at_border(index: int) -> list[Place]:
+            places = consecutive(index, 0, replicas)
+            if self.covers_spread:  # Blocks of one TP group reach the most nodes.
+                places.append(places[0]._replace(spread=tensor))
+            return places
+
         for index in self.clusters:
-            stage = Part(index, 0, replicas)
-            values += best(Part(index, 0, 1), [Part(index, tensor, 1)])
-            values += best(stage, [Part(index, network.width[index], replicas)])
-            values += best(stage, [Part(x, 0, replicas) for x in self.clusters if x != index])
+            next_domain = consecutive(index, network.width[index], replicas)
+            elsewhere = [place for x in self.clusters if x != index for place in at_border(x)]
+            values += best(consecutive(index, 0, 1), consecutive(index, tensor, 1))
+            values += best(consecutive(index, 0, replicas), next_domain)
+            values += best(at_border(index), elsewhere)
         return values

@@ -236,7 +236,8 @@ def build_relaxation(
         lead_deficit=max_over_slots((layers * (slowest - work)).sum(axis=3, keepdims=True)),
         empty_chunk=np.where(chunks > 1, max_over_slots(slowest), 0),
     )
-    if not view.training.shared_nics or sizes_differ:
+    # Spread stages can all send over NVLink, however long the pipeline is.
+    if not view.training.shared_nics or sizes_differ or best_case.covers_spread:
         return relaxation
     sent = costs.sent.min(axis=(0, 1, 2)) * selected.data * selected.context
     crossings = least_crossings(best_case, inputs.boundaries, configs, selected.stage_gpus, sent)

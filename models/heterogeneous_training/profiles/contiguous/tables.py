@@ -56,7 +56,7 @@ class PlacementGraph:
 
     def _add(self, state: PlacementState) -> int | None:
         """Return the number of a new state; `None` if its replicas share no fabric."""
-        tensor, parts = state.place
+        tensor, parts, _ = state.place
         rings = (
             [(0.0, 0.0)]
             if self.view.sailor_fits
@@ -103,7 +103,7 @@ class PlacementGraph:
 
     def shape(self, state: int) -> object:
         """Return the place of a state without the numbers of its GPUs."""
-        tensor, parts = self.states[state].place
+        tensor, parts, _ = self.states[state].place
         return tensor, *[(part.cluster, part.replicas) for part in parts]
 
     def sailor_sync(self, state: int) -> FloatArray:

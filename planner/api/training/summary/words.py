@@ -131,8 +131,11 @@ def layout_words(view: View, plan: PipelinePlan) -> str:
         words += [f"micro-batch {plan.micro_batch}"] * (plan.micro_batch > 1)
         words += [recomputation_words(plan)] * any(x.recompute != "none" for x in plan.stages)
         words += ["chunked loss"] * ((plan.loss_chunks or 1) > 1)
-    gpus = plan.gpus
-    return ", ".join(words + [f"on {gpus:,} of the GPUs"] * (gpus < view.gpus))
+    if plan.spread:
+        words.append("stages spread")
+    if plan.gpus < view.gpus:
+        words.append(f"on {plan.gpus:,} of the GPUs")
+    return ", ".join(words)
 
 
 def partition_words(plan: PipelinePlan) -> str:

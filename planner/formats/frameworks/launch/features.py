@@ -15,6 +15,7 @@ FeatureName = Literal[
     "selective",
     "interleave",
     "mixed",
+    "spread",
     "warmup",
     "hierarchy",
     "context",
@@ -108,6 +109,12 @@ def _stage_features(launch: "Launch") -> list[Feature]:
             any(len(stage.hosts) > 1 for stage in stages),
             len(launch.view.clusters) > 1 and search.mixed_stages is not False,
             Obstacle("a stage in several clusters", ("search.mixed_stages=false",)),
+        ),
+        Feature(
+            "spread",
+            bool(plan.spread),
+            bool(search.spread_stages),
+            Obstacle("stages spread over nodes", ("search.spread_stages=false",)),
         ),
         Feature(
             "warmup",

@@ -77,6 +77,7 @@ class Launch:
     ) -> None:
         from planner.models.heterogeneous_training.instance import HeterogeneousTraining
         from planner.models.heterogeneous_training.iteration import Iteration
+        from planner.models.heterogeneous_training.placements import used_nodes
         from planner.models.heterogeneous_training.plan import PipelinePlan
 
         if not isinstance(result.plan, PipelinePlan) or result.violations:
@@ -99,10 +100,8 @@ class Launch:
         self.batch = self.costs.layouts[0].global_batch
         self.members = self.costs.transports.members
         used = dict.fromkeys(self.pools, 0)
-        for tensor, parts in self.costs.places:
-            for at, first, count in parts:
-                pool, end = self.view.clusters[at], first + count * tensor
-                used[pool.name] = max(used[pool.name], -(-end // pool.gpus_per_node))
+        for at, nodes in used_nodes(self.view, self.costs.places).items():
+            used[self.view.clusters[at].name] = max(nodes) + 1
         self.pools.update(with_hosts(self.pools, used, options) if options else ())
 
     def refusal(self, what: str, fix: str) -> CapabilityError:
@@ -190,11 +189,12 @@ class Launch:
         """Yield the GPUs in Megatron's order: by stage, replica, context and tensor rank."""
         plan = self.plan
         nodes: dict[str, tuple[int, int]] = {}
-        for stage, (tensor, parts) in enumerate(self.costs.places):
+        for stage, place in enumerate(self.costs.places):
+            tensor = place.tensor
             gpus = (
-                (at, gpu)
-                for at, first, count in parts
-                for gpu in range(first, first + count * tensor)
+                (part.cluster, gpu)
+                for part in place.parts
+                for gpu in self.view.network.gpus(place, part).tolist()
             )
             for number, (at, gpu) in enumerate(gpus):
                 cluster = self.view.clusters[at]
