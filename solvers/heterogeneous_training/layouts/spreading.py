@@ -5,15 +5,26 @@ GPUs do. These are ranked again, by the period bound that covers spread stages, 
 from the usual heuristics.
 """
 
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.certificate import PeriodCertificate
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.pacing import border_nodes, pacing_link
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.heterogeneous_training.layouts import best_first, parameters
-from planner.solvers.heterogeneous_training.layouts.arrangement import arrangement_of
 from planner.solvers.heterogeneous_training.layouts.certificates import certify_period_bound
 from planner.solvers.heterogeneous_training.layouts.hill_climbing import climb_placements
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch, by_time
+from planner.solvers.heterogeneous_training.layouts.shrinking import eliminate_clusters
+
+_STAGES = (
+    best_first.certify_work_bound,
+    best_first.shortlist_configurations,
+    best_first.tighten_lowest_bounds,
+    best_first.explore_shortlist,
+    climb_placements,
+    eliminate_clusters,
+)
 
 
 def try_spread_stages(search: LayoutSearch) -> None:
@@ -29,17 +40,30 @@ def try_spread_stages(search: LayoutSearch) -> None:
     spread = LayoutSearch(search.instance, search.soft_deadline.part(), cutoff, may_spread=True)
     try:
         spread.run_stages(_STAGES, search.budget)
-    finally:
-        search.stopped_by = spread.stopped_by
-        for candidate in sorted(spread.simulated.values(), key=by_time):
-            if candidate.time < cutoff:
-                search.record(candidate)
+        _submit_best(search, spread, cutoff)
+        _certify_for_all_placements(search, spread)
+    except StoppedError:
+        search.stopped_by = spread.stopped_by or search.stopped_by
+        if spread.solution:
+            search.submit(spread.solution, spread.objective, in_scope=spread.best_in_scope)
+        raise
 
-    if search.budget.exhaustion and isinstance(search.certificate, PeriodCertificate):
-        spread.objective = search.objective
-        certify_period_bound(spread)
-        if spread.certificate and spread.bound > search.bound:
-            search.certify(spread.certificate)
+
+def _submit_best(search: LayoutSearch, spread: LayoutSearch, cutoff: float) -> None:
+    best = min(spread.simulated.values(), key=by_time, default=None)
+    if best and best.time < cutoff:
+        search.record(_spread_only_where_needed(spread, best, cutoff))
+
+
+def _certify_for_all_placements(search: LayoutSearch, spread: LayoutSearch) -> None:
+    """Raise the bound of a search whose plan the exhaustion does not cover."""
+    wants_bound = search.budget.exhaustion > 0
+    if not wants_bound or not isinstance(search.certificate, PeriodCertificate):
+        return
+
+    certify_period_bound(spread)
+    if isinstance(spread.certificate, PeriodCertificate) and spread.bound > search.bound:
+        search.certify(spread.certificate)
 
 
 def _has_enough_nics(search: LayoutSearch, plan: PipelinePlan) -> bool:
@@ -49,26 +73,18 @@ def _has_enough_nics(search: LayoutSearch, plan: PipelinePlan) -> bool:
     return len(border_nodes(iteration)) == nodes and not pacing_link(iteration, search.objective)
 
 
-def _gather_needless_clusters(search: LayoutSearch) -> None:
-    """Return each cluster of the best plan to consecutive GPUs, unless the plan gets slower."""
-    if search.solution is None:
-        return
-
-    best = min(search.simulated.values(), key=by_time)
+def _spread_only_where_needed(search: LayoutSearch, best: Candidate, cutoff: float) -> Candidate:
+    """Return a plan with consecutive stages in each cluster where spreading gains too little."""
+    cutoff = min(cutoff, best.time * (1 + parameters.OUT_OF_SCOPE_MARGIN))
     for cluster in sorted(best.pipeline.spread_clusters):
-        arranger = search.arranger(best.pipeline.degrees)
-        arranger.spreadable = best.pipeline.spread_clusters - {cluster}
-        candidate = search.candidate_on(arranger, arrangement_of(best.pipeline.places))
-        if candidate and candidate.fits:
-            search.improve_and_submit(candidate)
-            best = search.simulated[best.pipeline.degrees]
+        places = [
+            place._replace(spread=0) if place.parts[0].cluster == cluster else place
+            for place in best.pipeline.places
+        ]
+        pipeline = search.factory.build(best.pipeline.degrees, places, best.pipeline.extra_warmup)
+        assert pipeline is not None
 
-
-_STAGES = (
-    best_first.certify_work_bound,
-    best_first.shortlist_configurations,
-    best_first.tighten_lowest_bounds,
-    best_first.explore_shortlist,
-    climb_placements,
-    _gather_needless_clusters,
-)
+        candidate = search.simulate(best._replace(pipeline=pipeline))
+        if candidate.time < cutoff:
+            best = candidate
+    return best

@@ -29,5 +29,6 @@
 - {set: {job.cuda_graphs: full}, objective: same, limited_by: {job.sequence: 128, search.micro_batch: 1, search.pipeline: 1}, slow: true}
 - {set: {job.overlap_tensor: true}, objective: falls, slow: true}
 - {set: {job.collectives: best}, objective: same, limited_by: {search.pipeline: 1, search.every_cluster: true, search.sharding: optimizer}, slow: true}
+- {set: {search.spread_stages: false}, objective: same, limited_by: {"cluster.pools[*].nodes": 3, "cluster.pools[*].nics[1].profile": TCP-25}, slow: true}
 - {set: {job.dispatcher: deepep}, objective: unused, says: no experts, slow: true}
 - {set: {job.step_time: 10 s}, objective: unused, says: job.step_time, slow: true}
