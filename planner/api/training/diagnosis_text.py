@@ -13,6 +13,7 @@ from planner.api.training.summary.text import aligned, metric_rows, wrapped
 from planner.api.training.summary.words import GIB, figure
 from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, SAMPLE_LIMIT, UNKNOWN
 from planner.formats.frameworks.megatron.job import VERSION
+from planner.formats.frameworks.megatron.read import OVERLAPPED_GATHER
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.results import shown
@@ -53,6 +54,12 @@ def verdict(diagnosis: Diagnosis) -> str:
         verdicts.append("As priced, " * bool(doubts) + _judgement(diagnosis))
     if any("sync_each_batch" in each.setting for each in diagnosis.assumed_settings):
         verdicts.append("Without `sync_each_batch`, FSDP2 also holds all gradients unsharded.")
+    for change in diagnosis.assumed_settings:
+        if change.name == OVERLAPPED_GATHER and change.new is None:
+            verdicts.append(
+                f"Its {OVERLAPPED_GATHER} makes the stages gather their parameters one after "
+                "another, as they are not interleaved. The prediction omits that delay."
+            )
     return " ".join([*premises, *doubts, *verdicts])
 
 
@@ -345,7 +352,8 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
     for kind, label in _REMARKS.items():
         lines = [str(each) for each in rest if each.kind == kind]
         if kind == "assumed":
-            if lacking := ", ".join(each.setting for each in diagnosis.assumed_settings):
+            wanted = (each.setting for each in diagnosis.assumed_settings if each.new is not None)
+            if lacking := ", ".join(wanted):
                 lines.append(f"Yours is priced as if it had {lacking}.")
             if VERSION.startswith(diagnosis.program):
                 lines.append(f"Flags and speed are those of {VERSION}; older versions differ.")

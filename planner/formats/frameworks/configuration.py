@@ -196,6 +196,8 @@ class Configuration:
     """Linked files, by the part of their settings' names before the first dot."""
     required: Sequence[str] = ()
     """Settings of `spell` that the prediction assumes, whatever the file says."""
+    harmful: Sequence[str] = ()
+    """Settings that slow the file's layout down. The prediction assumes that they are removed."""
     improvements: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `Job` for the recommended plan: switches that leave the training result alone."""
     search: Mapping[str, Any] = field(default_factory=dict)
@@ -226,7 +228,8 @@ class Configuration:
         differing = [name for name in {**after, **before} if before.get(name) != after.get(name)]
         related = [name for group in self.groups if set(group) & set(differing) for name in group]
         required = [name for name in self.required if name in after]
-        names = sorted(dict.fromkeys([*differing, *related, *required]), key=_importance)
+        candidates = [*differing, *related, *required, *self.harmful]
+        names = sorted(dict.fromkeys(candidates), key=_importance)
         kept = {name: getattr(current.layout.recipe, name) for name in _RESULT_FIELDS}
         layout = wanted.layout.with_recipe(**kept)
         same_result = self.spell(wanted._replace(sequence=current.sequence, layout=layout))

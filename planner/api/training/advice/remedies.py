@@ -14,6 +14,7 @@ from planner.api.solve import solve_loaded
 from planner.api.training.command import command
 from planner.api.training.question import Question
 from planner.api.training.summary.records import Remedy, launch_refusal
+from planner.formats.frameworks.megatron.job import ignores_tensor_overlap
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError
 from planner.models.costs.adapters import adapts_experts
@@ -275,7 +276,9 @@ def _features(instance: HeterogeneousTraining) -> Iterator[Change]:
     if training.uses_trainer:
         yield from _fusions(training)
         return
-    if not training.overlap_tensor:
+    is_megatron = instance.launch_format == "megatron"
+    lacks_overlap = is_megatron and ignores_tensor_overlap(instance.view.transformer)
+    if not (training.overlap_tensor or lacks_overlap):
         yield TENSOR_OVERLAP
     if training.cuda_graphs == "none":
         yield CUDA_GRAPHS

@@ -34,6 +34,15 @@ _PRECISIONS: dict[str, dict[str, object]] = {
 _FSDP_STRATEGIES = {"gradients": "optim_grads", "parameters": "optim_grads_params"}
 
 
+def ignores_tensor_overlap(model: "Transformer") -> bool:
+    """Return whether Megatron-LM turns `--tp-comm-overlap` off while it builds a model.
+
+    Transformer Engine has no buffers for the projections of latent attention. At the first of them,
+    `TELinear` clears the setting in the configuration that all layers share.
+    """
+    return bool(model.key_value_rank)
+
+
 @dataclass(frozen=True)
 class MegatronJob:
     """A layout that meets Megatron's rules, with its model unless the layers were profiled."""
@@ -115,6 +124,9 @@ class MegatronJob:
                 yield Obstacle(what, advice="add the arguments you profiled with", is_fatal=False)
             return
         yield from model_obstacles(model, self.sequence)
+        if layout.overlaps_tensor and ignores_tensor_overlap(model):
+            what = "`overlap_tensor` with latent attention"
+            yield Obstacle(what, ("training.overlap_tensor=false",))
         if recipe.cuda_graphs == "full" and model.moe_layers and recipe.dispatcher != "hybridep":
             what = "full CUDA graphs of experts without HybridEP"
             yield Obstacle(what, ("training.cuda_graphs=partial",))

@@ -9,6 +9,16 @@ if TYPE_CHECKING:
     from planner.models.costs.layout import Layout
 
 
+def serialises_gathers(layout: "Layout") -> bool:
+    """Return whether `--overlap-param-gather` makes the stages gather one after another.
+
+    Without interleaving, a stage starts its gather only when its first micro-batch arrives
+    (`finish_param_sync`; `validate_args` turns `align_param_gather` off). Without the flag, all
+    stages gather at once after the update.
+    """
+    return layout.pipeline > 1 and layout.interleave == 1
+
+
 def megatron_settings(
     layout: "Layout",
     *,
@@ -34,6 +44,7 @@ def megatron_settings(
         raise ValueError(f"Megatron-LM's distributed optimizer does not shard {layout.sharding}")
     is_distributed = layout.sharding == "optimizer"
     is_full = layout.recompute == "full"
+    overlaps_gather = layout.recipe.overlap_gradients and not serialises_gathers(layout)
     settings = {
         "num_layers": layers,
         "seq_length": sequence,
@@ -47,7 +58,7 @@ def megatron_settings(
         "grad_reduce_in_bf16": with_precision and layout.recipe.gradient_bytes == 2,
         "use_distributed_optimizer": is_distributed,
         "overlap_grad_reduce": layout.recipe.overlap_gradients,
-        "overlap_param_gather": layout.recipe.overlap_gradients and is_distributed,
+        "overlap_param_gather": overlaps_gather and is_distributed,
         "untie_embeddings_and_output_weights": is_untied,
         "recompute_granularity": layout.recompute != "none" and layout.recompute,
         "recompute_method": is_full and "uniform",

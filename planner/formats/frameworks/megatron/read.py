@@ -15,13 +15,15 @@ from planner.formats.frameworks.configuration import (
 )
 from planner.formats.frameworks.logs import Log
 from planner.formats.frameworks.megatron.arguments import FLAGS, HARMLESS, Arguments, dashed
-from planner.formats.frameworks.megatron.job import MegatronJob
+from planner.formats.frameworks.megatron.job import MegatronJob, ignores_tensor_overlap
+from planner.formats.frameworks.megatron.layout import serialises_gathers
 from planner.formats.frameworks.megatron.shape import read_chunks, read_model
 from planner.formats.source import whole
 from planner.models.costs.layout import FSDP, Layout, Recompute, Sharding
 from planner.models.descriptions.job import RecomputedModule
 
 CONNECTIONS = "CUDA_DEVICE_MAX_CONNECTIONS"
+OVERLAPPED_GATHER = "--overlap-param-gather"
 _STRATEGIES: dict[str, Sharding] = {
     "no_shard": "none",
     "optim": "optimizer",
@@ -56,6 +58,10 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     )
     batch = supplied.batch or arguments.number("global_batch_size") or None
     job = _precision(arguments) | _kernels(arguments) | {"recompute_modules": modules}
+    if job["overlap_tensor"] and ignores_tensor_overlap(model):
+        job["overlap_tensor"] = False
+        arguments.remark("assumed", "it has no effect with latent attention", "tp_comm_overlap")
+
     job["sequence"] = supplied.sequence or arguments.needed("seq_length")
     job |= {"global_batch": batch} if batch else {}
     copies = arguments.needed("num_distributed_optimizer_instances") if layout.uses_fsdp else 1
@@ -81,6 +87,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         written=flags | arguments.variables,
         groups=[[f"--{dashed(name)}" for name in group.split()] for group in FLAGS["groups"]],
         required=required,
+        harmful=[OVERLAPPED_GATHER] if serialises_gathers(layout) else [],
         improvements=dict.fromkeys(free, True) | {"outer_sharding": True, "recompute_modules": []},
         search=_supported_search(arguments, layout),
         gpus=arguments.gpus,
