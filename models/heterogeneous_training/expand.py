@@ -1,6 +1,7 @@
 """Expansion of the shared `cluster`, `model` and `job` descriptions into this problem's fields."""
 
 from collections.abc import Mapping
+from itertools import combinations, product
 from typing import Any
 
 from planner.models.base.quantities import LINK_RATE
@@ -70,8 +71,7 @@ def _add_clusters(expansion: Expansion, cluster: Cluster) -> None:
         expansion.fields["links"] = [
             link.model_dump(mode="json", exclude_defaults=True) for link in links
         ]
-    for link in links:
-        _connect_to_trunk(expansion, cluster, link)
+    _connect_to_trunks(expansion, cluster, links)
     uses_all_pools = len(names) == len(cluster.pools)
     expansion.sources["clusters"] = "cluster.pools" if uses_all_pools else "cluster"
     expansion.sources["links"] = "cluster.links" if uses_all_pools else "cluster"
@@ -79,24 +79,59 @@ def _add_clusters(expansion: Expansion, cluster: Cluster) -> None:
     _add_storage(expansion, cluster)
 
 
-def _connect_to_trunk(expansion: Expansion, cluster: Cluster, link: Link) -> None:
-    """Give two pools that share no fabric a TCP interface to the trunk between them."""
-    ends = [pool for pool in cluster.selected if pool.name in (link.a, link.b)]
-    shared = set.intersection(*({nic.fabric for nic in pool.nics} for pool in ends))
-    if shared or link.fabric is not None or link.trunk is None:
+def _connect_to_trunks(expansion: Expansion, cluster: Cluster, links: list[Link]) -> None:
+    """Give linked pools that share no fabric one TCP interface for all their trunks.
+
+    The interfaces form one fabric, as the world group of a job needs.
+    """
+    pools = {pool.name: pool for pool in cluster.selected}
+    rates: dict[str, float] = {}
+    for link in links:
+        ends = pools[link.a], pools[link.b]
+        if link.trunk is None or link.fabric is not None or _shared_rate(*ends):
+            continue
+        nic_rates = (max(nic.bandwidth for nic in pool.nics) for pool in ends if pool.nics)
+        rate = min(link.trunk, FASTEST_TCP, *nic_rates)
+        rates |= {name: max(rate, rates.get(name, 0.0)) for name in (link.a, link.b)}
+    if not rates:
         return
-    nic_rates = (max(nic.bandwidth for nic in pool.nics) for pool in ends if pool.nics)
-    rate = min(link.trunk, FASTEST_TCP, *nic_rates)
-    # A fabric of its own, so that pools without a link stay apart.
-    nic = {"fabric": f"{link.a}-{link.b}", "protocol": "tcp"}
+
+    fabric = "-".join(rates) if len(rates) == 2 else "trunks"
+    while any(nic.fabric == fabric for pool in pools.values() for nic in pool.nics):
+        fabric += "_"
+
+    # A trunk does not join the nodes inside a pool, so validation must still ask for their NICs.
+    rates = {name: x for name, x in rates.items() if pools[name].nics or pools[name].nodes <= 1}
     for entry in expansion.fields["clusters"]:
-        if entry["name"] in (link.a, link.b):
-            entry["nics"].append(nic | {"bandwidth": quantity(rate, LINK_RATE)})
-    expansion.notes.append(
-        f"`{link.a}` and `{link.b}` share no fabric, so each node is assumed to reach their trunk "
-        f"over TCP at {readable(rate, LINK_RATE)}. To change that, add a NIC such as "
-        "`{fabric: eth, profile: TCP-25}` to both pools."
-    )
+        if entry["name"] in rates:
+            bandwidth = quantity(rates[entry["name"]], LINK_RATE)
+            entry["nics"].append({"fabric": fabric, "protocol": "tcp", "bandwidth": bandwidth})
+
+    for a, b in combinations(rates, 2):
+        if _is_shortcut(pools[a], pools[b], links, min(rates[a], rates[b])):
+            expansion.fields["links"].append({"a": a, "b": b, "fabric": fabric, "down": True})
+
+    for rate in sorted(set(rates.values())):
+        names = ", ".join(f"`{name}`" for name in rates if rates[name] == rate)
+        expansion.notes.append(
+            f"In {names}, each node is assumed to reach its trunks over TCP at "
+            f"{readable(rate, LINK_RATE)}, since the linked pools share no fabric. To change that, "
+            "add a NIC such as `{fabric: eth, profile: TCP-25}` to all of them."
+        )
+
+
+def _shared_rate(a: Pool, b: Pool) -> float:
+    """Return the B/s of one NIC on the fastest fabric that two pools share; 0 without one."""
+    pairs = product(a.nics, b.nics)
+    return max((min(x.bandwidth, y.bandwidth) for x, y in pairs if x.fabric == y.fabric), default=0)
+
+
+def _is_shortcut(a: Pool, b: Pool, links: list[Link], rate: float) -> bool:
+    """Return whether assumed interfaces of this rate would join two pools better than described."""
+    between = [link for link in links if {link.a, link.b} == {a.name, b.name}]
+    if between:
+        return all(link.fabric for link in between)  # A link without `fabric` limits all fabrics.
+    return _shared_rate(a, b) < rate
 
 
 def _add_storage(expansion: Expansion, cluster: Cluster) -> None:

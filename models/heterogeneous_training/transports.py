@@ -7,6 +7,7 @@ the NICs of each network per process.
 from collections.abc import Iterator, Sequence
 from itertools import combinations, pairwise
 
+from planner.models.descriptions.vendors import mixes_vendors
 from planner.models.heterogeneous_training.costs.network import Place, facing
 from planner.models.heterogeneous_training.machines import Nic
 from planner.models.heterogeneous_training.view import View
@@ -31,6 +32,7 @@ class Transports:
         pairs = (pair for place in places for pair in combinations(place.parts, 2))
         self.reductions = {self._name(a.cluster, b.cluster) for a, b in pairs}
         """The networks between the clusters that share a stage."""
+        self.mixes_vendors = mixes_vendors([view.clusters[at].gpu.name for at in self.members])
 
     def _ends(self, a: int, b: int) -> list[Nic]:
         """Return the NICs of two clusters on the fabric between them, if there is one."""
@@ -58,6 +60,13 @@ class Transports:
 
     def conflicts(self) -> Iterator[tuple[str, str]]:
         """Yield what the cost model assumes and NCCL cannot do, each with its fix."""
+        if self.mixes_vendors:
+            what = "a process group that joins AMD GPUs (RCCL) and NVIDIA GPUs"
+            yield what, "keep the pools of one vendor, or export `flagscale`"
+        yield from self.fabric_conflicts()
+
+    def fabric_conflicts(self) -> Iterator[tuple[str, str]]:
+        """Yield the conflicts that would remain if all GPUs were of one vendor."""
         view = self._view
         if view.sailor_fits or len(self.members) == 1:
             return

@@ -278,6 +278,8 @@ def _unknown_cluster(given: Fields, loc: Location, name: str) -> Iterator[Issue]
 
 def _link_issues(given: Fields) -> Iterator[Issue]:
     fabrics = {each.name: {nic.fabric for nic in each.nics} for each in given.clusters}
+    # These have an issue of their own, whose fix may also give their links a fabric.
+    without_nics = {each.name for each in given.clusters if each.nodes > 1 and not each.nics}
     seen: dict[frozenset[str], set[str]] = {}
     for index, link in enumerate(given.links):
         loc = "links", index
@@ -292,7 +294,7 @@ def _link_issues(given: Fields) -> Iterator[Issue]:
         earlier = seen.setdefault(frozenset((link.a, link.b)), set())
         if link.a == link.b:
             yield issue("loop", loc, f"the link joins `{link.a}` to itself", "Name two clusters.")
-        elif not link_fabrics:
+        elif not link_fabrics and without_nics.isdisjoint((link.a, link.b)):
             which = f"the fabric `{link.fabric}`" if link.fabric else "any fabric"
             yield issue(
                 "fabric-unknown",

@@ -55,7 +55,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     obstacles = [*launch.byte_obstacles(), *lacking]
     launch.allow_only("tensor", "selective", obstacles=obstacles, own=limits)
     launch.check_cluster_names()
-    launch.check_networks()
+    for what, fix in launch.costs.transports.fabric_conflicts():  # Gloo joins the vendors.
+        raise launch.refusal(what, fix)
     if len(list(groupby(x.hosts[0].cluster for x in plan.stages))) > len(launch.members):
         raise launch.refusal("a cluster that the pipeline enters twice", "export `megatron`")
     system = launch.megatron_settings(sum(layers))
@@ -63,7 +64,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         system["untie_embeddings_and_output_weights"] = True
     runs = groupby(plan.stages, lambda stage: (stage.hosts[0].cluster, stage.tensor))
     meshes = [(*key, len(list(own))) for key, own in runs]
-    uses_gloo = lacks_common_rdma(launch, launch.members)
+    uses_gloo = launch.costs.transports.mixes_vendors or lacks_common_rdma(launch, launch.members)
     names = "num_layers", "seq_length", "micro_batch_size", "global_batch_size"
     model = {name: system.pop(name) for name in names if name in system} | architecture
     system["hetero"] = {

@@ -14,6 +14,7 @@ from planner.models.descriptions import names
 from planner.models.descriptions.cluster import Pool, cluster_fields_of
 from planner.models.descriptions.hardware import GPU_SPECIFICATION, catalog, look_up
 from planner.models.descriptions.tables import table
+from planner.models.descriptions.vendors import is_amd, mixes_vendors
 from planner.models.heterogeneous_training.validation import MAX_GPUS
 
 INPUT_ERRORS = {
@@ -69,11 +70,6 @@ def _usual(name: str) -> Node:
     return Node(**catalog("gpus")[name]["node"])
 
 
-def is_amd(name: str) -> bool:
-    """Return whether the name of a GPU is that of an AMD Instinct."""
-    return re.search(r"\bMI\d{3}", name, re.IGNORECASE) is not None
-
-
 def read_gpus(given: str | Mapping[str, int]) -> list[Gpus]:
     """Return the GPUs by kind; entries of the same kind add up. Raises `InputError`."""
     if isinstance(given, Mapping):
@@ -87,7 +83,7 @@ def read_gpus(given: str | Mapping[str, int]) -> list[Gpus]:
         numbers[entry.name, entry.per_node] += entry.number
     if numbers.total() > MAX_GPUS:
         raise _invalid(f"there are {numbers.total():,} GPUs", f"Give at most {MAX_GPUS:,}.")
-    if len({is_amd(name) for name, _ in numbers}) > 1:
+    if mixes_vendors([name for name, _ in numbers]):
         raise _invalid(
             "AMD and NVIDIA GPUs cannot run one job, as RCCL and NCCL do not talk to each other",
             "Plan for each vendor separately; if your software joins them, use --cluster.",

@@ -5,7 +5,6 @@ from collections import defaultdict
 from collections.abc import Iterator
 from itertools import combinations
 
-from planner.loading.shared.gpus import is_amd
 from planner.models.base.quantities import DURATION, LINK_RATE, RATE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.variants import FeatureName
@@ -133,8 +132,6 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
         who = "All pools" if len(between) == len(pairs) > 1 else "Pools " + "; ".join(between)
         is_default = not (instance.links or tiers) and all(map(view.network.hop, pairs))
         yield Aside(f"{who} {way}.") if is_default else f"{who} {way}."
-    if len({is_amd(view.clusters[at].gpu.name) for at in view.alive}) > 1:
-        yield "Your software joins AMD and NVIDIA GPUs in one job; RCCL and NCCL do not."
 
 
 def _oversubscription(instance: HeterogeneousTraining, tier: str) -> str:
