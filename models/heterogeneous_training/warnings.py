@@ -62,6 +62,12 @@ WARNINGS = {
         "`profiles` across a slow link, without `training.framework`",
         "Set `training.framework: megatron` to plan for blocking sends.",
     ),
+    "expert-overlap-overstated": (
+        "Expert exchanges are priced as overlapped in all passes, but over a quarter of the passes "
+        "run alone, which adds over 2 %.",
+        "`overlap_experts` with one or two micro-batches",
+        "Use more micro-batches, or measure the plan.",
+    ),
     "profile-size-missing": (
         "No layer of a profile in use has parameters, activations or an output size.",
         "layers with `forward` and `backward` only",
@@ -73,6 +79,8 @@ PLAUSIBLE_MFU = 0.6
 LOWEST_USUAL_RATIO, HIGHEST_USUAL_RATIO = 2 / 3, 3
 NOTICEABLE_SHARE = 0.01
 BLOCKING_SHARE = 0.02
+USUAL_UNPAIRED_SHARE = 0.25
+"""Share of passes without a partner that `experts_exposed` covers; its runs have at most 0.2."""
 
 
 def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
@@ -87,6 +95,7 @@ def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     yield from _assumed_links(iteration)
     yield from _missing_sizes(iteration)
     yield from _blocking_sends(iteration)
+    yield from _unpaired_passes(iteration)
 
 
 def _outliers(view: View) -> Iterator[PlanWarning]:
@@ -133,6 +142,31 @@ def _blocking_sends(iteration: Iteration) -> Iterator[PlanWarning]:
             message="Sends between stages are assumed to overlap with compute. Megatron-LM's 1F1B "
             f"blocks on each send and would take {readable(seconds, DURATION)}. Set "
             "`training.framework: megatron` to plan for that.",
+        )
+
+
+def _unpaired_passes(iteration: Iteration) -> Iterator[PlanWarning]:
+    """Warn if many expert exchanges have no pass of another micro-batch to hide behind.
+
+    Megatron-LM's `combined_1f1b` pairs a forward and a backward pass only in the steady state.
+    """
+    view, plan = iteration.view, iteration.plan
+    if not view.costs.prices_layouts or not iteration.layouts[0].overlaps_experts:
+        return
+    unpaired = iteration.depth(0) / (iteration.batches * plan.interleave)
+    if unpaired <= USUAL_UNPAIRED_SHARE or iteration.is_measured:
+        return
+
+    job = view.uncorrected.training.model_copy(update={"overlap_experts": False})
+    without_overlap = Iteration(view.uncorrected.with_fields(training=job), plan).time
+    slowdown = unpaired * (without_overlap / Iteration(view.uncorrected, plan).time - 1)
+    if slowdown > BLOCKING_SHARE:
+        yield PlanWarning(
+            code="expert-overlap-overstated",
+            field="training.overlap_experts",
+            message=f"{100 * unpaired:.0f} % of the passes have no other micro-batch to overlap "
+            f"their expert exchanges with, so a step may take {100 * slowdown:.0f} % longer than "
+            "predicted. Use more micro-batches, or measure the plan.",
         )
 
 

@@ -267,3 +267,44 @@ def test_the_verdict_is_printed_and_saved_before_the_advice(tmp_path, monkeypatc
     first, rest = done.stdout.split("LATER\n")
     assert "\nchange " in first
     assert first + rest == f"{expected}\n"
+
+
+GATHER = "--overlap-param-gather"
+OVERLAPPED = f"--num-layers 8 --use-distributed-optimizer --overlap-grad-reduce {GATHER}"
+STAGES = "--pipeline-model-parallel-size"
+
+
+def diagnosed_with(folder, flags, interleave=1):
+    layout = {"tensor": 1, "pipeline": 2, "context": 1, "micro_batch": 1, "interleave": interleave}
+    overrides = {f"search.{name}": value for name, value in layout.items()}
+    return pl.diagnose(script(folder, flags), "H100", overrides=overrides)
+
+
+@pytest.mark.exhaustive
+def test_an_overlapped_gather_is_removed_from_a_plain_pipeline(tmp_path):
+    flags = f"{OVERLAPPED} {STAGES} 2 --recompute-granularity full"
+    found = diagnosed_with(tmp_path, flags)
+    text = " ".join(str(found).split())
+    assert "gather their parameters one after another" in text
+    assert f"remove {GATHER}" in text
+    assert GATHER not in text.partition("as if it had")[2].partition(".")[0]
+    assert GATHER not in script(tmp_path, flags, found.recommended.changes).read_text()
+
+    interleaved = diagnosed_with(tmp_path, flags, interleave=2).recommended
+    assert GATHER in script(tmp_path, flags, interleaved.changes).read_text()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    "flags",
+    [
+        OVERLAPPED,
+        f"{OVERLAPPED} {STAGES} 2 --num-virtual-stages-per-pipeline-rank 2",
+        f"{OVERLAPPED} {STAGES} 4",  # One replica gathers nothing.
+        f"{OVERLAPPED.removesuffix(GATHER)} {STAGES} 2",
+    ],
+)
+def test_other_gathers_stay_as_they_are(tmp_path, flags):
+    found = diagnosed_with(tmp_path, flags)
+    assert GATHER not in [each.name for each in found.assumed_settings]
+    assert "one after another" not in " ".join(str(found).split())

@@ -35,6 +35,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write the strategy; raises `CapabilityError` for a plan that Galvatron cannot run."""
     launch = Launch(result, instance, "The export for Galvatron")
     launch.allow_only("recompute", "mixed", obstacles=launch.byte_obstacles())
+    launch.check_networks()
     plan, layers, tensor = launch.plan, launch.layers(options), launch.first.tensor
     alike = {
         "tp_sizes_enc": tensor,

@@ -294,3 +294,11 @@ def test_a_log_has_negated_switches_and_several_runs(read):
     assert found.layout.sharding == "gradients"
     for part in ("--no-gradient-acc", "--use-nccl-ub", "--enable-mhc", "last one", "torch_dist"):
         assert part in str(found.remarks)
+
+
+def test_tensor_overlap_has_no_effect_with_latent_attention(read):
+    overlapped = f"{RUN} {TP} 2 --sequence-parallel --tp-comm-overlap"
+    assert read(overlapped).job["overlap_tensor"]
+    latent = read(f"{overlapped} --multi-latent-attention")
+    assert not latent.job["overlap_tensor"]
+    assert any("no effect with latent attention" in each.text for each in latent.remarks)
