@@ -78,5 +78,10 @@ def test_passes_without_a_partner_hide_no_exchange(micro_batches, stages, unpair
     assert not overlap_warnings(plain)
 
 
+def test_short_exchanges_need_no_warning():
+    instance = job("mixtral-8x7b", global_batch=4, overlap_experts=True)
+    assert not overlap_warnings(pl.evaluate(instance, pipeline([32], data=2, expert=2)))
+
+
 def test_few_passes_without_a_partner_need_no_warning():
     assert not overlap_warnings(with_experts(4, True, 1))

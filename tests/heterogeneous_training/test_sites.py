@@ -61,6 +61,7 @@ def test_a_trunk_is_not_the_network_inside_a_pool():
     assert network(pools[1:], [trunk("bc")]).hop((0, 1)).trunk == 12.5e9
 
 
+@pytest.mark.exhaustive
 def test_three_linked_sites_start(tmp_path):
     links = [trunk(ends) for ends in combinations("abc", 2)]
     result = one_stage_each(sites([pool(name) for name in "abc"], links), "abc")
@@ -76,7 +77,7 @@ def test_a_chain_of_sites_has_no_world_group():
 
 @pytest.mark.parametrize("inside", [[], [trunk("ab", 800)]])
 def test_two_pools_of_one_site_start_with_a_third(inside):
-    pools = [pool("a", "ib"), pool("b", "ib"), pool("c")]
+    pools = [pool("a", "ib", "EDR"), pool("b", "ib", "EDR"), pool("c")]
     instance = sites(pools, [trunk("ac"), trunk("bc"), *inside])
     assert not fork_warnings(one_stage_each(instance, "abc"))
     assert pl.load(instance).view.network.hop((0, 1)).fabric == "ib"
