@@ -117,15 +117,17 @@ class Iteration:
         self.evidence = measured or self.scaling.sample
         """The runs on which the time rests."""
         self._scale_times(self.ratio)
-        self.time: float = math.nan
-        if simulate and view.sailor_fits:
-            self.time = self._sailor_time()
-        elif simulate and view.blocks_sends(plan.interleave):
-            self.time = self.simulate_blocking()
-        elif simulate:
-            self.time = self._simulate_overlapping()
+        self.time = self.simulate() if simulate else math.nan
         if measured:  # The simulation gives the same, up to rounding.
             self.time = median(trial.seconds for trial in measured)
+
+    def simulate(self) -> float:
+        """Return the iteration time under the schedule of the instance, and record the passes."""
+        if self.view.sailor_fits:
+            return self._sailor_time()
+        if self.view.blocks_sends(self.plan.interleave):
+            return self.simulate_blocking()
+        return self._simulate_overlapping()
 
     def _scale_times(self, ratio: float) -> None:
         self.exchange *= ratio

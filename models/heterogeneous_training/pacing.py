@@ -1,10 +1,12 @@
-"""The sends between the clusters of a pipeline: their nodes, and whether they set the pace."""
+"""The sends between the clusters of a pipeline: their nodes, and the time that they cost."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from planner.models.heterogeneous_training.costs.network import Part, facing
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.view import View
 
 _LEAST_SHARE = 1 / 3
 """Of the step. A stage between two such links computes for at most as long as it waits for each."""
@@ -44,6 +46,16 @@ def border_nodes(iteration: Iteration) -> set[tuple[int, int]]:
         for place, part in ((places[stage], senders), (places[next_stage], receivers)):
             nodes.update((part.cluster, node) for node in network.nodes(place, part))
     return nodes
+
+
+def time_with_free_links(view: View, plan: PipelinePlan) -> float:
+    """Return the seconds of an iteration in which the sends between clusters take no time."""
+    iteration = Iteration(view, plan, simulate=False)
+    crossing_stages = {crossing.stage for crossing in _crossings(iteration)}
+    for chunk, boundary in enumerate(iteration.boundaries):
+        if chunk % len(plan.stages) in crossing_stages:
+            iteration.boundaries[chunk] = boundary._replace(busy=0.0, delay=0.0)
+    return iteration.simulate()
 
 
 def pacing_link(iteration: Iteration, step_time: float) -> PacingLink | None:

@@ -167,7 +167,8 @@ def has_nic_bound_links(given: Fields) -> bool:
     network = Network(given, [Calibration()] * len(given.clusters))  # They do not affect NICs.
     alive = [index for index, cluster in enumerate(given.clusters) if cluster.nodes]
     for own, other in permutations(alive, 2):
-        inside, across = network.hop((own,)), network.hop((own, other))
+        inside = network.hop((own,))
+        across = network.hop((own, other))
         if inside is None or across is None or given.clusters[own].nodes == 1:
             continue
         node_rate = across.cards[0]

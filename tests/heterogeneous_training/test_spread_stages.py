@@ -291,3 +291,14 @@ def test_other_entry_points_keep_the_spreading(solved, tmp_path):
 
     for script, trial in pl.trials(solved, tmp_path).items():
         assert ("RANKS_BY_NODE" in script.read_text()) == (len(trial.plan.clusters) == 2)
+
+
+@pytest.mark.exhaustive
+def test_spreading_is_tried_if_every_node_sends_but_waits_for_it():
+    """A longer pipeline gives its border stages fewer layers, which hides their sends."""
+    question = rooms(3, 3, search=SLOW["search"] | {"data": [8, 24]})
+    consecutive = pl.solve(question, overrides={"search.spread_stages": False})
+    assert consecutive.plan.data == 24
+
+    result = pl.solve(question)
+    assert (result.plan.data, result.plan.spread) == (8, ("a", "b"))

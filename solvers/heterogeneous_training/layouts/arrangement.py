@@ -101,7 +101,8 @@ class Arranger:
                 cluster, neighbour = own.parts[0].cluster, other.parts[-1].cluster
                 if cluster == neighbour or cluster not in self.spreadable:
                     continue
-                block, hop = self._block[own.tensor], network.hop((cluster, neighbour))
+                block = self._block[own.tensor]
+                hop = network.hop((cluster, neighbour))
                 if hop is None or spreading_error(self.view, places, cluster, block):
                     continue
                 before = network.sharing_replicas(own, cluster, hop.fabric)

@@ -48,6 +48,7 @@ KEPT_PARTITIONS = 10_000  # For later searches on the same instance.
 # Stage placements.
 MAX_PERMUTED_CLUSTERS = 3  # Up to this many are tried in every order.
 SYNC_WEIGHT = 4  # Of synchronisation time against compute, in ranking clusters.
+CHEAP_SENDS = 0.1  # Up to this loss, a plan that uses the NICs of all nodes is not spread.
 CLIMB_STARTS = 8
 CLIMB_START_RATIO = 1.5  # No climb starts from a slower plan.
 MAX_FAILED_MOVES = 100  # Consecutive moves to known or invalid placements that end a climb.

@@ -32,7 +32,8 @@ def eliminate_clusters(search: LayoutSearch) -> None:
 
 def _without_one_cluster(search: LayoutSearch, start: Candidate) -> Iterator[Candidate]:
     """Yield the candidates that lack all stages of one cluster."""
-    degrees, stages = start.pipeline.degrees, arrangement_of(start.pipeline.places)
+    degrees = start.pipeline.degrees
+    stages = arrangement_of(start.pipeline.places)
     # The remaining stages hold more layers, which may fit only with a smaller micro-batch.
     micro_batches = [size for size in search.view.micro_batches if size <= degrees.micro_batch]
 

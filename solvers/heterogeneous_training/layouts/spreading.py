@@ -9,7 +9,7 @@ from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.certificate import PeriodCertificate
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
-from planner.models.heterogeneous_training.pacing import border_nodes, pacing_link
+from planner.models.heterogeneous_training.pacing import border_nodes, time_with_free_links
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.heterogeneous_training.layouts import best_first, parameters
 from planner.solvers.heterogeneous_training.layouts.certificates import certify_period_bound
@@ -67,10 +67,12 @@ def _certify_for_all_placements(search: LayoutSearch, spread: LayoutSearch) -> N
 
 
 def _has_enough_nics(search: LayoutSearch, plan: PipelinePlan) -> bool:
-    """Return whether every node already sends to another cluster, and no link sets the pace."""
-    iteration = Iteration(search.view, plan, simulate=False)
-    nodes = sum(cluster.nodes for cluster in search.view.clusters)
-    return len(border_nodes(iteration)) == nodes and not pacing_link(iteration, search.objective)
+    """Return whether every node already sends to another cluster, and these sends cost little."""
+    view = search.view
+    nodes = sum(cluster.nodes for cluster in view.clusters)
+    if len(border_nodes(Iteration(view, plan, simulate=False))) < nodes:
+        return False
+    return search.objective < time_with_free_links(view, plan) * (1 + parameters.CHEAP_SENDS)
 
 
 def _spread_only_where_needed(search: LayoutSearch, best: Candidate, cutoff: float) -> Candidate:
