@@ -232,6 +232,9 @@ class Policy(Record):
     exported_causes: bool | None = None
     """Whether an infeasible answer blames `frameworks` only if another exported framework fits.
     True with `as_exported`; unset in older results."""
+    precision_causes: bool | None = None
+    """Whether an infeasible answer may blame `precision`, or the byte widths that it needs. True
+    if `precision` is changed; unset in older results."""
 
 
 class Limits(Record):

@@ -68,6 +68,8 @@ class View:
     as_exported: bool
     tries_exports: bool
     """Whether only exports may replace the `frameworks`; `any` would just leave out buffers."""
+    blames_precision: bool
+    """`policy.precision_causes`."""
     priced_frameworks: tuple[str, ...]
     """The policy's frameworks under `policy.by_framework`; narrowing the view keeps them."""
     margin: float
@@ -163,6 +165,7 @@ def compile_view(instance: Fields) -> View:
         frameworks=policy.frameworks,
         as_exported=policy.as_exported,
         tries_exports=bool(policy.exported_causes and policy.as_exported and is_restricted),
+        blames_precision=bool(policy.precision_causes),
         priced_frameworks=policy.frameworks if policy.by_framework and not policy.mixed else (),
         margin=policy.megatron_fsdp_margin,
         memory=_memory(instance),

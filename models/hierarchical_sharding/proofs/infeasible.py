@@ -15,12 +15,16 @@ from planner.models.hierarchical_sharding.bounds.lagrangian import min_allowed_m
 from planner.models.hierarchical_sharding.bounds.uniform import why_not_verifiable
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fsdp2_saving
 from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
-from planner.models.hierarchical_sharding.view import TIE, Layers, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, Layers, View
 
 REASONS = {
     "policy-excludes": (
         "No plan allowed by the policy fits; the message names the restriction to relax.",
         "`frameworks: [fsdp2]`",
+    ),
+    "precision-excludes": (
+        "No allowed framework runs a plan that fits with the bit widths of `precision`.",
+        "`precision.gradients: 4` with 32-bit gradients",
     ),
     "memory-too-small": (
         "No plan fits in memory; the message gives the minimum and its largest part.",
@@ -176,7 +180,7 @@ def excludes_all(view: View, smallest: float | None) -> bool:
 
 def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
     """Return the restrictions that exclude every plan that fits, with a suggested fix."""
-    single = tuple(_single_relaxations(view, smallest))
+    single = (*_precision_reasons(view), *_single_relaxations(view, smallest))
     if single:
         return single
     if view.tries_exports and smallest is not None and view.memory is not None:
@@ -191,6 +195,51 @@ def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
     restrictions = [field for field, change in RELAXATIONS.items() if _is_restricted(view, change)]
     first = restrictions[0] if restrictions else "policy"
     return (_reason(" and ".join(restrictions), first, view, smallest, None),)
+
+
+def precision_changes(view: View) -> Iterator[dict[str, int]]:
+    """Yield the new values by path that may let a framework run the plans: widths, then bits."""
+    quantised = [name for name in COLLECTIVES if 16 not in view.bits(name)]
+    if not quantised:
+        return
+
+    # ZeRO++ quantises only 16-bit weights and gradients; see `presets_of`.
+    widths = {}
+    if "gradients" in quantised and view.gradient_bytes != 2:
+        widths["model.gradient_bytes"] = 2
+    if {"forward", "backward"} & set(quantised) and view.parameter_bytes != 2:
+        widths["model.parameter_bytes"] = 2
+    if widths and view.counts_frameworks:
+        yield widths
+    yield {f"precision.{name}": 16 for name in quantised}
+
+
+def _precision_reasons(view: View) -> Iterator[Reason]:
+    """Yield each of the `precision_changes` with which a plan fits."""
+    if not view.blames_precision:
+        return
+    asked = " and ".join(
+        f"`precision.{name}: {view.bits(name)[0]}`"
+        for name in COLLECTIVES
+        if 16 not in view.bits(name)
+    )
+    for change in precision_changes(view):
+        values = {path.partition(".")[2]: value for path, value in change.items()}
+        if values.keys() <= set(COLLECTIVES):
+            wider = dataclasses.replace(view, precision=view.precision.model_copy(update=values))
+            message = f"no plan that fits can be run with {asked}. Allow 16 bits there"
+        else:
+            wider = dataclasses.replace(view, **values)
+            widths = " and ".join(f"`job.{name}`" for name in values)
+            message = (
+                f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {widths} to 2, "
+                "or without a `job` the same in `model`"
+            )
+        if why_not_verifiable(wider) is not None or excludes_all(wider, min_allowed_memory(wider)):
+            continue
+
+        field, where = next(iter(change)), ", ".join(view.frameworks)
+        yield Reason(code="precision-excludes", constraint=field, where=where, message=message)
 
 
 def _single_relaxations(view: View, smallest: float | None) -> Iterator[Reason]:
