@@ -63,6 +63,10 @@ class TimeRange(NamedTuple):
         """Return the range, widened to hold these ratios."""
         return TimeRange(min([self.low, *ratios]), max([self.high, *ratios]))
 
+    def at_least(self, ratio: float) -> "TimeRange":
+        """Return the range without the times below a ratio; it always holds the prediction."""
+        return self._replace(low=max(self.low, min(ratio, 1.0)))
+
     def metrics(self) -> dict[str, float]:
         """Return the `RANGE_METRICS`."""
         return dict(zip(RANGE_METRICS, (*self, COVERAGE), strict=True))

@@ -4,8 +4,11 @@ Collective times come from counting bytes over explicit process groups (`evaluat
 combined with the compute times of the plan's schedule according to `training.overlap`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, MEMORY, SIZE
@@ -83,7 +86,10 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
             error = batch.fsdp_error
         metrics["expected_error"] = error if view.is_step else None
         if view.is_step and error is not None:
-            metrics |= TimeRange.of(error).including(batch.slow_end or SLOWEST_UNTUNED).metrics()
+            likely = TimeRange.of(error).including(batch.slow_end or SLOWEST_UNTUNED)
+            if time:
+                likely = likely.at_least(_line_rate_seconds(view, schedule, costs) / time)
+            metrics |= likely.metrics()
     return Evaluation(
         objectives=_objectives(view, time, used),
         metrics=metrics,
@@ -166,13 +172,22 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> di
 
 def _bytes_per_level(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str, Metric]:
     """Return bytes per optimizer step and level, innermost first."""
-    repeats = {"forward": schedule.microbatches, "backward": schedule.microbatches}
-    repeats["gradients"] = schedule.microbatches
-    metrics: dict[str, Metric] = {"levels": list(view.machine.names)}
-    for name, table in (("device_bytes", costs.received), ("unit_egress_bytes", costs.egress)):
-        total = sum(repeats.get(collective, 1) * row for collective, row in table.items())
-        metrics[name] = [float(value) for value in total]  # type: ignore[union-attr]
-    return metrics
+    return {
+        "levels": list(view.machine.names),
+        "device_bytes": _per_step(schedule, costs.received).tolist(),
+        "unit_egress_bytes": _per_step(schedule, costs.egress).tolist(),
+    }
+
+
+def _per_step(schedule: Schedule, table: Mapping[str, FloatArray]) -> FloatArray:
+    """Return the bytes per level of all collectives of a step, from those of one call each."""
+    repeats = dict.fromkeys(("forward", "backward", "gradients"), schedule.microbatches)
+    return np.asarray(sum(repeats.get(name, 1) * row for name, row in table.items()), float)
+
+
+def _line_rate_seconds(view: View, schedule: Schedule, costs: PlanCosts) -> float:
+    """Return the time that the bytes of a step need on the busiest level, at its line rate."""
+    return float(np.max(_per_step(schedule, costs.egress) / view.machine.unit_bandwidth))
 
 
 def _memory_violations(view: View, used: float) -> Sequence[Violation]:
