@@ -159,6 +159,10 @@ class Instance(Record):
         """Yield the section and name of fields that change no plan, and that older studies lack."""
         yield "topology", "protocol"
 
+    def _attempts(self) -> list[Self]:
+        """Return the instance under ever weaker defaults; the first one with a plan is solved."""
+        return [self]
+
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Return the instance with the fields that take a search and that a result must store.
 

@@ -1,8 +1,8 @@
 """Bytes that one GPU keeps of a micro-batch in a layer, for the backward pass.
 
 The terms are the tensors that Megatron-Core and Transformer Engine save (Korthikanti et al. 2022,
-arXiv 2205.05198). Frozen weights and eager kernels change them as in `transformers` 5.27. Routing
-is taken to be even.
+arXiv 2205.05198). Frozen weights and eager kernels change them as in `transformers` 5.27. Routed
+experts keep the tokens of the busiest GPU, at the recipe's `expert_load`.
 """
 
 from collections import Counter
@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.costs.adapters import adapted, merged_parameters
-from planner.models.costs.layout import Values
+from planner.models.costs.layout import Layout, Values
 from planner.models.costs.setting import Setting
 from planner.models.costs.state import MASTER_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES
@@ -77,7 +77,7 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
         core_output = ACTIVATION_BYTES * attention.output * divided
         latents = (ACTIVATION_BYTES + input_bytes) * attention.latents * own
 
-    copies = own * _experts_passed(setting, widths)
+    copies = own * _experts_passed(setting, widths) * _expert_load(layout, widths)
     expert_width = widths.experts.width if widths.experts else 0
     sent_width = widths.experts.token if widths.experts else 0
     whole = Kept(
@@ -100,6 +100,18 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
         per_token = _family_bytes(setting, widths) if layout.recipe.follows_family else 0.0
         whole = whole._replace(further=own * per_token + _weight_copies(setting, widths))
     return _with_kernels(setting, widths, whole) if layout.recipe.fine_tuning_options else whole
+
+
+def worst_expert_load(ranks: Values, experts: int, per_token: int) -> Values:
+    """Return a GPU's load over the mean if all tokens choose as many of its experts as they can."""
+    return np.minimum(ranks, experts / per_token)
+
+
+def _expert_load(layout: Layout, widths: Widths) -> Values:
+    load, experts = layout.recipe.effective_expert_load, widths.experts
+    if load == 1 or experts is None:
+        return 1.0
+    return np.minimum(load, worst_expert_load(layout.expert, experts.total, experts.per_token))
 
 
 def _experts_passed(setting: Setting, widths: Widths) -> int:

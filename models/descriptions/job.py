@@ -38,6 +38,9 @@ TRAINER_FRAMEWORKS: tuple[Framework, ...] = ("transformers", "deepspeed")
 """Hugging Face's Trainer with DDP or FSDP2, and with DeepSpeed ZeRO: data parallelism only."""
 MEGATRON_FSDP_MARGIN = 0.05
 """The default of version 2; without it, Megatron-FSDP wins near ties against validated layouts."""
+EXPERT_LOADS = (1.5, 1.2, 1.0)
+"""The defaults for `expert_load`, in order of preference. Megatron-Bridge's recipes size the buffer
+of one layer for the first, and the stash of all layers for the second."""
 DATA_OPTIONS = ("mean_sequence", "preference", "frozen_encoder")
 """The fields that describe kinds of data which only Trainer is planned for."""
 _FINE_TUNING = (
@@ -142,6 +145,10 @@ class Recipe(Record):
     framework supports it."""
     dispatcher: Dispatcher = "alltoall"
     """The MoE token dispatcher. `deepep` and `hybridep` send one copy per NVLink domain."""
+    expert_load: Annotated[float, Field(ge=1, le=1024), NUMBER] | None = None
+    """The routed tokens of the busiest GPU over the mean, for which a plan must leave memory under
+    expert parallelism. If omitted, a search takes the first of 1.5, 1.2 and 1 at which it finds a
+    plan, and a given or measured plan only has to fit at 1."""
     cuda_graphs: CudaGraphs = "none"
     """How much of a step is replayed from CUDA graphs."""
     recompute_modules: tuple[RecomputedModule, ...] = ()
@@ -305,6 +312,11 @@ class Recipe(Record):
     def effective_loss(self) -> Loss | None:
         """`loss`, or TRL's; `None` for the loss of another framework, which has fitted costs."""
         return self.loss or ("fused" if self.uses_trainer else None)
+
+    @property
+    def effective_expert_load(self) -> float:
+        """`expert_load`, or that of even routing."""
+        return self.expert_load or 1.0
 
     @property
     def effective_kernels(self) -> Kernels:

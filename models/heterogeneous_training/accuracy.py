@@ -17,9 +17,10 @@ from planner.models.descriptions.shipped import SHIPPED, lacks_bf16, validation_
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.costs.network import INSIDE
-from planner.models.heterogeneous_training.imbalance import imbalance_words
+from planner.models.heterogeneous_training.imbalance import routing_warnings
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
+from planner.models.heterogeneous_training.line_rate import line_rate_seconds
 from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
@@ -47,10 +48,14 @@ WARNINGS = {
         "Train in fp16 and without `flash_attention`, or leave these GPUs out.",
     ),
     "even-routing-assumed": (
-        "Tokens are assumed to be evenly balanced over experts, as most published benchmarks "
-        "enforce.",
+        "Time and memory are predicted for even routing, as most published benchmarks enforce.",
         "any model with experts",
         "Expect a lower throughput and more memory, or calibrate on runs with real routing.",
+    ),
+    "expert-headroom-low": (
+        "The plan runs out of memory before a GPU gets 1.5 times the mean expert load.",
+        "a given plan, or a job for which no plan with that headroom was found",
+        "Add GPUs or recomputation, or state the load that you expect as `job.expert_load`.",
     ),
 }
 
@@ -168,6 +173,7 @@ def time_range(iteration: Iteration) -> TimeRange | None:
         likely = TimeRange.of(error)
     else:
         likely = _untried_range(iteration, error)
+    likely = likely.at_least(line_rate_seconds(iteration) / iteration.time)
     if iteration.is_measured:
         likely = likely.including(*(run.ratio / iteration.ratio for run in iteration.evidence))
     elif _rests_on_an_outlier(iteration):
@@ -270,14 +276,8 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
             "9 took 10 to 65 % longer than predicted; pipelines whose TP groups filled a node "
             "were within 7 %.",
         )
-    if view.transformer.moe_layers and with_shipped_constants:
-        yield PlanWarning(
-            code="even-routing-assumed",
-            field="model.experts",
-            message="Tokens are assumed to spread evenly over the experts. With real routing "
-            "Qwen3-235B lost 8 to 20 % of its throughput (Megatron-MoE-ModelZoo)."
-            + imbalance_words(iteration),
-        )
+    if view.transformer.moe_layers:
+        yield from routing_warnings(iteration, is_calibrated=not with_shipped_constants)
 
 
 def _fp16_advice(iteration: Iteration) -> str:

@@ -232,9 +232,7 @@ def _memory_violations(iteration: Iteration) -> Iterator[Violation]:
         if stage.memory > stage.memory_limit:
             yield Violation(
                 code="memory-over-limit",
-                constraint=iteration.view.binding_memory_limit(
-                    iteration.places[index], stage.memory_limit
-                ),
+                constraint=iteration.binding_memory_limit(index),
                 where=f"stage {index}",
                 amount=stage.memory - stage.memory_limit,
                 unit="B",

@@ -234,12 +234,13 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
     where, stage = min(stages.items(), key=lambda item: item[1].memory_limit - item[1].memory)
     if stage.memory:
         used = readable(stage.memory, MEMORY)
-        limit = readable(stage.memory_limit, MEMORY)
-        place = iteration.places[list(stages).index(where)]
-        field = iteration.view.binding_memory_limit(place, stage.memory_limit)
+        limit = readable(stage.whole_limit, MEMORY)
+        field = iteration.binding_memory_limit(list(stages).index(where))
         is_reserved = field == "limits.reserved"
         because = ", above which its reserved memory would not fit" if is_reserved else ""
         message = f"Each GPU allocates {used} of at most {limit}{because}."
+        if stage.headroom:
+            message += f" `job.expert_load` takes {readable(stage.headroom, MEMORY)} of the rest."
         yield Reason(code="fullest-stage", constraint=field, where=where, message=message)
     for name, saved in sorted(sensitivity(instance, plan).items(), key=lambda item: -item[1]):
         if saved > 1e-9 * iteration.time:

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BeforeValidator, ConfigDict, Field, field_serializer, model_validator
 
 from planner.models.base.instance import Instance
-from planner.models.base.numbers import COUNT, WHOLE
+from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
@@ -178,6 +178,19 @@ class Training(RunLength, Recipe):
     """
     tokens: Tokens | None = None
     """Tokens of the whole run of a `model`; gives `duration`, `gpu_hours` and `cost`."""
+    chosen_expert_load: Annotated[float, Field(ge=1, le=1024), NUMBER] | None = None
+    """Without `expert_load`, the load that `solve` chose, and for which the bound of its result
+    holds. It is 1 before a search, and unset in older results."""
+
+    @property
+    def chooses_expert_load(self) -> bool:
+        """Whether the load is a default, which never refuses a plan, instead of a limit."""
+        return self.expert_load is None and self.chosen_expert_load is not None
+
+    @property
+    def effective_expert_load(self) -> float:
+        """`expert_load`, or else the load that a search chose."""
+        return self.expert_load or self.chosen_expert_load or 1.0
 
 
 class Search(Record):

@@ -1,9 +1,15 @@
 """How much routing imbalance the memory of a mixture-of-experts plan tolerates."""
 
 import math
+from collections.abc import Iterator
 
+from planner.models.base.evaluation import PlanWarning
+from planner.models.costs.activations import worst_expert_load
+from planner.models.descriptions.job import EXPERT_LOADS
 from planner.models.heterogeneous_training.fields import Limits
 from planner.models.heterogeneous_training.iteration import Iteration
+
+USUAL_LOAD = EXPERT_LOADS[0]
 
 
 def tolerated_imbalance(iteration: Iteration) -> float:
@@ -12,37 +18,55 @@ def tolerated_imbalance(iteration: Iteration) -> float:
     The GPU has that load in all its layers at once. The result is infinite if even the worst
     routing fits.
     """
-    view, plan = iteration.view, iteration.plan
-    model, experts = view.transformer, view.transformer.experts or 1
-    per_token = model.experts_per_token or 1
-    # At worst, every token of the expert group chooses as many of one GPU's experts as it can.
-    worst = plan.expert * min(per_token, experts // plan.expert) / per_token
+    view, plan, model = iteration.view, iteration.plan, iteration.view.transformer
+    worst = float(worst_expert_load(plan.expert, model.experts or 1, model.experts_per_token or 1))
     if worst <= 1:
         return math.inf
-    # The activations of the routed experts are proportional to the experts per token.
-    assert view.model is not None
-    busier = view.model.model_copy(update={"experts_per_token": per_token + 1})
+
+    # Memory is nearly linear in the load. The secant is exact at the load that the plan must bear.
+    planned = view.training.effective_expert_load
+    load = min(planned if planned > 1 else USUAL_LOAD, worst)
+    training = view.training.model_copy(update={"expert_load": load})
     # A lower `memory_share` is headroom that the user has set aside for this.
     share = max(view.given.limits.memory_share, Limits().memory_share)
     limits = view.given.limits.model_copy(update={"memory_share": share})
-    other = view.with_fields(model=busier, limits=limits)
-    loaded = Iteration(other, plan, simulate=False)
+    loaded = Iteration(view.with_fields(training=training, limits=limits), plan, simulate=False)
+
     tolerated = math.inf
-    for stage, more in zip(iteration.stages, loaded.stages, strict=True):
-        if (routed_bytes := per_token * (more.memory - stage.memory)) > 0:
-            tolerated = min(tolerated, 1 + (more.memory_limit - stage.memory) / routed_bytes)
+    for stage in loaded.stages:
+        if stage.headroom > 0:
+            free = stage.whole_limit - stage.memory
+            tolerated = min(tolerated, 1 + (load - 1) * free / stage.headroom)
     return tolerated if tolerated < worst else math.inf
 
 
-def imbalance_words(iteration: Iteration) -> str:
-    """Return sentences on the memory under uneven routing, to append to another one."""
+def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[PlanWarning]:
+    """Yield what uneven routing does to the time, and which load the memory tolerates."""
     tolerated = tolerated_imbalance(iteration)
-    if tolerated < 1:
-        return ""  # The plan does not fit even with even routing.
-    if math.isinf(tolerated):
-        return " The memory suffices for any routing."
-    return (
-        f" The memory suffices until a GPU gets {math.floor(100 * tolerated) / 100:.2f} times the "
-        "mean load in all its layers. Routing is least even in the first few hundred steps; for "
-        "more headroom, lower `limits.memory_share`."
+    is_tight = iteration.view.training.chooses_expert_load and 1 <= tolerated < USUAL_LOAD
+    if is_tight:
+        message = (
+            f"{_memory_words(tolerated)} Real routing often reaches {USUAL_LOAD:g}. Add GPUs or "
+            "recomputation, or state the load that you expect."
+        )
+        yield PlanWarning(code="expert-headroom-low", field="job.expert_load", message=message)
+    if is_calibrated:
+        return
+
+    message = (
+        "Tokens are assumed to spread evenly over the experts. With real routing Qwen3-235B lost 8 "
+        "to 20 % of its throughput (Megatron-MoE-ModelZoo)."
     )
+    if math.isinf(tolerated):
+        message += " The memory suffices for any routing."
+    elif tolerated >= 1 and not is_tight:
+        message += (
+            f" {_memory_words(tolerated)} Routing is least even in the first few hundred steps; "
+            "for more headroom, raise `job.expert_load`."
+        )
+    yield PlanWarning(code="even-routing-assumed", field="model.experts", message=message)
+
+
+def _memory_words(tolerated: float) -> str:
+    load = math.floor(100 * tolerated) / 100
+    return f"The memory suffices until a GPU gets {load:.2f} times the mean load in all its layers."

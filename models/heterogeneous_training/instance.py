@@ -8,6 +8,7 @@ from typing import Any, Self
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
+from planner.models.descriptions.job import EXPERT_LOADS
 from planner.models.heterogeneous_training.costs.layout_model import LayoutCosts
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.defaults import DEFAULTS
@@ -74,7 +75,11 @@ class HeterogeneousTraining(Fields):
         if has_layouts and self.training is not None:
             names = self._relevant_corrections(self.training)
             unset = [name for name in names if getattr(self.training, name) is None]
-            if update := dict.fromkeys(unset, True) | self._attention_on_old_gpus(self.training):
+            update: dict[str, Any] = dict.fromkeys(unset, True)
+            update |= self._attention_on_old_gpus(self.training)
+            if self._has_expert_parallelism and self.training.chosen_expert_load is None:
+                update["chosen_expert_load"] = 1.0
+            if update:
                 changes["training"] = self.training.model_copy(update=update)
             changes["clusters"] = tuple(
                 pool.model_copy(update={"nics": tuple(map(self._corrected_nic, pool.nics))})
@@ -119,15 +124,36 @@ class HeterogeneousTraining(Fields):
         has_capable_gpus = any(x.nodes and not needs_fp16([x]) for x in self.clusters)
         return {"flash_attention": False} | ({"attention_by_gpu": True} if has_capable_gpus else {})
 
+    @property
+    def _has_expert_parallelism(self) -> bool:
+        """Whether experts may be spread over GPUs, which uneven routing then loads unequally."""
+        has_experts = self.model is not None and bool(self.model.experts)
+        return has_experts and self.training is not None and not self.training.uses_trainer
+
+    def _with_training(self, job: Training, **fields: Any) -> Self:
+        """Return a variant that stands for the same written input."""
+        variant = self.model_copy(update={"training": job.model_copy(update=fields)})
+        variant._written = self._written
+        return variant
+
     def _with_flash_attention(self, is_on: bool) -> Self:
         """Return one of the two variants of an instance with `attention_by_gpu`; else itself."""
         job = self.training
         if job is None or not job.attention_by_gpu or job.flash_attention == is_on:
             return self
-        training = job.model_copy(update={"flash_attention": is_on})
-        variant = self.model_copy(update={"training": training})
-        variant._written = self._written
-        return variant
+        return self._with_training(job, flash_attention=is_on)
+
+    def _with_expert_load(self, load: float) -> Self:
+        """Return the instance at a load, if that is for the search to choose; else itself."""
+        job = self.training
+        if job is None or not job.chooses_expert_load or job.chosen_expert_load == load:
+            return self
+        return self._with_training(job, chosen_expert_load=load)
+
+    def _attempts(self) -> list[Self]:
+        if self.training is None or not self.training.chooses_expert_load:
+            return [self]
+        return [self._with_expert_load(load) for load in EXPERT_LOADS]
 
     @property
     def _shares_bounds_with_variants(self) -> bool:
@@ -138,12 +164,19 @@ class HeterogeneousTraining(Fields):
         return has_few_old_gpus(self.clusters)
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
-        return self._with_flash_attention(stored.get("training", {}).get("flash_attention", True))
+        job = stored.get("training", {})
+        variant = self._with_flash_attention(job.get("flash_attention", True))
+        return variant._with_expert_load(job.get("chosen_expert_load", 1.0))
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         names = plan.clusters if isinstance(plan, PipelinePlan) else ()
         used = [each for each in self.clusters if each.name in names]
-        yield self._with_flash_attention(not needs_fp16(used))
+        variant = self._with_flash_attention(not needs_fp16(used))
+        yield variant
+
+        # The load that a search chose is no reason to refuse a given plan.
+        if (even := variant._with_expert_load(1.0)) is not variant:
+            yield even
 
     def _named_figures(self) -> dict[str, Any]:
         clusters = []
@@ -169,6 +202,9 @@ class HeterogeneousTraining(Fields):
             changed = options & self.training.model_dump(exclude_defaults=True).keys()
             for part, name in product(("job", "training"), sorted(changed)):
                 yield f"{part}.{name}", "the model has no experts"
+        if not self._has_expert_parallelism:
+            for part in ("job", "training"):
+                yield f"{part}.expert_load", "no experts are spread over GPUs"
 
     def summary(self) -> str:
         """Return one line: the hardware and the size of the job."""

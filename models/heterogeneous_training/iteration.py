@@ -67,6 +67,10 @@ class StageCosts:
     """Of `memory`, under cost model 2."""
     peak_moment: Moment | None = None
     """`None` where `memory` is the sum of all terms."""
+    headroom: float = 0.0
+    """What the expert load would add to `memory`; `Iteration` takes it off `memory_limit`."""
+    whole_limit: float = math.inf
+    """`memory_limit` before that."""
     passes: list[Pass] = field(default_factory=list)
 
     @property
@@ -101,9 +105,9 @@ class Iteration:
         self.stages = [view.costs.stage(self, index) for index in range(len(plan.stages))]
         for stage, place in zip(self.stages, self.places, strict=True):
             limit = min(stage.memory_limit, view.corrections.memory_limit(degrees, place))
-            stage.memory_limit = (
-                max(limit, view.corrections.known_fit(trials, place)) if trials else limit
-            )
+            if trials:
+                limit = max(limit, view.corrections.known_fit(trials, place))
+            stage.whole_limit, stage.memory_limit = limit, limit - stage.headroom
         self.exchange = view.costs.embedding_exchange(self.places)
         self.stages[0].sync += self.exchange  # The first stage is the last to have its gradient.
         self.boundaries = [] if view.sailor_fits else self._boundaries()
@@ -145,6 +149,13 @@ class Iteration:
     def transports(self) -> Transports:
         """The NCCL networks that the plan's times assume."""
         return Transports(self.view, self.places, self.plan.interleave > 1)
+
+    def binding_memory_limit(self, index: int) -> str:
+        """Return the field that limits a stage; the expert load if the stage fits without it."""
+        stage = self.stages[index]
+        if stage.memory_limit < stage.memory <= stage.whole_limit:
+            return "training.expert_load"
+        return self.view.binding_memory_limit(self.places[index], stage.whole_limit)
 
     def depth(self, index: int) -> int:
         """Return the forward passes of a stage before its first backward pass."""

@@ -44,7 +44,7 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
         on = run.measured_on
         if on and bool(on.shared_nics) == bool(unmeasured.view.training.shared_nics):
             continue
-        [probe] = unmeasured._preparations_for(run.plan)
+        probe = next(unmeasured._preparations_for(run.plan))
         evaluation = evaluate(probe, run.plan)
         cause = next((x for x in evaluation.violations if x.code in _CANNOT_START), None)
         if on:

@@ -148,6 +148,7 @@ def _remedies(recipe: Recipe) -> str:
     has_large_state = recipe.adapter is None and recipe.offload == "none"
     has_adamw = has_large_state and recipe.optimizer == "adamw"
     options = {
+        "a lower `expert_load`": (recipe.expert_load or 1) > 1,
         "`loss: fused`": recipe.loss not in (None, "fused"),
         "`offload: optimizer`": has_adamw and recipe.master_weights,
         "`optimizer: adamw_8bit`": has_adamw,

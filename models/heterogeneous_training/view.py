@@ -178,7 +178,8 @@ class View:
     @functools.cached_property
     def uncorrected(self) -> "View":
         """The view without measurements and margins, to which measured ratios refer."""
-        training = self.training.model_copy(update={"megatron_fsdp_margin": 0.0})
+        margins = {"megatron_fsdp_margin": 0.0, "chosen_expert_load": None}
+        training = self.training.model_copy(update=margins)
         return self.with_fields(measurements=(), training=training)
 
     def places(self, plan: PipelinePlan) -> list[Place]:

@@ -30,6 +30,7 @@ _UNUSED = {
         "job.overlap_tensor",
         "job.overlap_experts",
         "job.dispatcher",
+        "job.expert_load",
     ),
     "one training step is planned": (
         "job.tokens",

@@ -129,6 +129,7 @@ def _faster_training(
     from planner.api.training.diagnosis_text import layout_words
     from planner.solvers.heterogeneous_training.layouts.method import quick_search
 
+    training = training._attempts()[0]  # As the command solves it.
     search = quick_search(training, run, LAYOUT_STEPS, seconds / LEAST_SPEEDUP)
     if search.solution is None:
         return None
@@ -157,16 +158,25 @@ def _has_plan(instance: "HierarchicalSharding", overrides: Mapping[str, Any], ru
 
 def _other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
     """Yield each limit that the user wrote and whose change is enough."""
+    from planner.models.hierarchical_sharding.proofs.infeasible import precision_changes
     from planner.solvers.hierarchical_sharding.answers import smallest_allowed, why_no_exact_search
 
     view, written, candidates = instance.view, for_change(instance), []
+    for change in precision_changes(view):
+        is_width = all(path.startswith("model.") for path in change)
+        label = "with the 16-bit values that ZeRO++ needs" if is_width else "without quantisation"
+        # A shared `job` holds the byte widths.
+        owner = "job." if "job" in written else "model."
+        overrides = {path.replace("model.", owner): value for path, value in change.items()}
+        candidates.append(Fix(label=label, overrides=overrides))
+
     batch = dict(given_at(written, "training.batch") or {})
     if batch.pop("recomputation", None):  # Without it, the estimate offers every kind.
         candidates.append(Fix(label="with recomputation", overrides={"training.batch": batch}))
     has_own_limit = given_at(written, "limits.memory") and why_no_exact_search(view) is None
     if has_own_limit and (smallest := smallest_allowed(view)):
-        overrides = {"limits.memory": limit(smallest, SIZE, upper=False)}
-        candidates.append(Fix(label="with a higher memory limit", overrides=overrides))
+        higher = {"limits.memory": limit(smallest, SIZE, upper=False)}
+        candidates.append(Fix(label="with a higher memory limit", overrides=higher))
     for fix in candidates:
         with suppress(InputError):
             if _has_plan(instance, fix.overrides, run):

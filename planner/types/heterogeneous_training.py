@@ -444,6 +444,7 @@ else:
             overlap_tensor: bool = ...,
             overlap_experts: bool = ...,
             dispatcher: _typing.Literal["alltoall", "deepep", "hybridep"] = ...,
+            expert_load: float | None = ...,
             cuda_graphs: _typing.Literal["none", "partial", "full"] = ...,
             recompute_modules: _abc.Sequence[_typing.Literal["core_attn", "layernorm", "mla_up_proj", "mlp", "moe", "moe_act"]] | _input.Array = ...,
             loss_chunks: int | None = ...,
@@ -481,6 +482,7 @@ else:
             uneven_domains: bool | None = ...,
             attention_by_gpu: bool | None = ...,
             tokens: float | str | None = ...,
+            chosen_expert_load: float | None = ...,
         ) -> None: ...
 
     class Adapter(_Adapter):

@@ -340,6 +340,7 @@ else:
             by_framework: bool = ...,
             megatron_fsdp_margin: float | str = ...,
             exported_causes: bool | None = ...,
+            precision_causes: bool | None = ...,
         ) -> None: ...
 
     class Limits(_Limits):

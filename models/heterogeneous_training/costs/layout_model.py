@@ -84,10 +84,17 @@ class LayoutCosts:
         place = iteration.places[index]
         layout = iteration.layouts[index]
         rings = part_costs.rings(layout, place, iteration.sharing[index])
-        members = [
-            part_costs.scalar_costs(part.cluster, layout, rings or NO_RINGS) for part in place.parts
-        ]
-        replicas = [self._member_stage(iteration, index, costs) for costs in members]
+
+        def members(layout: Layout) -> list[StageCosts]:
+            priced = (
+                part_costs.scalar_costs(x.cluster, layout, rings or NO_RINGS) for x in place.parts
+            )
+            return [self._member_stage(iteration, index, costs) for costs in priced]
+
+        # The predicted memory is that of even routing, which published runs and trials enforce.
+        replicas = loaded = members(layout)
+        if layout.recipe.effective_expert_load > 1:
+            replicas = members(layout.with_recipe(expert_load=1.0))
         fullest = max(replicas, key=lambda x: x.memory)
         return StageCosts(
             forward=np.max([replica.forward for replica in replicas], axis=0).tolist(),
@@ -104,6 +111,7 @@ class LayoutCosts:
             ring=part_costs.gradient_ring(place, iteration.sharing[index]),
             breakdown=fullest.breakdown,
             peak_moment=fullest.peak_moment,
+            headroom=max(replica.memory for replica in loaded) - fullest.memory,
         )
 
     def _member_stage(self, iteration: Iteration, index: int, costs: ModelCosts) -> StageCosts:

@@ -49,7 +49,9 @@ from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fiel
 _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
 _DATA = (*DATA_OPTIONS, *RunLength.model_fields, "sequence_variation", "packing", "fused_deltanet")
 """Fields of `job` that describe the data or the software, and so apply to the file's layout too."""
-_RECOMMENDED_ONLY = re.compile(r"search\b|(job|training)\.(?!memory_share|global_batch|sequence)")
+_RECOMMENDED_ONLY = re.compile(
+    r"search\b|(job|training)\.(?!memory_share|expert_load|global_batch|sequence)"
+)
 _TIE = 0.005
 """A gain up to this share is not worth an edit."""
 _POOL_ORDERS = 24

@@ -94,5 +94,6 @@ def question_of(result: Result, instance: HeterogeneousTraining) -> Question | N
 def _describes(data: Mapping[str, Any], result: Result, overrides: Overrides = ()) -> bool:
     """Return whether data give the instance of a result, with today's catalogs and no file."""
     with suppress(InputError), without_notes():
-        return load_instance(data, overrides=overrides).sha256() == result.instance.sha256
+        instance = load_instance(data, overrides=overrides)._prepared_as(result.instance.data)
+        return instance.sha256() == result.instance.sha256
     return False

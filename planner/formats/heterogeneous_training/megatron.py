@@ -17,7 +17,7 @@ from planner.formats.frameworks.launch.ranks import (
 from planner.formats.frameworks.launch.script import launch_script
 from planner.formats.frameworks.megatron.architecture import BALANCING_COEFFICIENT
 from planner.formats.frameworks.megatron.entry import Command
-from planner.formats.frameworks.megatron.job import EXPERT_CAPACITY, VERSION, MegatronJob
+from planner.formats.frameworks.megatron.job import VERSION, MegatronJob, expert_capacity
 from planner.formats.frameworks.megatron.layout import arguments
 from planner.formats.frameworks.megatron.model import has_sinks, has_window, model_notes, program
 from planner.formats.options import Options
@@ -104,8 +104,8 @@ def _notes(job: MegatronJob) -> list[str]:
         notes.append("Muon needs the package emerging-optimizers.")
     if job.layout.recipe.cuda_graphs == "full" and model.moe_layers:
         notes.append(
-            f"A step runs twice if a GPU gets over {EXPERT_CAPACITY} times its share of tokens; "
-            "adjust --moe-expert-rank-capacity-factor."
+            f"A step runs twice if a GPU gets over {expert_capacity(job.layout):g} times its share "
+            "of tokens; adjust --moe-expert-rank-capacity-factor."
         )
     gathers_keys = model.index_heads or has_window(model, job.sequence)
     if job.layout.context > 1 and gathers_keys and not has_sinks(model):

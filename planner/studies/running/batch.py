@@ -207,7 +207,7 @@ def _answer(
 
     def offered(donor: Donor | None) -> Result | None:
         # A proof for one variant says nothing about the others.
-        if donor is None or task.rescued is not None or others:
+        if donor is None or task.rescued is not None or others or len(changed._attempts()) > 1:
             return None
         if donor.document not in offers:
             if (result := _opened(donor.document, batch.bases[donor.base])) is None:

@@ -174,7 +174,8 @@ def solved(posed: Question, change: Change, run: Run) -> Remedy | None:
         return None
     # Under a time limit a search would use all of it, and leave none for the other remedies.
     if run.remaining() is not None:
-        result = _briefly_solved(instance, run)
+        results = (_briefly_solved(attempt, run) for attempt in instance._attempts())
+        result = next((each for each in results if each is not None), None)
     else:
         result = solve_loaded(instance, AUTO, Request())
         if result.stopped_by == "interrupt":
@@ -205,7 +206,7 @@ def speedups(
                 continue
             within = competitive_fields(instance, seconds, run)
         changed = posed.with_job(change.job)
-        if (other := _valid_instance(changed)) is None:
+        if (other := _comparable_instance(changed, instance)) is None:
             continue
         faster = _briefly_solved(other, run, cutoff, **within)
         if remedy := _remedy(changed, change, faster):
@@ -260,7 +261,8 @@ def _combined(
         return None
     change = reduce(Change.plus, features)
     changed = posed.with_job(change.job)
-    if (other := _valid_instance(changed)) is None or evaluate(other, plan).violations:
+    other = _comparable_instance(changed, instance)
+    if other is None or evaluate(other, plan).violations:
         return None
     return _remedy(changed, change, judge(other, Answer(plan=plan), Circumstances(method="chain")))
 
@@ -296,6 +298,14 @@ def _valid_instance(posed: Question) -> HeterogeneousTraining | None:
             return posed.instance()
     except InputError:
         return None
+
+
+def _comparable_instance(
+    posed: Question, present: HeterogeneousTraining
+) -> HeterogeneousTraining | None:
+    """Return `_valid_instance` at the present expert load, so that no gain comes from headroom."""
+    other = _valid_instance(posed)
+    return other and other._with_expert_load(present.view.training.effective_expert_load)
 
 
 def _briefly_solved(

@@ -201,6 +201,11 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
             yield f"A frozen encoder adds {size / 1e6:,.0f}M weights, but no time or activations."
     else:
         yield from map(Aside, _switches(instance))
+    if training.chosen_expert_load is not None:
+        yield (
+            f"Plans and bounds are for up to {training.effective_expert_load:g} times the mean "
+            "expert load on a GPU (job.expert_load)."
+        )
     if training.effective_framework == "megatron" and (margin := training.megatron_fsdp_margin):
         yield Aside(
             f"ZeRO-2 and ZeRO-3 are charged {100 * margin:g} % more time (megatron_fsdp_margin)."

@@ -14,15 +14,13 @@ from planner.formats.frameworks.megatron.model import (
     model_settings,
 )
 from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, other_bytes
+from planner.models.descriptions.job import EXPERT_LOADS
 
 if TYPE_CHECKING:
     from planner.models.costs.layout import Layout
     from planner.models.descriptions.transformer import Transformer
 
 VERSION = "Megatron-LM 0.21"
-
-EXPERT_CAPACITY = 1.5
-"""Under full CUDA graphs, a rank's buffer for routed tokens over that for even routing."""
 
 _PRECISIONS: dict[str, dict[str, object]] = {
     "bf16": {},
@@ -41,6 +39,11 @@ def ignores_tensor_overlap(model: "Transformer") -> bool:
     `TELinear` clears the setting in the configuration that all layers share.
     """
     return bool(model.key_value_rank)
+
+
+def expert_capacity(layout: "Layout") -> float:
+    """Return a rank's buffer for routed tokens under full CUDA graphs, over the mean load."""
+    return layout.recipe.expert_load or EXPERT_LOADS[0]
 
 
 @dataclass(frozen=True)
@@ -258,7 +261,7 @@ class MegatronJob:
                 "cuda_graph_impl": "full_iteration",
                 "no_check_for_nan_in_loss_and_grad": True,  # The check waits for the GPU.
                 "use_transformer_engine_op_fuser": has_experts,
-                "moe_expert_rank_capacity_factor": has_experts and EXPERT_CAPACITY,
+                "moe_expert_rank_capacity_factor": has_experts and expert_capacity(layout),
                 "moe_paged_stash": has_experts,
             }
         captures_router = model.moe_layers and "moe" not in self._recomputed_modules
