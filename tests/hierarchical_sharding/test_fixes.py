@@ -123,3 +123,45 @@ def test_long_sequences_and_large_vocabularies_have_plans(data):
     result = pl.solve(data)
     assert result.status == "optimal"
     assert "ZeRO-3 (FSDP) is simpler and within 1 %: `--method zero3`" in result.headline
+
+
+QUANTISED = JOB | {
+    "cluster": "A100-40G:16",
+    "model": "llama-2-7b",
+    "job": {"sequence": 1024, "global_batch": 16},
+    "precision": {"gradients": 4},
+}
+
+
+def test_a_precision_that_excludes_the_plans_is_named_with_its_fixes():
+    result = pl.solve(QUANTISED)
+    causes = [(each.code, each.constraint) for each in result.why]
+    fields = "model.gradient_bytes", "precision.gradients"
+    assert causes == [("precision-excludes", field) for field in fields]
+    assert "`job.gradient_bytes`" in result.why[0].message
+    assert pl.verify(result)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("changes", "fixes"),
+    [
+        ({}, ["job.gradient_bytes=2", "precision.gradients=16"]),
+        ({"job.framework": "torchtitan"}, ["precision.gradients=16"]),
+        (
+            {"model": "llama-2-13b", "job.parameter_bytes": 4, "precision": {"forward": 8}},
+            ["job.parameter_bytes=2", "precision.forward=16"],
+        ),
+    ],
+)
+def test_the_fixes_of_a_precision_have_plans(changes, fixes):
+    instance = pl.load(QUANTISED, overrides=changes)
+    result = pl.solve(instance)
+    assert [each.code for each in result.why] == ["precision-excludes"] * len(fixes)
+    assert [each.usage for each in fixes_of(result)[: len(fixes)]] == [f"--set {x}" for x in fixes]
+    assert all(pl.solve(instance, overrides=[fix]).is_optimal for fix in fixes)
+
+
+def test_a_precision_is_not_blamed_in_older_results():
+    former = pl.solve(QUANTISED | {"policy": {"precision_causes": False}})
+    assert [each.code for each in former.why] == ["memory-too-small"]

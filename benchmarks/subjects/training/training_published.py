@@ -66,7 +66,10 @@ def _words(plan: PipelinePlan) -> str:
 
 def _line(run: Measurement, cells: dict[str, str]) -> list[str]:
     search = {"interleave": list(range(1, MOST_CHUNKS + 1))}
-    result = pl.solve(run.instance.data() | {"search": search}, time_limit=TIME_LIMIT)
+    # Most published runs force even routing, so their layouts keep no headroom either.
+    even = {"training.expert_load": 1} if run.instance.model.experts else {}
+    data = run.instance.data() | {"search": search}
+    result = pl.solve(data, time_limit=TIME_LIMIT, overrides=even)
     assert isinstance(result.plan, PipelinePlan)
     assert result.value is not None
     predicted = run.simulate().time

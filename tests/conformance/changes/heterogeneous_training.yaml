@@ -31,4 +31,5 @@
 - {set: {job.collectives: best}, objective: same, limited_by: {search.pipeline: 1, search.every_cluster: true, search.sharding: optimizer}, slow: true}
 - {set: {search.spread_stages: false}, objective: same, limited_by: {"cluster.pools[*].nodes": 3, "cluster.pools[*].nics[1].profile": TCP-25}, slow: true}
 - {set: {job.dispatcher: deepep}, objective: unused, says: no experts, slow: true}
+- {set: {job.expert_load: 2}, objective: unused, says: no experts are spread, slow: true}
 - {set: {job.step_time: 10 s}, objective: unused, says: job.step_time, slow: true}
