@@ -63,7 +63,8 @@ def test_a_pinned_layout_is_solved_at_the_first_load_that_fits(tolerated, chosen
     result = pl.solve(tolerating(tolerated))
     assert (result.status, chosen_load(result), warned_load(result)) == ("optimal", chosen, warned)
     assert result.metrics["peak_memory"] == even_memory()
-    assert f"for up to {chosen} times the mean expert load" in " ".join(str(result).split())
+    is_said = f"memory for {chosen} times the mean expert load" in " ".join(str(result).split())
+    assert is_said == (chosen > 1)
     assert pl.verify(result)
 
 
@@ -113,6 +114,22 @@ def test_a_plan_that_ran_is_kept_unless_a_load_is_stated():
     assert (result.metrics["time_source"], warned_load(result)) == ("measured", 1.1)
     limited = pl.solve(data, overrides={"job.expert_load": 1.5})
     assert limited.plan.stages[0].recompute == "full"
+
+
+@pytest.mark.exhaustive
+def test_a_script_is_refused_only_by_a_stated_load(tmp_path):
+    script = tmp_path / "launch.sh"
+    pl.export(pl.evaluate(question(1e12), PLAN), "megatron", script)
+    cluster = tolerating(1.105)["cluster"]
+    unreserved = {"limits.reserved": False}
+
+    found = pl.diagnose(script, cluster=cluster, overrides=unreserved)
+    assert (found.corrected.violations, warned_load(found.corrected)) == ((), 1.1)
+    assert " ".join(str(found).split()).count("memory for 1.5 times the mean expert load") == 1
+
+    found = pl.diagnose(script, cluster=cluster, overrides=unreserved | {"job.expert_load": 2})
+    assert [each.constraint for each in found.corrected.violations] == ["training.expert_load"]
+    assert not found.recommended.result.violations
 
 
 @pytest.mark.exhaustive

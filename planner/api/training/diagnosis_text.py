@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from planner.api.training.summary import words
-from planner.api.training.summary.assumptions import assumptions
+from planner.api.training.summary.assumptions import assumptions, expert_headroom
 from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
 from planner.api.training.summary.text import aligned, metric_rows, wrapped
 from planner.api.training.summary.words import GIB, figure
@@ -360,6 +360,8 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
             own = assumptions(training_instance(diagnosis.current))
             shown_lines = diagnosis.summary.assumptions if diagnosis.recommended else own
             lines += [each if each in own else f"Recommended plan: {each}" for each in shown_lines]
+            searched = expert_headroom(training_instance(diagnosis.summary.result))
+            lines += [each for each in searched if each not in shown_lines]
         yield from under(label, lines)
     result = diagnosis.recommended.result if diagnosis.recommended else diagnosis.corrected
     yield from under("range", filter(None, [range_remark(result).strip()]))

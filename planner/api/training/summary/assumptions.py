@@ -46,6 +46,16 @@ def without_published_runs(instance: HeterogeneousTraining) -> Iterator[str]:
         yield f"No run behind the likely range has {' or '.join(layers)}."
 
 
+def expert_headroom(instance: HeterogeneousTraining) -> Iterator[str]:
+    """Yield the expert load to which a search is restricted; at 1 it excludes no plan."""
+    load = instance.view.training.effective_expert_load
+    if load > 1 and instance._has_expert_parallelism:
+        yield (
+            f"The search and its bound cover plans with memory for {load:g} times the mean expert "
+            "load (job.expert_load)."
+        )
+
+
 def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
     known = instance.view.corrections
     if known.speeds:
@@ -201,11 +211,7 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
             yield f"A frozen encoder adds {size / 1e6:,.0f}M weights, but no time or activations."
     else:
         yield from map(Aside, _switches(instance))
-    if training.chosen_expert_load is not None:
-        yield (
-            f"Plans and bounds are for up to {training.effective_expert_load:g} times the mean "
-            "expert load on a GPU (job.expert_load)."
-        )
+    yield from expert_headroom(instance)
     if training.effective_framework == "megatron" and (margin := training.megatron_fsdp_margin):
         yield Aside(
             f"ZeRO-2 and ZeRO-3 are charged {100 * margin:g} % more time (megatron_fsdp_margin)."
