@@ -58,12 +58,13 @@ def _state_seconds(ideal: Iteration, index: int, groups: dict[str, Sent]) -> flo
 def _token_seconds(ideal: Iteration, index: int, groups: dict[str, Sent]) -> float:
     """Return the time of the context rings and of the all-to-all on the NICs of a domain."""
     first = ideal.places[index].parts[0].cluster
-    cluster, hop = ideal.view.clusters[first], ideal.view.network.hop((first,))
-    if hop is None:
+    if (hop := ideal.view.network.hop((first,))) is None:
         return 0.0
 
-    domain, context = cluster.gpus_per_domain, groups["context"]
+    cluster = ideal.view.clusters[first]
+    domain = cluster.gpus_per_domain
     leaving = domain * groups["experts"].size
+    context = groups["context"]
     if context.members * context.stride > domain:
         # A ring leaves a domain once, however many of its members are there.
         leaving += min(context.stride, domain) * context.size

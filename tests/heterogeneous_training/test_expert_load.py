@@ -118,8 +118,10 @@ def test_a_plan_that_ran_is_kept_unless_a_load_is_stated():
 
 @pytest.mark.exhaustive
 def test_a_script_is_refused_only_by_a_stated_load(tmp_path):
+    [flags] = pl.export(pl.evaluate(question(1e12), PLAN), "megatron", tmp_path / "flags.txt")
+    settings = " ".join(x for x in flags.read_text().splitlines() if x.startswith("--"))
     script = tmp_path / "launch.sh"
-    pl.export(pl.evaluate(question(1e12), PLAN), "megatron", script)
+    script.write_text(f"torchrun --nproc-per-node 8 pretrain_gpt.py {settings}")
     cluster = tolerating(1.105)["cluster"]
     unreserved = {"limits.reserved": False}
 

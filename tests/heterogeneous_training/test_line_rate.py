@@ -73,6 +73,13 @@ def tokens_on_a_nic(rate):
     return result, tokens + ring_bytes(result, routed=LAYERS * 16 * 2 * HIDDEN * 512)
 
 
+def keys_on_a_nic(rate):
+    cluster = {"pools": [pool("a", 2, rate)]}
+    result = evaluated(cluster, [[{"cluster": "a"}]], context=16)
+    # Keys and values go round the ring in both passes, and their gradients in the second.
+    return result, LAYERS * 3 * 2 * BOUNDARY_BYTES * 15 / 16 + ring_bytes(result)
+
+
 CASES = (
     sends_on_a_trunk,
     interleaved_sends_on_a_trunk,
@@ -80,6 +87,7 @@ CASES = (
     gradients_on_a_nic,
     gradients_on_a_trunk,
     tokens_on_a_nic,
+    keys_on_a_nic,
 )
 
 

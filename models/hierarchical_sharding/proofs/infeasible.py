@@ -197,9 +197,14 @@ def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
     return (_reason(" and ".join(restrictions), first, view, smallest, None),)
 
 
+def _quantised(view: View) -> list[str]:
+    """Return the collectives that may not send 16 bits."""
+    return [name for name in COLLECTIVES if 16 not in view.bits(name)]
+
+
 def precision_changes(view: View) -> Iterator[dict[str, int]]:
     """Yield the new values by path that may let a framework run the plans: widths, then bits."""
-    quantised = [name for name in COLLECTIVES if 16 not in view.bits(name)]
+    quantised = _quantised(view)
     if not quantised:
         return
 
@@ -218,13 +223,10 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
     """Yield each of the `precision_changes` with which a plan fits."""
     if not view.blames_precision:
         return
-    asked = " and ".join(
-        f"`precision.{name}: {view.bits(name)[0]}`"
-        for name in COLLECTIVES
-        if 16 not in view.bits(name)
-    )
+
+    asked = " and ".join(f"`precision.{name}: {view.bits(name)[0]}`" for name in _quantised(view))
     for change in precision_changes(view):
-        values = {path.partition(".")[2]: value for path, value in change.items()}
+        values: dict[str, Any] = {path.partition(".")[2]: value for path, value in change.items()}
         if values.keys() <= set(COLLECTIVES):
             wider = dataclasses.replace(view, precision=view.precision.model_copy(update=values))
             message = f"no plan that fits can be run with {asked}. Allow 16 bits there"
@@ -238,8 +240,12 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
         if why_not_verifiable(wider) is not None or excludes_all(wider, min_allowed_memory(wider)):
             continue
 
-        field, where = next(iter(change)), ", ".join(view.frameworks)
-        yield Reason(code="precision-excludes", constraint=field, where=where, message=message)
+        yield Reason(
+            code="precision-excludes",
+            constraint=next(iter(change)),
+            where=", ".join(view.frameworks),
+            message=message,
+        )
 
 
 def _single_relaxations(view: View, smallest: float | None) -> Iterator[Reason]:
