@@ -122,7 +122,7 @@ def test_a_script_is_refused_only_by_a_stated_load(tmp_path):
     settings = " ".join(x for x in flags.read_text().splitlines() if x.startswith("--"))
     script = tmp_path / "launch.sh"
     script.write_text(f"torchrun --nproc-per-node 8 pretrain_gpt.py {settings}")
-    cluster = tolerating(1.105)["cluster"]
+    cluster = pl.Cluster(**tolerating(1.105)["cluster"])
     unreserved = {"limits.reserved": False}
 
     found = pl.diagnose(script, cluster=cluster, overrides=unreserved)
@@ -154,12 +154,11 @@ def test_all_methods_are_compared_at_one_load():
 
 @pytest.mark.exhaustive
 def test_a_study_chooses_the_load_of_each_case():
-    loads = (0.9, 1.1, 1.3, 1.6)
-    sizes = [tolerating(x)["cluster"]["pools"][0]["gpu"]["memory"] for x in loads]
-    data = tolerating(1, {"recompute": ["none", "full"]})
+    """With so large a batch, a study would otherwise take over the proof of a neighbouring case."""
+    sizes = [tolerating(x)["cluster"]["pools"][0]["gpu"]["memory"] for x in (1.1, 1.3, 1.6)]
+    data = tolerating(1, global_batch=16_384)
     run = pl.study(data, axes={"cluster.pools[0].gpu.memory": sizes}).run(1)
-    expected = [pl.solve(tolerating(x, {"recompute": ["none", "full"]})).value for x in loads]
-    assert [case.row.objective for case in run] == pytest.approx(expected)
+    assert [chosen_load(case.result()) for case in run] == [1, 1.2, 1.5]
 
 
 def test_a_result_still_belongs_to_its_question_and_its_trials():

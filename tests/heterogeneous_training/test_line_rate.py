@@ -19,10 +19,12 @@ def pool(name, nodes, rate):
     return {"name": name, "nodes": nodes, "gpu": "H100", "nics": [nic]}
 
 
-def evaluated(cluster, stages, model=MODEL, **degrees):
+def evaluated(cluster, stages, model=MODEL, tensor=1, **degrees):
     data = {"problem": "heterogeneous_training", "name": "slow", "cluster": cluster, "model": model}
     data["job"] = {"sequence": SEQUENCE, "global_batch": BATCH}
-    stages = [{"hosts": hosts, "layers": LAYERS // len(stages)} for hosts in stages]
+    stages = [
+        {"hosts": hosts, "layers": LAYERS // len(stages), "tensor": tensor} for hosts in stages
+    ]
     plan = {"kind": "pipeline", "stages": stages, "sharding": "optimizer", **degrees}
     return pl.evaluate(data, plan)
 
@@ -75,9 +77,9 @@ def tokens_on_a_nic(rate):
 
 def keys_on_a_nic(rate):
     cluster = {"pools": [pool("a", 2, rate)]}
-    result = evaluated(cluster, [[{"cluster": "a"}]], context=16)
+    result = evaluated(cluster, [[{"cluster": "a"}]], tensor=8, context=2)
     # Keys and values go round the ring in both passes, and their gradients in the second.
-    return result, LAYERS * 3 * 2 * BOUNDARY_BYTES * 15 / 16 + ring_bytes(result)
+    return result, LAYERS * 3 * BOUNDARY_BYTES + (4 + 2) * result.metrics["parameters"] / 2
 
 
 CASES = (
