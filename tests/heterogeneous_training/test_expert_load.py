@@ -154,11 +154,11 @@ def test_all_methods_are_compared_at_one_load():
 
 @pytest.mark.exhaustive
 def test_a_study_chooses_the_load_of_each_case():
-    """With so large a batch, a study would otherwise take over the proof of a neighbouring case."""
+    """That includes a case that differs only in its name, and could take over another's proof."""
     sizes = [tolerating(x)["cluster"]["pools"][0]["gpu"]["memory"] for x in (1.1, 1.3, 1.6)]
-    data = tolerating(1, global_batch=16_384)
-    run = pl.study(data, axes={"cluster.pools[0].gpu.memory": sizes}).run(1)
-    assert [chosen_load(case.result()) for case in run] == [1, 1.2, 1.5]
+    axes = {"cluster.pools[0].gpu.memory": sizes, "name": ["one", "other"]}
+    run = pl.study(tolerating(1), axes=axes).run(1)
+    assert [chosen_load(case.result()) for case in run] == [1, 1, 1.2, 1.2, 1.5, 1.5]
 
 
 def test_a_result_still_belongs_to_its_question_and_its_trials():
