@@ -1,0 +1,80 @@
+"""One rank that torchrun has started, in place of Megatron-LM's `pretrain_gpt.py`.
+
+It trains with Megatron's own groups and schedule over gloo, and writes its losses and the node and
+GPU of each member of its groups to the current folder.
+"""
+
+import os
+import sys
+
+import compatibility  # noqa: F401 - before Megatron
+import torch
+from megatron.core import parallel_state
+from megatron.core.pipeline_parallel import get_forward_backward_func
+from megatron.core.transformer.module import Float16Module
+from megatron_cpu import OnCpu
+from megatron_setup import validated, with_plain_layers
+from places import members, write_report
+from torch import distributed
+
+STEPS = 3
+LEARNING_RATE = 0.5
+
+
+def train(args, model, groups):
+    """Return the mean loss of this replica in each SGD step; only the last stage has any."""
+    # Weights depend on the stage and tokens on the replica, as Megatron's groups give them.
+    torch.manual_seed(groups.pp.rank())
+    chunk = Float16Module(model.transformer, model.get_builder_cls()(model).build_model(groups))
+    optimizer = torch.optim.SGD(chunk.parameters(), LEARNING_RATE)
+    shape = args.micro_batch_size, args.seq_length
+    torch.manual_seed(groups.dp.rank())
+    tokens = torch.randint(args.vocab_size, shape)
+    positions = torch.arange(args.seq_length).expand(shape)
+
+    def forward(batches, chunk):
+        losses = chunk(tokens, positions, None, labels=tokens.roll(-1, 1))
+        return losses, lambda losses: (losses.mean(), {"loss": losses.mean().item()})
+
+    losses = []
+    for _ in range(STEPS):
+        micro_batches = get_forward_backward_func()(
+            forward_step_func=forward,
+            data_iterator=[None],
+            model=[chunk],
+            num_microbatches=args.global_batch_size // shape[0] // args.data_parallel_size,
+            seq_length=args.seq_length,
+            micro_batch_size=args.micro_batch_size,
+            forward_only=False,
+        )
+        if micro_batches:
+            losses.append(sum(each["loss"] for each in micro_batches) / len(micro_batches))
+
+        for weight in chunk.parameters():
+            distributed.all_reduce(weight.grad, group=groups.dp)
+        optimizer.step()
+        optimizer.zero_grad()
+    return losses
+
+
+def main():
+    args, _ = validated({"words": sys.argv, "environment": {}, "gpus": os.environ["WORLD_SIZE"]})
+    distributed.init_process_group("gloo", rank=args.rank, world_size=args.world_size)
+    model = with_plain_layers(args)
+    groups = parallel_state.initialize_model_parallel(
+        args.tensor_model_parallel_size, args.pipeline_model_parallel_size
+    )
+
+    report = {
+        "tensor": members(groups.tp),
+        "data": members(groups.dp),
+        "pipeline": members(groups.pp),
+    }
+    with OnCpu():
+        report["losses"] = train(args, model, groups)
+    write_report(report)
+    distributed.destroy_process_group()
+
+
+if __name__ == "__main__":
+    main()
