@@ -12,12 +12,15 @@ from planner.models.costs.kernels import (
     layer_kernels,
     product_seconds,
 )
-from planner.models.costs.layout import Values
+from planner.models.costs.layout import Layout, Values
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Widths
 
 SELECTIVE_OPERATIONS_REDONE = 0.3
 """Share of TorchTitan's forward pass, without the core, that `selective` repeated before 0.4."""
+
+FITTED_PAIRED_SHARE = 0.8
+"""The least share of passes with a partner in the runs to which `experts_exposed` is fitted."""
 
 
 class Passes(NamedTuple):
@@ -69,7 +72,7 @@ def layer_passes(setting: Setting, widths: Widths) -> Passes:
         return _Waits(
             tensor=groups.exposed(tensor, products, tensor_share),
             context=context_wait,
-            experts=exchange - layout.overlaps_experts * hidden,
+            experts=exchange - _overlapped_share(layout) * hidden,
         )
 
     forward_waits = waits(1)
@@ -134,3 +137,14 @@ def _selective(
     elif "moe_act" in modules:
         compute = compute + kernels.expert_inner
     return compute, wait
+
+
+def _overlapped_share(layout: Layout) -> Values:
+    """Return how much of the fitted overlap of expert exchanges a layout reaches, from 0 to 1."""
+    if not layout.recipe.paired_passes:
+        return layout.overlaps_experts
+
+    # One stage pairs each backward pass but the last with the next forward pass.
+    paired = 1 - 1 / layout.micro_batches
+    share = np.where(layout.pipeline == 1, np.minimum(paired / FITTED_PAIRED_SHARE, 1), 1)
+    return layout.overlaps_experts * share

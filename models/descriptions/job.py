@@ -177,6 +177,9 @@ class Recipe(Record):
     reduction_queue: bool | None = None
     """Megatron-FSDP: whether memory includes all gradient buckets that wait for their reduction,
     instead of one layer's. True for files; unset in older results."""
+    paired_passes: bool | None = None
+    """With `overlap_experts` and one stage, whether the first and the last pass, which have no
+    partner, hide no exchange. True for files; unset in older results."""
     adapter: Adapter | None = None
     """LoRA; without it, all parameters are trained."""
     frozen_precision: Literal["bf16", "nf4", "int8"] = "bf16"

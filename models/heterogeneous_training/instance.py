@@ -111,6 +111,8 @@ class HeterogeneousTraining(Fields):
             yield "shared_nics"
         if training.effective_framework == "megatron":
             yield "reduction_queue"
+        if training.overlap_experts and self.model.experts:
+            yield "paired_passes"
         if training.framework == "torchtitan" and training.as_exported is not False:
             yield "even_shards"
 

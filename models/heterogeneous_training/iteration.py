@@ -109,7 +109,8 @@ class Iteration:
                 limit = max(limit, view.corrections.known_fit(trials, place))
             stage.whole_limit, stage.memory_limit = limit, limit - stage.headroom
         self.exchange = view.costs.embedding_exchange(self.places)
-        self.stages[0].sync += self.exchange  # The first stage is the last to have its gradient.
+        for index in view.network.waiting_for_exchange(self.places):
+            self.stages[index].sync += self.exchange
         self.boundaries = [] if view.sailor_fits else self._boundaries()
         self.ratio, measured = self.scaling.factor(degrees), []
         """The factor that the measurements put on all predicted times."""

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import DURATION, RATE
 from planner.models.base.readable import readable
+from planner.models.costs.passes import FITTED_PAIRED_SHARE
 from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.descriptions.hf_modules import family_of
 from planner.models.descriptions.shipped import FITTED, SHIPPED
@@ -63,9 +64,9 @@ WARNINGS = {
         "Set `training.framework: megatron` to plan for blocking sends.",
     ),
     "expert-overlap-overstated": (
-        "Expert exchanges are priced as overlapped in all passes, but over a quarter of the passes "
-        "run alone, which adds over 2 %.",
-        "`overlap_experts` with one or two micro-batches",
+        "The expert exchanges of a pipeline are priced as overlapped in all passes, but over a "
+        "fifth of the passes run alone, which adds over 2 %.",
+        "`overlap_experts` with two stages and four micro-batches",
         "Use more micro-batches, or measure the plan.",
     ),
     "profile-size-missing": (
@@ -79,8 +80,6 @@ PLAUSIBLE_MFU = 0.6
 LOWEST_USUAL_RATIO, HIGHEST_USUAL_RATIO = 2 / 3, 3
 NOTICEABLE_SHARE = 0.01
 BLOCKING_SHARE = 0.02
-USUAL_UNPAIRED_SHARE = 0.25
-"""Share of passes without a partner that `experts_exposed` covers; its runs have at most 0.2."""
 
 
 def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
@@ -153,8 +152,10 @@ def _unpaired_passes(iteration: Iteration) -> Iterator[PlanWarning]:
     view, plan = iteration.view, iteration.plan
     if not view.costs.prices_layouts or not iteration.layouts[0].overlaps_experts:
         return
+    if len(plan.stages) == 1 and view.training.paired_passes:
+        return  # They are priced.
     unpaired = iteration.depth(0) / (iteration.batches * plan.interleave)
-    if unpaired <= USUAL_UNPAIRED_SHARE or iteration.is_measured:
+    if 1 - unpaired >= FITTED_PAIRED_SHARE or iteration.is_measured:
         return
 
     job = view.uncorrected.training.model_copy(update={"overlap_experts": False})

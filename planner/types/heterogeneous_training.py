@@ -454,6 +454,7 @@ else:
             even_shards: bool | None = ...,
             native_loss: bool | None = ...,
             reduction_queue: bool | None = ...,
+            paired_passes: bool | None = ...,
             adapter: _Adapter | _input.Fields | None = ...,
             frozen_precision: _typing.Literal["bf16", "nf4", "int8"] = ...,
             optimizer: _typing.Literal["adamw", "adamw_8bit", "muon"] = ...,

@@ -53,6 +53,7 @@ OTHER_VALUES = {
     "family_activations": False,
     "even_shards": False,
     "reduction_queue": False,
+    "paired_passes": False,
     "wide_adapters": True,
     "fused_deltanet": False,
 }
@@ -64,6 +65,7 @@ EVERYWHERE = {
     "even_shards": "restricts the search alone",
     "expert_load": "limits the memory; only Megatron-LM's full CUDA graphs have buffers for it",
     "reduction_queue": "changes the prices alone",
+    "paired_passes": "changes the prices alone",
     "sequence_variation": "describes the data",
     "packing": "without `mean_sequence`, sequences are full anyway",
     "megatron_fsdp_margin": "changes the prices alone",

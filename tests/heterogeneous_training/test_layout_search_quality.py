@@ -16,7 +16,7 @@ from planner.models.heterogeneous_training.layouts.bounds import table
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.solvers.contract import Budget, Run
-from planner.solvers.heterogeneous_training.layouts import alternatives, hill_climbing, parameters
+from planner.solvers.heterogeneous_training.layouts import hill_climbing, parameters
 from planner.solvers.heterogeneous_training.layouts.method import quick_search, run_phases
 from planner.solvers.heterogeneous_training.layouts.narrowing import on_clusters
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
@@ -163,13 +163,6 @@ def test_kept_partitions_change_neither_the_plans_nor_the_effort(monkeypatch):
     assert outcome(instance) == expected
     assert instance.view.table.partitions
     assert outcome(instance) == expected
-
-
-@pytest.mark.exhaustive
-def test_solving_searches_for_no_runners_up(monkeypatch):
-    monkeypatch.delattr(alternatives, "Alternatives")
-    result = pl.solve(RECORDED["layer_moves"][0].instance())
-    assert result.gap > 0.02
 
 
 @pytest.mark.exhaustive

@@ -67,11 +67,9 @@ def overlap_warnings(result):
 
 
 # With two stages of two chunks, the first stage makes five forward passes before a backward pass.
-@pytest.mark.parametrize(
-    ("micro_batches", "stages", "unpaired"), [(1, 1, 1), (2, 1, 1 / 2), (4, 2, 5 / 8)]
-)
-def test_passes_without_a_partner_hide_no_exchange(micro_batches, stages, unpaired):
-    plain, overlapped = (with_experts(micro_batches, is_on, stages) for is_on in (False, True))
+def test_a_pipeline_with_many_passes_without_a_partner_gets_a_warning():
+    unpaired = 5 / 8
+    plain, overlapped = (with_experts(4, is_on, 2) for is_on in (False, True))
     (message,) = overlap_warnings(overlapped)
     slowdown = unpaired * (plain.value / overlapped.value - 1)
     assert re.findall(r"(\d+) %", message) == [f"{100 * x:.0f}" for x in (unpaired, slowdown)]
@@ -85,3 +83,19 @@ def test_short_exchanges_need_no_warning():
 
 def test_few_passes_without_a_partner_need_no_warning():
     assert not overlap_warnings(with_experts(4, True, 1))
+
+
+@pytest.mark.parametrize(("micro_batches", "share"), [(1, 0), (2, 5 / 8), (5, 1), (8, 1)])
+def test_one_stage_hides_exchanges_only_in_passes_with_a_partner(micro_batches, share):
+    """Two micro-batches pair half of their passes, and the fitted runs four fifths."""
+    plain, overlapped = (with_experts(micro_batches, is_on, 1) for is_on in (False, True))
+    former = job("olmoe-1b-7b", global_batch=16 * micro_batches, overlap_experts=True)
+    in_all_passes = pl.evaluate(former, plain.plan, overrides={"training.paired_passes": False})
+
+    def waits(result):
+        return result.metrics["tensor_time"]
+
+    assert waits(in_all_passes) < waits(plain)
+    hidden = share * (waits(plain) - waits(in_all_passes))
+    assert waits(plain) - waits(overlapped) == pytest.approx(hidden, abs=1e-12)
+    assert not overlap_warnings(overlapped)

@@ -237,6 +237,25 @@ def test_no_spread_plan_beats_its_nics(seed, tmp_path):
     assert result.value >= max(x for (host, _, _), x in seconds.items() if host in spread_hosts)
 
 
+# In these seeds, rings and the exchange of a tied embedding compete for the same NICs.
+@repeated("seed", [1123, 2344, 1362, 1456, 2341, 2511, 2547, 2630, 2661], quick=2, in_ci=9)
+def test_a_tied_embedding_shares_the_only_nic_of_a_node(seed, tmp_path):
+    draw = Random(seed)
+    instance, plan = random_question(draw)
+    plan["spread"] = [pool["name"] for pool in instance["clusters"]]
+    for pool in instance["clusters"]:
+        pool["nics"] = [pool["nics"][0] | {"count": 1, "bandwidth": "1 MB/s"}]
+    batches = len(plan["stages"]) * draw.choice([1, 2, 4])
+    instance["training"]["global_batch"] = plan["data"] * batches
+    assert instance["model"]["tied"]
+
+    result = pl.evaluate(instance, plan)
+    ranks = exported_ranks(result, tmp_path)
+    sends = pipeline_transfers(instance, plan, ranks)
+    seconds = nic_seconds(instance, [*sends, *gradient_transfers(instance, plan, ranks)])
+    assert result.value >= max(seconds.values())
+
+
 def local_group_sizes(plan):
     """Return how many consecutive ranks a TP group, its CP peers, EP and HSDP each span."""
     tensor = plan["stages"][0]["tensor"]
@@ -295,3 +314,4 @@ def test_the_launch_file_gives_each_gpu_its_rank_of_the_table(seed, tmp_path):
         numbers = [number for row in rows for number in row]
     planned = {(rank["host"], rank["gpu"]): rank["rank"] for rank in ranks}
     assert dict(zip(gpus, numbers, strict=True)) == planned
+    assert all(lines[rank["node_rank"]][0] == rank["host"] for rank in ranks)

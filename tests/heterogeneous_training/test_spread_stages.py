@@ -268,7 +268,7 @@ def test_a_gain_within_the_margin_keeps_consecutive_stages(monkeypatch):
 
 def test_spreading_is_not_tried_if_every_node_sends_and_keeps_up(monkeypatch):
     monkeypatch.delattr(spreading, "LayoutSearch")
-    result = pl.solve(rooms(2, 2, ethernet=12.5e9, search=SLOW["search"] | {"data": 16}))
+    result = pl.solve(rooms(2, 2, ethernet=50e9, search=SLOW["search"] | {"data": 16}))
     assert (result.status, result.plan.gpus) == ("optimal", 32)
 
 

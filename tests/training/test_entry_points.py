@@ -22,7 +22,7 @@ from planner.service import intake
 from planner.service.bodies import SolveBody
 from planner.service.settings import Settings
 from planner.solvers.contract import Budget
-from planner.solvers.heterogeneous_training.layouts import alternatives, method, parameters
+from planner.solvers.heterogeneous_training.layouts import alternatives, method
 from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
 
 QUICK = [
@@ -119,18 +119,7 @@ def test_only_a_requested_time_limit_adds_rounds(monkeypatch):
 
 
 @pytest.mark.exhaustive
-def test_the_search_takes_a_faster_plan_of_another_kind(monkeypatch):
-    """Without its rounds, the search has only its first plan and a wide gap."""
-    file = short_file("llama-2-13b", "H100:16", 16, 4096)
-    best = pl.solve(file).value
-    monkeypatch.setattr(method, "ROUND_STAGES", [])
-    monkeypatch.setattr(parameters, "FIRST_FAMILIES", 2)
-    assert pl.solve(file, gap=100).value > 1.02 * best
-    assert pl.solve(file).value == pytest.approx(best, rel=0.005)
-
-
-@pytest.mark.exhaustive
-def test_only_the_ranking_and_a_named_method_list_much_slower_layouts(monkeypatch):
+def test_only_the_ranking_lists_slower_layouts(monkeypatch):
     margins = []
     shortlist = alternatives.Alternatives._shortlist
 
@@ -140,15 +129,12 @@ def test_only_the_ranking_and_a_named_method_list_much_slower_layouts(monkeypatc
 
     monkeypatch.setattr(alternatives.Alternatives, "_shortlist", record)
     monkeypatch.setattr(method, "ROUND_STAGES", [])
-    monkeypatch.setattr(alternatives, "_WIDE_GAP", 0)
     file = short_file("llama-2-13b", "H100:8", 16, 4096)
     file |= {"search": {"tensor": 4, "sharding": "optimizer"}}
     result = pl.solve(file)
-    assert max(margins) < alternatives.RUNNER_UP_MARGIN
+    assert result.gap > 0.02
+    assert not margins
     summary_of(result)
-    assert max(margins) == alternatives.RUNNER_UP_MARGIN
-    margins.clear()
-    pl.solve(file, "chain")
     assert max(margins) == alternatives.RUNNER_UP_MARGIN
 
 

@@ -466,6 +466,22 @@ class Network:
         outside = self._sharing_gpus(senders, a.cluster, hop.fabric) / (tensor * hop.cards[0])
         return Send(max(inside, outside), hop.latency, handling, hop.fabric)
 
+    def waiting_for_exchange(self, places: Sequence[Place]) -> list[int]:
+        """Return the stages whose gradient reduction precedes the exchange of a tied embedding.
+
+        The first stage is the last to have its gradient. The ring of a spread stage delays the
+        exchange too if it uses the same fabric, since it passes through the same nodes.
+        """
+        ends = places[0].parts[0].cluster, places[-1].parts[0].cluster
+        waiting = [0]
+        for index, place in enumerate(places[1:], start=1):
+            if not place.spread:
+                continue
+            own, exchange = self.hop((place.parts[0].cluster,)), self.hop(ends)
+            if own and exchange and own.fabric == exchange.fabric:
+                waiting.append(index)
+        return waiting
+
     def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
         """Return the boundary after each stage; with interleaving the last leads to the first."""
         pairs = list(pairwise([*places, places[0]] if chunks > 1 else places))

@@ -151,6 +151,9 @@ class PartCostModel:
         # Every replica exchanges its whole gradient, half in each of two steps, without overlap.
         send = view.network.send(*ends, sum(part.replicas for part in places[0].parts))
         [send] = view.network.with_uplinks([send], [ends])
+        if ends[0].spread:
+            # Both ends may share nodes, whose NICs then carry both directions.
+            [send] = view.sends(ends, 1)
         return self.exchanged_bytes * send.busy + 2 * send.latency if send else 0.0
 
     def _slowest_group(self, layout: Layout, part: Part) -> Part:

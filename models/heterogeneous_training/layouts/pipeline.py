@@ -202,7 +202,9 @@ class PlacedPipeline:
             ]
         self.part_costs = np.array([stage.parts for stage in coefficients]).transpose(1, 2, 0, 3, 4)
         """`[recomputation, cluster, stage, part, metric]`."""
-        self.part_costs[:, :, 0, OVERHEAD, SYNC] += self.view.prices.embedding_exchange(places)
+        if exchange := self.view.prices.embedding_exchange(places):
+            waiting = self.view.network.waiting_for_exchange(places)
+            self.part_costs[:, :, waiting, OVERHEAD, SYNC] += exchange
         self.handoff = np.array([stage.handoff for stage in coefficients]).transpose(1, 2, 0)
         self.memory_limit = np.array([stage.memory_limit for stage in coefficients])
         # A transfer occupies its boundary for `busy`, and arrives after a further `delay`.

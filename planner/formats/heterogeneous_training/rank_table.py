@@ -31,7 +31,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
     launch = Launch(result, instance, "A rank table", options)
     view, costs, rows = launch.view, launch.costs, []
-    nodes: dict[str, int] = {}
+    nodes = {node[0].host: number for number, node in enumerate(launch.nodes(may_renumber=True))}
     degrees = {
         "context_rank": launch.plan.context,
         "expert_rank": launch.plan.expert,
@@ -47,7 +47,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         rows.append(
             {
                 "rank": number,
-                "node_rank": nodes.setdefault(rank.host, len(nodes)),
+                "node_rank": nodes[rank.host],
                 **{name: x for name, x in rank._asdict().items() if degrees.get(name) != 1},
                 "host": rank.host if launch.pools[rank.cluster].hosts else None,
                 "tensor_fabric": nic.fabric if nic else INSIDE,
