@@ -124,6 +124,8 @@ class Headline:
     """The options that the answer recommends for these exports."""
     needed_exports: Sequence[str] = ()
     """Those of `Problem.main_exports` that the plan needs, whichever other one is loaded."""
+    can_run: bool = True
+    """Whether the system can carry out the plan; otherwise the answer offers no export."""
 
 
 def throughput(

@@ -51,7 +51,7 @@ class Model(NamedRecord):
     """A mixture-of-experts (MoE) model: a name, sizes, or a name with some sizes overridden."""
 
     name: Text | None = None
-    """A known model, such as `deepseek-v3`, `qwen3-235b`, `gpt-oss-120b` or `mixtral-8x7b`."""
+    """A known model, such as `deepseek-v3`, `qwen3-235b`, `kimi-k2` or `mixtral-8x7b`."""
     layers: BoundedCount | None = None
     """MoE layers; by default those of the workload."""
     experts: BoundedCount | None = None
@@ -185,7 +185,7 @@ class Topology(Record):
     gpu_memory_bandwidth: Rate | None = None
     """Sustained rate at which that GPU reads weights; for time estimates."""
     gpu_memory: Size | None = None
-    """Memory of the smallest GPU; a plan whose experts exceed it gets a warning."""
+    """Memory of the smallest GPU; a plan whose experts exceed it says so, and is not exported."""
 
 
 class Synthetic(Record):

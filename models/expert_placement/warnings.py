@@ -7,9 +7,8 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric, PlanWarning
-from planner.models.base.quantities import SIZE
-from planner.models.base.readable import readable
 from planner.models.expert_placement import costs
+from planner.models.expert_placement.memory import memory_excess
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 
@@ -62,7 +61,7 @@ WARNINGS = {
     "experts-exceed-memory": (
         "The experts of a GPU are larger than its memory.",
         "DeepSeek-V3 on eight H100",
-        "Use more GPUs, or state the precision of quantised weights.",
+        "Use more GPUs or fewer slots, or set `model.bytes_per_weight` for quantised weights.",
     ),
 }
 
@@ -95,13 +94,8 @@ def find_warnings(
 
 
 def _exceeded_memory(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
-    needed, memory = metrics.get("memory_per_gpu"), view.fields.topology.gpu_memory
-    if memory and isinstance(needed, float) and needed > memory:
-        message = (
-            f"The experts do not fit: they take {readable(needed, SIZE)} of a GPU with "
-            f"{readable(memory, SIZE)}. Use more GPUs, or lower `job.parameter_bytes` if the "
-            "weights are quantised."
-        )
+    if excess := memory_excess(view, metrics.get("memory_per_gpu")):
+        message = f"The experts alone {excess}; attention and the KV cache need more."
         yield PlanWarning(code="experts-exceed-memory", field="topology.gpus", message=message)
 
 

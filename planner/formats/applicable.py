@@ -66,6 +66,8 @@ def main_export(result: "Result") -> MainExport | None:
     # Without its data files, or a folder for the trial run, nothing is known of an export.
     with suppress(InputError, OSError):
         files, parts = get(result.problem).main_exports, headline_parts(result)
+        if parts and not parts.can_run:
+            return None
         for name in files:
             if parts and parts.exports is not None and name not in parts.exports:
                 continue

@@ -15,6 +15,7 @@ from planner.models.expert_placement.evaluate import constraint_violations, scor
 from planner.models.expert_placement.inputs.routing import pair_counts
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.layer_time import layer_times
+from planner.models.expert_placement.memory import does_not_fit
 from planner.models.expert_placement.metrics import step_balance
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
@@ -52,6 +53,10 @@ _OUTCOMES = {
 def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Headline:
     """Return the placement, with its gain on held-out tokens where there are any."""
     summary = _summary(instance, plan, outcome)
+    if shortfall := does_not_fit(instance.view, outcome.metrics.get("memory_per_gpu")):
+        decision = f"{shortfall}. With enough memory"
+        return replace(summary, decision=decision, remark="", can_run=False)
+
     remarks = [summary.remark]
     if "layer_time" in outcome.metrics and instance.balances and outcome.method != "eplb":
         remarks += _fewer_slots(instance.view, plan)

@@ -21,6 +21,7 @@ from planner.models.expert_placement.costs import total_cost
 from planner.models.expert_placement.evaluate import malformations
 from planner.models.expert_placement.fields import MAX_SIZE, named_sizes
 from planner.models.expert_placement.inputs.arrays import ids_of
+from planner.models.expert_placement.memory import does_not_fit
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings
 
@@ -42,6 +43,8 @@ def placement_of(
         raise CapabilityError(
             f"no engine can run this placement: [{violation.code}] {violation.where}"
         )
+    if shortfall := does_not_fit(view, result.metrics.get("memory_per_gpu")):
+        raise CapabilityError(shortfall)
     placed: IntArray = result.plan.by_gpu(view)
     if filled and (placed < 0).any():
         raise CapabilityError(

@@ -2,6 +2,7 @@
 
 import functools
 import json
+from collections.abc import Sequence
 from typing import Any
 
 from planner.loading.shared.sources import Descriptions
@@ -10,8 +11,11 @@ _PREFIX = "Shared"
 """Keeps the definitions apart from a problem's own `Gpu` or `Link`."""
 
 
-def with_descriptions(schema: dict[str, Any]) -> dict[str, Any]:
-    """Return the schema of a problem's instances with `cluster`, `model` and `job`."""
+def with_descriptions(schema: dict[str, Any], beside_model: Sequence[str]) -> dict[str, Any]:
+    """Return the schema of a problem's instances with `cluster`, `model` and `job`.
+
+    `beside_model` are the fields of the problem's own `model` that the shared one also takes.
+    """
     shared = json.loads(_shared_schema())
     definitions = {_PREFIX + name: each for name, each in shared["$defs"].items()}
     del definitions[f"{_PREFIX}_ListedModel"]
@@ -23,6 +27,9 @@ def with_descriptions(schema: dict[str, Any]) -> dict[str, Any]:
             {"required": each} for each in (source.pop("required"), ["file"], ["base"])
         ]
         shared["properties"][key]["anyOf"].append({"type": "string"})
+    for name in beside_model:
+        own_model = schema["$defs"][properties["model"]["$ref"].rpartition("/")[2]]
+        definitions[f"{_PREFIX}ModelSource"]["properties"][name] = own_model["properties"][name]
     for key in ("cluster", "model", "job"):
         own = properties.get(key)
         described = shared["properties"][key]
