@@ -2,11 +2,15 @@
 
 from collections.abc import Iterator
 
+from planner.formats.expert_placement.engine_support import FAMILIES, SGLANG, VLLM
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.hf_config import model_types
 from planner.models.descriptions.transformer import Transformer
 from planner.reference.entries import Index
 from planner.reference.fields import sections
+
+_IN_SGLANG = {"replicas": "yes", "permutations": "only without replicas", None: "no"}
+_IN_VLLM = {"run": "yes", "read": "yes (only read)", None: "no"}
 
 
 def model_lines(index: Index) -> Iterator[str]:
@@ -21,6 +25,26 @@ def model_lines(index: Index) -> Iterator[str]:
         model = Transformer.named(name)
         active = f", {model.active_parameters / 1e9:,.2f}B active" if model.moe_layers else ""
         yield f"- {names}: {model.parameters / 1e9:,.2f}B{active}"
+    yield from _expert_map_lines()
     yield "\n## Types of config.json\n"
     yield ", ".join(f"`{name}`" for name in model_types()) + "\n"
     yield from sections(Transformer, "reference/models.md", index, "model")
+
+
+def _expert_map_lines() -> Iterator[str]:
+    yield "\n## Expert maps\n"
+    yield (
+        "An [expert placement](../problems/expert_placement.md#serving-engines) is exported for "
+        "SGLang only if its loader follows the map. vLLM loads no map for these models; the "
+        "plug-in balances those whose replicas it loads. Each loader was run on a CPU with marked "
+        "weights, except vLLM's for MiniMax-M3 and where the table says that it was only read.\n"
+    )
+    yield f"| models | experts' weights | {SGLANG} follows a map | {VLLM} loads replicas |"
+    yield "|---|---|---|---|"
+    for family in FAMILIES.values():
+        names = ", ".join(f"`{name}`" for name in family.models)
+        in_sglang = _IN_SGLANG[family.sglang]
+        in_vllm = _IN_VLLM[family.vllm]
+        if family.vllm_flags:
+            in_vllm += f", with `{family.vllm_flags}`"
+        yield f"| {names} | {family.precision} | {in_sglang} | {in_vllm} |"

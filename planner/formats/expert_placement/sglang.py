@@ -12,11 +12,19 @@ import numpy as np
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
+from planner.formats.expert_placement.engine_support import (
+    SGLANG,
+    Family,
+    family_of,
+    plug_in_advice,
+)
+from planner.formats.expert_placement.sglang_launch import Launch, launch_of
 from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.expert_placement.fields import Split
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.replica_rules import Nearest, Replicas, run_totals
@@ -32,38 +40,62 @@ FORMAT = Format(
     options=maps.DENSE,
     target=Target(
         program="SGLang",
-        loaded_in=("SGLang 1.0.1",),
+        loaded_in=(SGLANG,),
         test=(
             "test_expert_engines.py::test_sglang_at_deepseek_size_is_as_planned_and_beats_its_eplb"
         ),
-        note="Its dispatch tables have the predicted balance; no server was started.",
+        note=(
+            "On a CPU, its dispatch tables have the predicted balance, and for each supported "
+            "family it accepts the flags and loads every expert into its planned slot. The "
+            "router's use of the map was only read; no server was started."
+        ),
     ),
 )
 
 WITH_LP = re.compile("deepseek-(v2|v3|r1)|glm-5|kimi-k2$")
 """Known models with an architecture in SGLang's `_LPLB_SUPPORTED_MODEL_ARCHS`."""
-NOT_PLACED = re.compile("mixtral|olmoe|llama")
-"""Known models whose class in SGLang lacks `get_model_config_for_expert_location`."""
+UNKNOWN = Family(models=(), precision="BF16", sglang="replicas", allows_more_gpus_than_experts=True)
+"""What is assumed, with a warning, of a model that is not in the table of engine support."""
+_BACKENDS: dict[str, tuple[str, Split]] = {
+    "deepep": ("In SGLang with an all-to-all backend such as DeepEP", "nearest"),
+    "none": ("With `--moe-a2a-backend none`", "even"),
+}
+"""The start of the sentence on the balance, and how replicas share their tokens."""
 
 log = logging.getLogger(__name__)
 
 
 def check(result: Any, instance: ExpertPlacement) -> None:
-    """Raise what `write` raises, or `CapabilityError` if SGLang would ignore the file."""
-    if NOT_PLACED.match(name := instance.view.model.name or ""):
-        raise CapabilityError(f"SGLang 1.0.1 does not place the experts of {name}")
+    """Raise what `write` raises."""
+    _launch(result, instance.view)
     _decoder_map(result, instance.view, Options(FORMAT))
 
 
-def _decoder_map(result: Any, view: View, options: Options) -> tuple[IntArray, IntArray]:
-    """Return the map [decoder layers, slots] and its MoE layers; raises `CapabilityError`."""
-    placed, name = maps.placement_of(result, view), view.model.name
+def _launch(result: Any, view: View) -> Launch:
+    """Return the server's settings; raises `CapabilityError` if it would not follow the map."""
+    maps.placement_of(result, view)
     maps.need_whole_model(view)
-    if view.has_replicas and result.plan.shares is not None and name and not WITH_LP.match(name):
+    name = view.model.name
+    family = family_of(name) or UNKNOWN
+
+    refusal = f"{SGLANG} cannot place the experts of {name}: {family.sglang_cause}"
+    if family.sglang is None:
+        raise CapabilityError(f"{refusal}. {plug_in_advice(family)}")
+    if family.sglang == "permutations" and view.has_replicas:
+        raise CapabilityError(f"{refusal}. Plan without replicas; {plug_in_advice(family)}")
+
+    uses_lp = view.has_replicas and result.plan.shares is not None
+    if uses_lp and name and not WITH_LP.match(name):
         raise CapabilityError(
             f"uneven shares need `--ep-dispatch-algorithm lp`, which SGLang lacks for {name}; "
             "solve with `--set split=nearest`"
         )
+    return launch_of(view, family, uses_lp=uses_lp)
+
+
+def _decoder_map(result: Any, view: View, options: Options) -> tuple[IntArray, IntArray]:
+    """Return the map [decoder layers, slots] and its MoE layers; raises `CapabilityError`."""
+    placed = maps.placement_of(result, view)
     layers, count = maps.decoder_rows(view, options)
     rows = np.tile(np.arange(view.width) % view.experts, (count, 1))
     rows[layers] = placed.reshape(view.layers, -1)
@@ -77,39 +109,41 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
         raise CapabilityError(
             "SGLang detects the format by the file name, which must end in `.json`"
         )
+    launch = _launch(result, view)
     rows, layers = _decoder_map(result, view, options)
-    uses_lp = view.has_replicas and result.plan.shares is not None
     text = json_text({"physical_to_logical_map": rows.tolist()}) + "\n"
     written = maps.save(result, view, path, text, lambda file: maps.from_json(file)[layers])
-    flags = _flags(view, uses_lp=uses_lp)
-    log.warning("SGLang does not check that its flags fit the file. This plan is for %s", flags)
-    if uses_lp and not name:
+
+    if family_of(name) is None:
+        log.warning(
+            "It is unknown whether SGLang loads this model's experts by the map. For some models "
+            "it ignores the map or computes wrong outputs: give a `model.name` of the catalog, or "
+            "compare the outputs with and without the map."
+        )
+    log.warning(
+        "SGLang does not check that its flags fit the file. This plan is for %s", launch.flags
+    )
+    if launch.replicates_shared_expert:
+        log.warning(
+            "Set `SGLANG_SHARED_EXPERT_TP1=1`, as the shared expert does not divide over %d GPUs.",
+            view.gpus,
+        )
+    if view.has_replicas and result.plan.shares is not None and not name:
         log.warning(
             "`lp` exists only for DeepSeek V2 to V3.2, Mistral Large 3 and some GLM models."
         )
-    if NOT_PLACED.match(name or ""):
-        log.warning("SGLang 1.0.1 does not place the experts of %s: it ignores the file.", name)
-    elif np.ptp(np.bincount(view.node)):
+
+    if np.ptp(np.bincount(view.node)):
         log.warning(
             "SGLang assumes equal nodes, so its balance is unknown. In `topology.failed_gpus` "
             "list whole nodes, or as many GPUs of each."
         )
     else:
-        _state_balances(view, result.plan)
+        _state_balances(view, result.plan, launch)
     return written
 
 
-def _flags(view: View, *, uses_lp: bool) -> str:
-    flags = [f"--ep-size {view.gpus}", f"--ep-num-redundant-experts {view.width - view.experts}"]
-    if view.has_replicas:
-        flags.append(f"--ep-dispatch-algorithm {'lp' if uses_lp else 'dynamic'}")
-    if uses_lp or view.fields.split == "nearest":
-        flags.append("--moe-a2a-backend deepep")
-    # An all-to-all backend overwrites the EP size with the TP size; the nodes decide what is near.
-    return " ".join([*flags, f"--tp-size {view.gpus}", f"--nnodes {view.nodes}"])
-
-
-def _state_balances(view: View, plan: Placement) -> None:
+def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
     if not view.has_replicas:
         state_balance(view, plan, "In SGLang", "even")
     elif plan.shares is not None:
@@ -117,8 +151,8 @@ def _state_balances(view: View, plan: Placement) -> None:
         where = "If SGLang's LP finds the plan's shares"
         state_balance(view, plan, where, "nearest", _lp_shares(view, plan))
     else:
-        state_balance(view, plan, "In SGLang with an all-to-all backend such as DeepEP", "nearest")
-        state_balance(view, plan, "With `--moe-a2a-backend none`", "even")
+        for backend in launch.backends:
+            state_balance(view, plan, *_BACKENDS[backend])
 
 
 def _lp_shares(view: View, plan: Placement) -> FloatArray:

@@ -11,14 +11,16 @@ import numpy as np
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
+from planner.formats.expert_placement.engine_support import VLLM, family_of, plug_in_advice
 from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
+from planner.models.base.errors import CapabilityError
 from planner.models.expert_placement.instance import ExpertPlacement
 
 MODELS = (
-    "vLLM 0.36.0 loads a placement only for DeepSeek-V4.1 on AMD gfx950 GPUs, with "
-    "`--moe-backend aiter_mega_moe --all2all-backend mori`. Other models need the plug-in"
+    f"{VLLM} loads a placement only for DeepSeek-V4.1 on AMD gfx950 GPUs, with "
+    "`--moe-backend aiter_mega_moe --all2all-backend mori`"
 )
 FORMAT = Format(
     name="vllm",
@@ -26,16 +28,33 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".json", ".npz"),
     write=f"{__name__}:write",
+    check=f"{__name__}:check",
     options=maps.DENSE,
     target=Target(
         program="vLLM",
-        loaded_in=("vLLM 0.36.0",),
+        loaded_in=(VLLM,),
         test="test_expert_engines.py::test_vllm_loads_the_placement",
-        note=f"Its parser and loader ran, but no model. {MODELS}.",
+        note=(
+            f"{MODELS}. Its parser of the file ran; that model's weight loader was only read. For "
+            "the plug-in, the loaders of other models ran on a CPU, but those of DeepSeek-V3.2 "
+            "and V4, GLM-5 and Kimi K3 were only read."
+        ),
     ),
 )
 
 log = logging.getLogger(__name__)
+
+
+def check(result: Any, instance: ExpertPlacement) -> None:
+    """Raise `CapabilityError` for a plan that vLLM would not load."""
+    view = instance.view
+    maps.placement_of(result, view)
+    maps.need_whole_model(view)
+    if family := family_of(view.model.name):
+        raise CapabilityError(
+            f"{VLLM} does not load {view.model.name} in a given placement, and would stop at "
+            f"start-up. {plug_in_advice(family)}"
+        )
 
 
 def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) -> list[Path]:
@@ -43,8 +62,16 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     view = instance.view
     rows = maps.placement_of(result, view).reshape(view.layers, -1)
     maps.need_whole_model(view)
-    log.warning("%s: install this package next to vLLM and set `PLANNER_REBALANCE=1`.", MODELS)
-    if path.suffix.lower() == ".npz":
+    is_archive = path.suffix.lower() == ".npz"
+    if is_archive:
+        check(result, instance)
+
+    if family := family_of(view.model.name):
+        log.warning("%s. %s.", MODELS, plug_in_advice(family))
+    else:
+        log.warning("%s. Other models need the plug-in (`PLANNER_REBALANCE=1`).", MODELS)
+
+    if is_archive:
         archive, (layers, _) = io.BytesIO(), maps.decoder_rows(view, options)
         np.savez_compressed(archive, phys2log=rows, layer_ids=layers, world_size=view.gpus)
         written = maps.save(result, view, path, archive.getvalue(), maps.from_npz)
@@ -53,6 +80,6 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
         log.warning("This plan is for %s --eplb-config %s", flags, config)
     else:
         written = maps.save(result, view, path, json_text(rows.tolist()) + "\n", maps.from_json)
-        log.warning("vLLM does not read this JSON list. Export to a file that ends in `.npz`.")
+        log.warning("vLLM does not read this JSON list, only an archive that ends in `.npz`.")
     state_balance(view, result.plan, "In vLLM", "even")
     return written

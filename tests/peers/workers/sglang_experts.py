@@ -29,7 +29,7 @@ def parse(flags):
     parser = argparse.ArgumentParser()
     ServerArgs.add_cli_args(parser)
     parsed = vars(parser.parse_args(["--model-path", "dummy", *flags]))
-    names = [flag[2:].replace("-", "_") for flag in flags[::2]]
+    names = [flag[2:].replace("-", "_") for flag in flags if flag.startswith("--")]
     settings = {name: parsed[name] for name in names}
     handle_eplb_and_dispatch(ServerArgs(model_path="dummy", **settings))
     return settings

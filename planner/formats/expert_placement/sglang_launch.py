@@ -1,0 +1,91 @@
+"""The flags with which SGLang builds a model on all GPUs of a placement.
+
+Its expert-parallel group is its tensor-parallel (TP) group, over which it also shards attention,
+dense layers, shared experts and the vocabulary by default.
+"""
+
+import math
+from dataclasses import dataclass
+
+from planner.formats.expert_placement.engine_support import SGLANG, Family
+from planner.models.base.errors import CapabilityError
+from planner.models.expert_placement.view import View
+
+TP_SIZES = (1, 2, 4, 8)
+"""Sizes over which the heads and dense layers of every supported model divide."""
+FP8_BLOCK = 128
+"""Rows that share one scale, and so cannot be split over GPUs."""
+PREFILL_CHUNK = 8192
+"""SGLang's default `--chunked-prefill-size` on an H100."""
+LARGEST_PAGE = 256
+"""Tokens in a page of DeepSeek-V4's KV cache."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Launch:
+    """How to start the server."""
+
+    flags: str
+    backends: tuple[str, ...]
+    """The values of `--moe-a2a-backend` with which the model can be built on these GPUs."""
+    replicates_shared_expert: bool
+    """Whether `SGLANG_SHARED_EXPERT_TP1` must be set."""
+
+
+def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
+    """Return the settings for a plan; raises `CapabilityError` if no server of its size starts."""
+    if view.gpus > view.experts and not family.allows_more_gpus_than_experts:
+        raise CapabilityError(
+            f"{SGLANG} does not start {view.model.name} on more GPUs than its {view.experts} "
+            "experts; plan a smaller group"
+        )
+    plans_deepep = uses_lp or view.fields.split == "nearest"
+    if plans_deepep and not family.has_deepep:
+        raise CapabilityError(
+            f"{SGLANG} has no DeepEP kernel for the {family.precision} weights of "
+            f"{view.model.name}; solve with `--set split=even`"
+        )
+
+    # DeepEP keeps a whole shared expert on each GPU, but changes how replicas are chosen.
+    shards_shared_expert = _shared_expert_divides(view, family)
+    needs_deepep = not shards_shared_expert and not family.can_replicate_shared_expert
+    uses_deepep = plans_deepep or needs_deepep
+
+    flags = [f"--ep-size {view.gpus}", f"--ep-num-redundant-experts {view.width - view.experts}"]
+    if view.has_replicas:
+        flags.append(f"--ep-dispatch-algorithm {'lp' if uses_lp else 'dynamic'}")
+    if uses_deepep:
+        flags.append("--moe-a2a-backend deepep")
+    # An all-to-all backend overwrites the EP size with the TP size; the nodes decide what is near.
+    flags += [f"--tp-size {view.gpus}", f"--nnodes {view.nodes}"]
+    if view.gpus not in TP_SIZES:
+        flags += _data_parallel_flags(view.gpus, family)
+
+    backends = {"deepep": family.has_deepep, "none": not needs_deepep}
+    return Launch(
+        flags=" ".join(flags),
+        backends=tuple(name for name, works in backends.items() if works),
+        replicates_shared_expert=not shards_shared_expert and not uses_deepep,
+    )
+
+
+def _shared_expert_divides(view: View, family: Family) -> bool:
+    model = view.model
+    width = (model.shared_experts or 0) * (model.intermediate or 0)
+    # Beside FP4 experts, the shared one is FP8.
+    is_fp8 = family.precision in ("FP8", "FP4") or model.bytes_per_weight == 1
+    block = FP8_BLOCK if is_fp8 else 1
+    return width % (view.gpus * block) == 0
+
+
+def _data_parallel_flags(gpus: int, family: Family) -> list[str]:
+    """Return the flags that give each GPU whole attention, dense and output layers."""
+    # The ranks share the prefill chunk, and each part must consist of whole pages.
+    step = gpus * LARGEST_PAGE
+    chunk = math.ceil(PREFILL_CHUNK / step) * step
+    return [
+        f"--attn-dp-size {gpus}",
+        family.dense_flags,
+        "--enable-dp-lm-head",
+        f"--chunked-prefill-size {chunk}",
+    ]
