@@ -9,7 +9,7 @@ from planner.models.expert_placement.layer_time import missing_fields
 from planner.models.expert_placement.view import View
 
 _SPLITS = {
-    "even": "share tokens evenly, as in vLLM and in SGLang without DeepEP",
+    "even": "share tokens evenly, as in vLLM, or SGLang without DeepEP",
     "nearest": "serve the nearest ranks, as in SGLang with DeepEP",
     "by_rank": "are selected by rank, as in vLLM-Ascend",
     "uneven": "share tokens as the plan chooses",

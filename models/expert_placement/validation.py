@@ -161,9 +161,8 @@ def find_size_issues(view: View) -> Iterator[Issue]:
     entries = view.layers * view.width * (view.width if has_pairs else max(view.gpus, view.slots))
     if entries > MAX_ENTRIES:
         message = f"{view.layers} layers of {view.width} slots need {entries:,} array entries"
-        yield _size(
-            "workload", message, f"Plan fewer layers at a time: the limit is {MAX_ENTRIES:,}."
-        )
+        fix = f"Plan fewer layers at a time, or use fewer nodes: the limit is {MAX_ENTRIES:,}."
+        yield _size("workload", message, fix)
     if view.profile.trace is None and len(view.profile.records) < 2:
         fix = "Give a trace, or loads [steps, layers, experts]."
         if fields.workload.risk or fields.objective == "activated_experts":

@@ -273,12 +273,13 @@ def test_a_start_is_kept_if_the_solver_returns_a_worse_solution(monkeypatch):
     assert formulation.solve().value == 10
 
 
-def test_the_expert_template_is_counted_by_its_variables():
+def test_an_expert_model_is_counted_by_its_variables():
     from planner.solvers.expert_placement.formulation import LINEAR
 
     template = pl.new("expert_placement")
-    assert LINEAR.refuses(pl.load(template)) is None
-    wide = {"limits.extra_slots": 2, "cluster.nodes": 2, "objective": "load"}
+    small = {"model.base": "gpt-oss-20b"}
+    assert LINEAR.refuses(pl.load(template, overrides=small)) is None
+    wide = small | {"limits.extra_slots": 2, "cluster.nodes": 2, "objective": "load"}
     # 24 layers of 32 experts, each with 16 x 16 shares, 16 counts and 16 choices, and a peak.
     assert f"{24 * (32 * 288 + 1):,} variables" in LINEAR.refuses(pl.load(template, overrides=wide))
 

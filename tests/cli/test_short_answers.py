@@ -42,7 +42,7 @@ def exhaustive(*values: object) -> object:
         ("gossip_rates", "1e-6 MSE after 3.45 s", "uniform rates: 4.10 s"),
         ("hierarchical_sharding", "tokens/s", "bytes per parameter"),
         exhaustive("heterogeneous_training", "tokens/s", "Bytes per parameter"),
-        exhaustive("expert_placement", "ms per MoE layer", "most replicas"),
+        exhaustive("expert_placement", "us per MoE layer", "most replicas"),
         exhaustive("entanglement_scheduling", "33 ebit/s", "smallest in rate"),
     ],
 )

@@ -59,9 +59,9 @@ def test_the_template_scores_its_own_plan():
     instance = pl.load(pl.new("expert_placement"))
     result, evaluator = pl.solve(instance, "contiguous"), pl.evaluator(instance)
     assert evaluator(evaluator.labelled(result)) == (pytest.approx(result.value), True)
-    assert np.isnan(evaluator(np.zeros((24, 40))).value)
-    with pytest.raises(pl.InputError, match="32 is not an integer from -1 to 31"):
-        evaluator(np.full((24, 40), 32))
+    assert np.isnan(evaluator(np.zeros((48, 136))).value)
+    with pytest.raises(pl.InputError, match="128 is not an integer from -1 to 127"):
+        evaluator(np.full((48, 136), 128))
 
 
 def test_maps_are_accepted_as_engines_hold_them(make):

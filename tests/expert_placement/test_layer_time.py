@@ -84,7 +84,7 @@ def test_the_published_decode_kernel():
 def test_flops_are_at_the_weights_precision(cluster, size, peak):
     changes = {"cluster.base": cluster, "model.layers": 1, "model.bytes_per_weight": size}
     view = pl.load(pl.new("expert_placement"), overrides=changes).view
-    expected = 22e-6 + 1000 * 6 * 2880**2 / (0.615e12 * peak)
+    expected = 22e-6 + 1000 * 6 * 2048 * 768 / (0.615e12 * peak)
     assert kernel_time(view, active=0, tokens=1000) == pytest.approx(expected)
 
 

@@ -82,7 +82,7 @@ def test_the_answer_explains_a_worse_balance_with_deepep(split):
     overrides = {"split": split, "cluster.nodes": 2, "objective": "load"}
     answer = pl.solve(pl.new("expert_placement"), "quick", overrides=overrides)._repr_html_()
     assert ("--set split=nearest" in answer) == (split == "even")
-    assert f"{24 * 16} layer-GPU pairs" in answer
+    assert f"{48 * 16} layer-GPU pairs" in answer
 
 
 def test_the_snapshot_of_vllm_ascend(three_replicas, tmp_path, caplog):
@@ -100,9 +100,9 @@ def test_lp_dispatch_and_its_preconditions(three_replicas, make, tmp_path, caplo
     pl.export(pl.evaluate(three_replicas(split="uneven"), plan), "sglang", tmp_path / "a.json")
     assert "--ep-dispatch-algorithm lp --moe-a2a-backend deepep" in caplog.text
     assert "takes 2.2500" in caplog.text  # Rank 1 keeps its quarter of the 90 tokens.
-    fields = {"model": "gpt-oss-20b", "split": "uneven", "limits": {"redundant_experts": 2}}
-    result = pl.solve(make(2, {"loads": [[1] * 32] * 24}, **fields), "quick")
-    with pytest.raises(pl.CapabilityError, match="lacks for gpt-oss-20b"):
+    fields = {"model": "qwen3-30b", "split": "uneven", "limits": {"redundant_experts": 2}}
+    result = pl.solve(make(2, {"loads": [[1] * 128] * 48}, **fields), "quick")
+    with pytest.raises(pl.CapabilityError, match="lacks for qwen3-30b"):
         pl.export(result, "sglang", tmp_path / "b.json")
     assert not (tmp_path / "b.json").exists()
 

@@ -29,6 +29,8 @@ CORE = (
     "entanglement_scheduling",
 )
 DEMANDS = 1000 * [{"from": "a", "to": "b", "min_fidelity": 0.8, "rate": "4 Hz"}]
+SMALLER = {"expert_placement": {"model.base": "gpt-oss-20b"}}
+"""Changes to the templates that exceed the size limit."""
 TOO_LARGE: dict[str, dict[str, Any]] = {
     "flow_splitting": {
         "workload.routes": "per_flow",
@@ -41,7 +43,7 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
         "policy.frameworks": ["any"],
         "policy.mixed": True,
     },
-    "expert_placement": {"cluster.nodes": 2},
+    "expert_placement": {"model.base": "gpt-oss-20b", "cluster.nodes": 2},
     "gossip_rates": {
         "topology": {"kind": "family", "family": "grid", "size": [21, 21], "bandwidth": "10 Gbit/s"}
     },
@@ -114,7 +116,7 @@ def report(*, quick: bool, repeats: int) -> str:
     lines = [
         "| template | changes | `auto` (proof) | wall s | `formulation` (proof) | wall s |",
         "|---|---|---|--:|---|--:|",
-        *(row(name, {}, "auto", "formulation") for name in problems),
+        *(row(name, SMALLER.get(name, {}), "auto", "formulation") for name in problems),
         "",
         "| template | changes | `formulation` | wall s |",
         "|---|---|---|--:|",

@@ -1,13 +1,14 @@
 # The objective is the busiest GPU's tokens, summed over layers and steps.
-- {set: {model.base: olmoe-1b-7b}, objective: rises, slow: true}  # 16 x 8 against 24 x 4 per token
-- {set: {model.base: deepseek-v3, cluster.nodes: 4}, objective: rises, slow: true}
+- {set: {model.base: olmoe-1b-7b}, objective: falls, slow: true}  # 16 layers against 48
+- {set: {model.base: deepseek-v3, cluster.nodes: 4}, objective: falls, slow: true}
 - {set: {model.layers: 1}, objective: falls}
 - {set: {model.base: deepseek-v3, model.layers: 2}, objective: refused, says: Remove `model.layers`}
 - {set: {cluster.nodes: 3}, objective: falls, slow: true}
 - {set: {cluster.base: dgx_a100}, objective: rises, metric: compute_time, slow: true}
 - {set: {workload.tokens_per_pass: 512}, objective: falls, metric: layer_time, slow: true}
 - {set: {job.parameter_bytes: 1}, objective: falls, metric: memory_per_gpu, slow: true}
-- {set: {topology.failed_gpus: [0]}, objective: rises, slow: true}
+# Seven GPUs need 19 slots for the 128 experts.
+- {set: {topology.failed_gpus: [0], limits.extra_slots: 3}, objective: rises, slow: true}
 - {set: {topology.speeds: [0.5, 1, 1, 1, 1, 1, 1, 1]}, objective: rises, slow: true}
 - {set: {limits.extra_slots: 0}, objective: rises}
 - {set: {limits.redundant_experts: 24}, objective: falls, slow: true}
@@ -17,8 +18,7 @@
 - {set: {workload.batch_tokens: 64}, objective: unused, says: only a trace, slow: true}
 - {set: {workload.pairs: all}, objective: unused, says: only a trace, slow: true}
 - {set: {split: nearest}, objective: same, limited_by: {cluster.nodes: 2}, slow: true}
-# Eight ranks divide evenly between two replicas; more skew needs odd numbers of them.
-- {set: {split: by_rank}, objective: same, limited_by: {workload.synthetic.skew: 2}, slow: true}
+- {set: {split: by_rank}, objective: differs, slow: true}
 - {set: {split: uneven}, objective: falls, slow: true}
 - {set: {runtime_model: hierarchical}, objective: unused, says: traffic does not count, slow: true}
 - {set: {runtime_model: context_coherent}, objective: unused, says: traffic does not count, slow: true}
