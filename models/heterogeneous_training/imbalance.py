@@ -57,9 +57,10 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
         "Tokens are assumed to spread evenly over the experts. With real routing Qwen3-235B lost 8 "
         "to 20 % of its throughput (Megatron-MoE-ModelZoo)."
     )
-    if math.isinf(tolerated):
+    fits = all(stage.memory <= stage.memory_limit for stage in iteration.stages)
+    if fits and math.isinf(tolerated):
         message += " The memory suffices for any routing."
-    elif tolerated >= 1 and not is_tight:
+    elif fits and tolerated >= 1 and not is_tight:
         message += (
             f" {_memory_words(tolerated)} Routing is least even in the first few hundred steps; "
             "for more headroom, raise `job.expert_load`."

@@ -122,7 +122,7 @@ class Iteration:
         self.evidence = measured or self.scaling.sample
         """The runs on which the time rests."""
         self._scale_times(self.ratio)
-        self.time = self.simulate() if simulate else math.nan
+        self.time: float = self.simulate() if simulate else math.nan
         if measured:  # The simulation gives the same, up to rounding.
             self.time = median(trial.seconds for trial in measured)
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations, groupby, permutations
 from typing import NamedTuple
 
+from planner.models.descriptions.vendors import mixes_vendors
 from planner.models.heterogeneous_training.costs.network import Network, Part, Place
 from planner.models.heterogeneous_training.fields import Fields
 from planner.models.heterogeneous_training.machines import Calibration
@@ -163,6 +164,8 @@ def has_nic_bound_links(given: Fields) -> bool:
     """
     if given.training is None or given.training.uses_trainer or given.search.consecutive_ranks:
         return False
+    if mixes_vendors([cluster.gpu.name for cluster in given.clusters if cluster.nodes]):
+        return False  # Only FlagScale joins vendors, and its export cannot spread stages.
 
     network = Network(given, [Calibration()] * len(given.clusters))  # They do not affect NICs.
     alive = [index for index, cluster in enumerate(given.clusters) if cluster.nodes]

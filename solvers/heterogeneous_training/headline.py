@@ -11,7 +11,7 @@ from planner.models.heterogeneous_training.fields import Training
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import needs_fp16
-from planner.models.heterogeneous_training.pacing import pacing_link
+from planner.models.heterogeneous_training.pacing import border_nodes, pacing_link
 from planner.models.heterogeneous_training.placements import used_nodes
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
@@ -138,7 +138,8 @@ def _spreading(iteration: Iteration) -> str:
     pools = [f"{len(nodes[view.index[name]])} nodes of `{name}`" for name in iteration.plan.spread]
     if not pools:
         return ""
-    return f"Stages are spread over the {joined(pools)}, to use their NICs to the other pools."
+    senders = len(border_nodes(iteration))
+    return f"Stages are spread over {joined(pools)}, so that {senders} nodes send between pools."
 
 
 def _slow_link(iteration: Iteration, step_time: float) -> str:
@@ -148,7 +149,8 @@ def _slow_link(iteration: Iteration, step_time: float) -> str:
         return ""
     return (
         f"The link between `{link.sender}` and `{link.receiver}` sets the pace: its sends take "
-        f"{100 * link.seconds / step_time:.0f} % of the step."
+        f"{100 * link.seconds / step_time:.0f} % of the step. To see what a faster link gains, "
+        "solve again with it."
     )
 
 

@@ -26,8 +26,8 @@ from planner.solvers.heterogeneous_training.layouts.baselines import (
     ClosedForm,
     Holmes,
     Uniform,
-    in_one_cluster,
 )
+from planner.solvers.heterogeneous_training.layouts.one_cluster import in_one_cluster
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 from planner.solvers.heterogeneous_training.layouts.shrinking import prefer_fewer_gpus
 from planner.solvers.heterogeneous_training.profiles import baselines as profile_baselines

@@ -133,6 +133,8 @@ def test_a_script_is_refused_only_by_a_stated_load(tmp_path):
     found = pl.diagnose(script, cluster=cluster, overrides=unreserved | {"job.expert_load": 2})
     assert [each.constraint for each in found.corrected.violations] == ["training.expert_load"]
     assert not found.recommended.result.violations
+    assert "at an expert load of 2: it needs" in " ".join(str(found).split())
+    assert not any("memory suffices" in each.message for each in found.corrected.warnings)
 
 
 @pytest.mark.exhaustive

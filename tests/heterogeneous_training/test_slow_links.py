@@ -12,8 +12,9 @@ from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.pacing import pacing_link
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts import best_first, shrinking
+from planner.solvers.heterogeneous_training.layouts import best_first, method, shrinking
 from planner.solvers.heterogeneous_training.layouts.arrangement import Allocation
+from planner.solvers.heterogeneous_training.layouts.one_cluster import try_single_clusters
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 
 
@@ -102,3 +103,15 @@ def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
 def test_the_answer_names_a_link_only_if_it_sets_the_pace(trunk, is_named):
     answer = str(pl.evaluate(sites(4, trunk), chain([8, 8, 8, 8])))
     assert ("The link between `s0` and `s1` sets the pace" in answer) == is_named
+
+
+def test_the_search_is_no_worse_than_one_pool_if_its_shortlist_misses_that():
+    instance = pl.load(sites(2, "100 Mbit/s"), overrides={"cluster.pools[*].gpus_per_node": 4})
+    alone = pl.solve(instance, "single_cluster").value
+
+    # A plan across the slow link stands for all that the other stages have found.
+    search = LayoutSearch(instance, Run(), cutoff=Iteration(instance.view, chain([16, 16])).time)
+    best_first.certify_work_bound(search)
+    assert try_single_clusters in method.ROUND_STAGES
+    try_single_clusters(search)
+    assert search.objective == pytest.approx(alone)

@@ -1,5 +1,6 @@
 """Stages that are spread over the nodes of their pool: their GPUs, prices, bounds and search."""
 
+import json
 import math
 import random
 import re
@@ -170,6 +171,12 @@ def test_stages_may_be_spread_where_nics_limit_the_sends(question, may_spread):
     assert pl.load(instance.data()) == instance
 
 
+def test_rooms_of_two_vendors_keep_the_placement_that_flagscale_can_start():
+    question = rooms(2, 2)
+    question["cluster"]["pools"][1]["gpu"] = "MI300X"
+    assert not pl.load(question).search.spread_stages
+
+
 def test_a_spread_plan_needs_the_permission_of_the_search():
     instance = pl.load(rooms(2, 2, search={"spread_stages": False}))
     (violation,) = evaluate(instance, pipeline("ab", "a")).violations
@@ -244,7 +251,7 @@ def test_a_bound_for_consecutive_stages_is_not_accepted_for_all(solved):
 
 def test_the_answer_says_over_which_nodes(solved):
     answer = " ".join(str(solved).split())
-    assert "Stages are spread over the 3 nodes of `a` and 3 nodes of `b`" in answer
+    assert "spread over 3 nodes of `a` and 3 nodes of `b`, so that 6 nodes send" in answer
 
 
 def test_a_room_with_fast_nics_returns_to_consecutive_stages():
@@ -302,3 +309,32 @@ def test_spreading_is_tried_if_every_node_sends_but_waits_for_it():
 
     result = pl.solve(question)
     assert (result.plan.data, result.plan.spread) == (8, ("a", "b"))
+
+
+def diagnosed(plan, folder, cluster=SLOW["cluster"]):
+    """Return the diagnosis of the script that is exported for a plan."""
+    (script,) = pl.export(pl.evaluate(SLOW, plan), "megatron", folder / "launch.sh")
+    search = {f"search.{name}": value for name, value in SLOW["search"].items()}
+    (folder / "site.json").write_text(json.dumps({"kind": "cluster"} | cluster))
+    return pl.diagnose(script, cluster=folder / "site.json", overrides=search)
+
+
+@pytest.mark.exhaustive
+def test_an_exported_script_is_read_with_its_spreading(solved, tmp_path):
+    found = diagnosed(solved.plan, tmp_path)
+    assert sorted(found.current.plan.spread) == ["a", "b"]
+    assert found.current.value == pytest.approx(solved.value)
+    assert "the placement of stages" not in str(found)
+
+    # Here the search would not spread stages, but the script still does.
+    found = diagnosed(solved.plan, tmp_path, rooms(3, 3, ethernet=RDMA)["cluster"])
+    assert found.corrected.plan.spread
+    assert not found.corrected.violations
+
+
+@pytest.mark.exhaustive
+def test_spreading_is_listed_as_a_change_to_a_script(solved, tmp_path):
+    found = diagnosed(solved.plan.model_copy(update={"spread": ()}), tmp_path)
+    assert found.current.plan.spread == ()
+    (change,) = (x for x in found.recommended.changes if x.name == "the placement of stages")
+    assert "spread over the nodes of a, b" in change.new

@@ -352,6 +352,8 @@ def _within(most: float, solve: Callable[..., Draft], run: Run) -> Draft | None:
 def _evaluated(posed: Question, plan: PipelinePlan) -> Result:
     """Return the result of a plan, also of one that the default search leaves out."""
     pinned = _overrides("search", pinned_fields(plan))
+    if plan.spread:
+        pinned.append(("search.spread_stages", True))
     with without_notes():
         try:
             instance = replace(posed, overrides=posed.changes + pinned).instance()
@@ -393,6 +395,8 @@ def _proposal(
         changes = configuration.changes(before, after)
         if (old := _ranks(current)) != (new := _ranks(result)):
             changes += (Change(name="GPUs in rank order", old=old, new=new),)
+        if (old := _placement(current)) != (new := _placement(result)):
+            changes += (Change(name="the placement of stages", old=old, new=new),)
         changes_training |= any(each.changes_training for each in changes)
     return Proposal(
         label=label,
@@ -401,6 +405,14 @@ def _proposal(
         changes_training=changes_training,
         slowdown=caution.slowdown(result),
     )
+
+
+def _placement(result: Result) -> str:
+    """Return where a plan spreads its stages, which only the rank table of an export can do."""
+    pools = sorted(cast("PipelinePlan", result.plan).spread)
+    if not pools:
+        return "consecutive GPUs"
+    return f"spread over the nodes of {', '.join(pools)} (only in an exported script)"
 
 
 def _ranks(result: Result) -> str:

@@ -147,9 +147,13 @@ def _gain(name: str, diagnosis: Diagnosis, best: Proposal) -> str:
     return f"{name} fits, but would train about {gain} with the changes below."
 
 
-def _first_stage(result: Result) -> StageCosts:
+def _stages(result: Result) -> list[StageCosts]:
     plan = cast("PipelinePlan", result.plan)
-    return Iteration(training_instance(result).view, plan, simulate=False).stages[0]
+    return Iteration(training_instance(result).view, plan, simulate=False).stages
+
+
+def _first_stage(result: Result) -> StageCosts:
+    return _stages(result)[0]
 
 
 def offloading_decides(diagnosis: Diagnosis) -> bool:
@@ -173,6 +177,9 @@ def _failure(diagnosis: Diagnosis) -> str:
     sizes = stage.breakdown
     if _has_short_samples(diagnosis) and sizes and excess * GIB < sizes.activations + sizes.logits:
         fails += " if samples reach the full length"
+    if load := training_instance(diagnosis.current).view.training.expert_load:
+        fails += f" at an expert load of {load:g}"
+        peak = max(x.memory + x.headroom for x in _stages(diagnosis.current)) / GIB
     return f"{fails}: it needs {peak:.1f} GiB, {excess:.1f} above the safe limit"
 
 

@@ -36,11 +36,13 @@ def admitted(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:
     view, result = instance.view, evaluate(instance, plan)
     allowed = open_choices(view) | {"tensor": view.tensors, "interleave": view.search.interleave}
     allowed |= {"context": view.ranges.contexts, "expert_tensor": view.ranges.expert_tensors}
-    wider = {
+    wider: dict[str, object] = {
         f"search.{name}": list(dict.fromkeys([*allowed.get(name, ()), *values]))
         for name, values in pinned_fields(plan).items()
         if any(each.constraint == f"search.{name}" for each in result.violations)
     }
+    if plan.spread and not view.search.spread_stages:
+        wider["search.spread_stages"] = True
     with without_notes():
         return evaluate(instance, plan, overrides=wider) if wider else result
 

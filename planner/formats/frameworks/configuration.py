@@ -115,6 +115,8 @@ class Node(NamedTuple):
     pool: str
     gpu: str
     gpus: int
+    ranks: tuple[int, ...] = ()
+    """Those of its GPUs, if the script renumbers them."""
 
 
 class Written(NamedTuple):

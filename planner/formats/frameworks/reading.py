@@ -7,7 +7,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from planner.formats.frameworks.configuration import Configuration, Remark, Supplied
+from planner.formats.frameworks.configuration import Configuration, Node, Remark, Supplied
 from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.frameworks.huggingface import read as trainer
 from planner.formats.frameworks.huggingface import signature as trainer_signature
@@ -171,6 +171,7 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
         stages=stages,
         data=data,
         shard_group=max(data * layout.context // copies, 1) if copies > 1 else layout.shard_group,
+        spread=_spread_pools(configuration.nodes, stages),
         **{name: getattr(layout, name) for name in shared},
     )
     assumptions = {
@@ -188,6 +189,9 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
 def _rank_pools(configuration: Configuration, pools: Mapping[str, int]) -> list[str]:
     """Return the pool of each rank."""
     stated = [node.pool for node in configuration.nodes for _ in range(node.gpus)]
+    for node in configuration.nodes:
+        for rank in node.ranks:
+            stated[rank] = node.pool
     if stated and all(stated.count(pool) <= pools.get(pool, 0) for pool in set(stated)):
         return stated
     ranks = [pool for pool, gpus in pools.items() for _ in range(gpus)]
@@ -197,6 +201,18 @@ def _rank_pools(configuration: Configuration, pools: Mapping[str, int]) -> list[
     batch = configuration.job.get("global_batch", 0)
     is_fixed = configuration.step_time or spare or batch % (data * layout.micro_batch)
     return ranks[: configuration.gpus] if is_fixed else ranks
+
+
+def _spread_pools(nodes: Sequence[Node], stages: Sequence[Stage]) -> tuple[str, ...]:
+    """Return the pools of the stages whose ranks an exported script spreads over the nodes."""
+    used = {stage.hosts[0].cluster for stage in stages if len(stage.hosts) == 1}
+    spread = []
+    for pool, own in groupby(nodes, lambda node: node.pool):
+        # On consecutive GPUs, the ranks of a pool ascend from node to node.
+        ranks = [rank for node in own for rank in node.ranks]
+        if pool in used and ranks != sorted(ranks):
+            spread.append(pool)
+    return tuple(spread)
 
 
 def _hosts(replicas: Sequence[str]) -> tuple[Host, ...]:

@@ -12,7 +12,6 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import StoppedError
-from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.layouts.families import Configurations
 from planner.models.heterogeneous_training.layouts.pipeline import (
     BACKWARD,
@@ -23,12 +22,10 @@ from planner.models.heterogeneous_training.layouts.pipeline import (
     PlacedPipeline,
 )
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.machines import Cluster
-from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.best_first import certify_work_bound
-from planner.solvers.heterogeneous_training.layouts.method import HEURISTIC_STAGES, INITIAL_STAGES
-from planner.solvers.heterogeneous_training.layouts.narrowing import on_clusters
-from planner.solvers.heterogeneous_training.layouts.parameters import ALONE_STEPS
+from planner.solvers.heterogeneous_training.layouts.best_first import (
+    HEURISTIC_STAGES,
+    INITIAL_STAGES,
+)
 from planner.solvers.heterogeneous_training.layouts.partitioning import best_partition
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch, StepBudget
 
@@ -128,32 +125,3 @@ class ClosedForm(Baseline):
             seconds = float(pipeline.simulate(costs, self.tick)[0])
             self.best_estimate, self.solution = estimate, candidate.plan()
             self.objective = self.corrected(self.solution, seconds)
-
-
-def in_one_cluster(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
-    """Return a search with the best plan found inside any one cluster."""
-    overall = LayoutSearch(instance, run)
-    with contextlib.suppress(StoppedError):
-        certify_work_bound(overall)
-        for seconds, plan in overall.measured:
-            if len(plan.clusters) == 1:
-                overall.submit(plan, seconds)
-        for kept in sorted(instance.view.alive, key=lambda index: -_peak(instance.clusters[index])):
-            if known := instance.view.best_alone.get(frozenset({kept})):
-                overall.submit(*known)
-            # Only a plan that beats those of the other clusters matters.
-            if known or overall.table.alone[kept] >= overall.objective:
-                continue
-            alone = LayoutSearch(on_clusters(instance, {kept}), run.part(), overall.objective)
-            try:
-                alone.run_stages(_STAGES, StepBudget(exploration=ALONE_STEPS))
-                alone.table.release_costs()
-            finally:
-                if alone.solution:
-                    overall.submit(alone.solution, alone.objective)
-            overall.tick()
-    return overall
-
-
-def _peak(cluster: Cluster) -> float:
-    return cluster.gpus * (cluster.gpu.peak or 0)

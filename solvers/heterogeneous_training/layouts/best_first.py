@@ -101,3 +101,9 @@ def prune_shortlist(search: LayoutSearch) -> None:
 def explore_shortlist(search: LayoutSearch) -> None:
     """Build and simulate plans for the shortlisted configurations."""
     search.explore(search.shortlist, search.budget.exploration)
+
+
+INITIAL_STAGES = (certify_work_bound, find_first_plan)
+RANKING_STAGES = (shortlist_configurations, tighten_lowest_bounds)
+HEURISTIC_STAGES = (*RANKING_STAGES, explore_shortlist)
+"""Instead of a round, where a good plan is enough."""

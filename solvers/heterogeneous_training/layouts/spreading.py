@@ -19,9 +19,7 @@ from planner.solvers.heterogeneous_training.layouts.shrinking import eliminate_c
 
 _STAGES = (
     best_first.certify_work_bound,
-    best_first.shortlist_configurations,
-    best_first.tighten_lowest_bounds,
-    best_first.explore_shortlist,
+    *best_first.HEURISTIC_STAGES,
     climb_placements,
     eliminate_clusters,
 )

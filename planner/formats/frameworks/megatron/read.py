@@ -31,6 +31,7 @@ _STRATEGIES: dict[str, Sharding] = {
     "optim_grads_params": "parameters",
 }
 _EXPORTED_NODES = re.compile(r"\(([\d|]+)\)\s+pool=(\S+) gpus=(\d{1,4}) kind=(\S+)")
+_RANK_TABLE = re.compile(r"RANKS_BY_NODE = \[\r?\n((?: *\[(?:\d{1,7}(?:, )?)+\],\r?\n)+)")
 _BF16 = ("bf16", "bfloat16", "fp16", "float16")
 
 
@@ -92,16 +93,30 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         search=_supported_search(arguments, layout),
         gpus=arguments.gpus,
         gpus_per_node=arguments.gpus_per_node,
-        nodes=[
-            Node(pool, kind, int(gpus))
-            for ranks, pool, gpus, kind in _EXPORTED_NODES.findall(arguments.source.text)
-            for _ in ranks.split("|")
-        ],
+        nodes=_exported_nodes(arguments.source.text),
         step_time=arguments.step_time(batch) if is_as_logged else None,
         peak_memory=arguments.peak_memory(),
         is_available=lambda name: name == CONNECTIONS or arguments.is_available(name),
         remarks=arguments.remarks,
     )
+
+
+def _exported_nodes(text: str) -> list[Node]:
+    """Return the nodes that an exported launch script describes, with their renumbered ranks."""
+    nodes = [
+        Node(pool, kind, int(gpus))
+        for node_ranks, pool, gpus, kind in _EXPORTED_NODES.findall(text)
+        for _ in node_ranks.split("|")
+    ]
+    table = _RANK_TABLE.search(text)
+    rows = [tuple(map(int, re.findall(r"\d+", x))) for x in table[1].splitlines()] if table else []
+
+    # An edited table says nothing unless it still gives each GPU a rank of its own.
+    ranks = sorted(rank for row in rows for rank in row)
+    has_all_nodes = [len(row) for row in rows] == [node.gpus for node in nodes]
+    if not has_all_nodes or ranks != list(range(len(ranks))):
+        return nodes
+    return [node._replace(ranks=row) for node, row in zip(nodes, rows, strict=True)]
 
 
 def _is_zero(value: str) -> bool:
