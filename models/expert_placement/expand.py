@@ -8,6 +8,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.models.base.field_errors import fix_of
 from planner.models.base.quantities import COMPUTE, RATE, SIZE
+from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.cluster import Cluster, Pool
 from planner.models.descriptions.expansion import (
     Expansion,
@@ -18,7 +19,8 @@ from planner.models.descriptions.expansion import (
 )
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import interconnect
-from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.transformer import Tensor, Transformer
+from planner.models.expert_placement.engine_support import FAMILIES
 from planner.models.expert_placement.fields import MAX_SIZE, moe_sizes, named_sizes
 from planner.models.expert_placement.layer_time import COMPUTE_EFFICIENCY, MEMORY_EFFICIENCY
 
@@ -117,10 +119,36 @@ def _add_model(expansion: Expansion, model: Transformer) -> None:
         raise ExpansionError("model", error.message(), fix, code=error.type) from None
     # Exports need to know that no layer is dense.
     fields = {**sizes, "dense_layers": list(sizes.get("dense_layers", ()))}
-    # With the name they also warn of models that an engine treats differently.
+    # With the name they also know how an engine treats the model.
     with contextlib.suppress(PydanticCustomError):  # The name may be that of a dense `base`.
         if named_sizes(model.name) == sizes:
             fields["name"] = model.name
+    if "name" not in fields and (name := _catalog_name(model)):
+        fields["name"] = name
+        expansion.notes.append(f"The model has the layers of `{name}`, and is treated as such.")
     expansion.fields["model"] = fields
     expansion.sources["model"] = "model"
     expansion.uses.add("model")
+
+
+def _catalog_name(model: Transformer) -> str | None:
+    """Return the model of the catalog that has the same layers, as for its `config.json`."""
+    catalog = model_catalog()
+    sizes = moe_sizes(model)
+    names = [name for family in FAMILIES.values() for name in family.models if name in catalog]
+    described = [name for name in names if "moe" not in catalog[name]]
+    candidates = [Transformer.named(name) for name in described if named_sizes(name) == sizes]
+    equal = [each for each in candidates if _layer_tensors(each) == _layer_tensors(model)]
+    if not equal:
+        return None
+
+    # Qwen3 and Qwen3-VL differ only in their type, and the releases of Kimi K2 in their settings.
+    def likeness(other: Transformer) -> tuple[bool, bool]:
+        return other.model_type == model.model_type, other.settings == model.settings
+
+    return max(equal, key=likeness).name
+
+
+def _layer_tensors(model: Transformer) -> list[Tensor]:
+    """Return the weights without the vocabulary, which fine-tuning may extend."""
+    return [tensor for tensor in model.tensors() if tensor.layers]

@@ -185,7 +185,7 @@ class Topology(Record):
     gpu_memory_bandwidth: Rate | None = None
     """Sustained rate at which that GPU reads weights; for time estimates."""
     gpu_memory: Size | None = None
-    """Memory of the smallest GPU; a plan whose experts exceed it says so, and is not exported."""
+    """Memory of the smallest GPU; a plan whose weights exceed it says so, and is not exported."""
 
 
 class Synthetic(Record):

@@ -24,8 +24,11 @@ def question(fields: Fields, view: View) -> Iterator[tuple[str, str]]:
     """Yield the model, the GPUs, the routing, the objective and the replica rule."""
     shape = f"{counted(view.layers, 'MoE layer')} of {counted(view.experts, 'expert')}"
     yield "model", f"{view.model.name}, {shape}" if view.model.name else shape
-    memory = fields.limits.memory
-    limit = f"{readable(memory, SIZE)} for experts" if memory else "memory not limited (default)"
+    limit = "memory not limited (default)"
+    if fields.limits.memory:
+        limit = f"{readable(fields.limits.memory, SIZE)} for experts"
+    elif fields.topology.gpu_memory:
+        limit = f"{readable(fields.topology.gpu_memory, SIZE)} per GPU"
     gpus = f"{counted(view.gpus, 'GPU')} on {counted(view.nodes, 'node')}"
     yield "system", f"{gpus}, {counted(view.slots, 'slot')} per GPU and layer, {limit}"
     steps = sum(part.step_count for part in (view.profile, view.evaluation) if part)

@@ -7,8 +7,10 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric, PlanWarning
+from planner.models.base.quantities import SIZE
+from planner.models.base.readable import readable
 from planner.models.expert_placement import costs
-from planner.models.expert_placement.memory import memory_excess
+from planner.models.expert_placement.memory import missing_memory, other_weights
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 
@@ -59,7 +61,7 @@ WARNINGS = {
         "Set `workload.cumulative` to true, or to false if they are steps.",
     ),
     "experts-exceed-memory": (
-        "The experts of a GPU are larger than its memory.",
+        "A GPU's experts, with the other weights of a known model, exceed its memory.",
         "DeepSeek-V3 on eight H100",
         "Use more GPUs or fewer slots, or set `model.bytes_per_weight` for quantised weights.",
     ),
@@ -94,9 +96,17 @@ def find_warnings(
 
 
 def _exceeded_memory(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
-    if excess := memory_excess(view, metrics.get("memory_per_gpu")):
-        message = f"The experts alone {excess}; attention and the KV cache need more."
-        yield PlanWarning(code="experts-exceed-memory", field="topology.gpus", message=message)
+    missing = missing_memory(view, metrics.get("memory_per_gpu"))
+    if missing is None:
+        return
+
+    field = "model.bytes_per_weight"
+    uncounted = "the KV cache" if other_weights(view, view.gpus) else "attention and the KV cache"
+    message = (
+        f"A GPU lacks {readable(missing, SIZE)} at `{field}: {view.model.bytes_per_weight:g}`, "
+        f"without counting {uncounted}."
+    )
+    yield PlanWarning(code="experts-exceed-memory", field=field, message=message)
 
 
 def _cumulative_loads(view: View) -> Iterator[PlanWarning]:

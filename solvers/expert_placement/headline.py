@@ -11,6 +11,7 @@ from planner.models.base.performance import Condition, Figure, Practice
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement import costs
+from planner.models.expert_placement.engine_support import family_of, sglang_refusal
 from planner.models.expert_placement.evaluate import constraint_violations, scored_pair
 from planner.models.expert_placement.inputs.routing import pair_counts
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -64,6 +65,8 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         remarks.append(_SYNTHETIC)
     is_exflow = instance.runtime_model == "context_coherent" and not instance.view.fills_slots
     exports = ["exflow"] if is_exflow else ["sglang", "eplb"]
+    if not is_exflow and (refusal := sglang_refusal(instance.view)):
+        summary = replace(summary, details=[*summary.details, ("engines", refusal)])
     return replace(summary, remark=" ".join(remarks).strip(), exports=exports)
 
 
@@ -135,6 +138,10 @@ def _overview(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[s
         layer, expert = divmod(int(replicas.argmax()), view.experts)
         yield "replicated", f"{(replicas > 1).sum():,} of {replicas.size:,} experts"
         yield "most replicas", Aside(f"{replicas.max()}, of expert {expert} in MoE layer {layer}")
+
+    family = family_of(view.model.name)
+    if family and not (family.sglang == "replicas" and family.has_deepep):
+        return
     if outcome.metrics.get("peak_to_average_sglang", 0) > outcome.metrics["peak_to_average"] + TIE:
         yield "with DeepEP", "SGLang prefers near replicas; `--set split=nearest` plans for that"
 

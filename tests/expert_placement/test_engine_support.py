@@ -1,16 +1,22 @@
 """Maps are offered only where an engine follows them, with flags for a server of that size."""
 
+import json
 import re
 
+import numpy as np
 import pytest
 
 import planner as pl
 from planner.formats.applicable import main_export
-from planner.formats.expert_placement.engine_support import FAMILIES, family_of
-from planner.formats.expert_placement.sglang_launch import TP_SIZES
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.transformer import Transformer
+from planner.models.expert_placement.engine_support import FAMILIES, TP_SIZES, family_of
 from planner.models.expert_placement.fields import named_sizes
+from planner.models.expert_placement.plan import Placement
+from planner.results.instance import instance_of
+from planner.results.performance import headline_parts
+from planner.solvers.expert_placement.headline import headline
+from planner.solvers.headline import Outcome
 
 
 @pytest.fixture
@@ -73,6 +79,64 @@ def test_a_map_that_sglang_would_not_follow_is_refused(planned, tmp_path, name, 
         pl.export(result, "sglang", tmp_path / "map.json")
     assert not list(tmp_path.iterdir())
     assert main_export(result).format == "eplb"
+    assert re.search(cause, dict(headline_parts(result).details)["engines"])
+
+
+def test_replicas_that_the_gpu_count_forces_are_explained(planned, tmp_path):
+    with pytest.raises(pl.CapabilityError, match="GPUs that divides the 128 experts"):
+        pl.export(planned("glm-4.5-air", 24, 0), "sglang", tmp_path / "map.json")
+
+
+@pytest.mark.parametrize(
+    ("name", "is_advised"),
+    [("kimi-k2", True), ("kimi-k2-thinking", False), ("glm-4.5-air", False)],
+)
+def test_deepep_is_advised_only_where_sglang_can_use_it(planned, name, is_advised):
+    result = planned(name, 16)
+    metrics = dict(result.metrics) | {"peak_to_average_sglang": 9.0}
+    outcome = Outcome(method="contiguous", objective="load", value=result.value, metrics=metrics)
+    rows = dict(headline(instance_of(result), result.plan, outcome).overview)
+    assert ("with DeepEP" in rows) == is_advised
+
+
+def test_uneven_shares_do_not_lead_to_a_split_that_is_refused(planned, tmp_path):
+    result = planned("kimi-k2.5", split="uneven")
+    shares = 1 / np.bincount(result.plan.experts[0])[result.plan.experts]
+    result = pl.evaluate(instance_of(result), Placement(experts=result.plan.experts, shares=shares))
+    with pytest.raises(pl.CapabilityError, match="`--set split=even`"):
+        pl.export(result, "sglang", tmp_path / "map.json")
+
+
+def described(model, folder=None):
+    data = {"problem": "expert_placement", "model": model, "topology": {"gpus": 4}}
+    return pl.load(data | {"workload": {"synthetic": {"skew": 1, "drift": 0}}}, folder=folder)
+
+
+def test_a_config_json_is_refused_like_the_name_of_its_model(tmp_path):
+    config = {
+        "model_type": "mixtral",
+        "num_hidden_layers": 32,
+        "hidden_size": 4096,
+        "intermediate_size": 14336,
+        "num_attention_heads": 32,
+        "num_key_value_heads": 8,
+        "num_local_experts": 8,
+        "num_experts_per_tok": 2,
+        "vocab_size": 32002,  # Fine-tuning has added two tokens.
+    }
+    (tmp_path / "config.json").write_text(json.dumps(config))
+    result = pl.solve(described({"file": "config.json"}, tmp_path), "contiguous")
+    assert pl.verify(result).ok
+    with pytest.raises(pl.CapabilityError, match="cannot place the experts of mixtral-8x7b"):
+        pl.export(result, "sglang", tmp_path / "map.json")
+    assert described({"file": "config.json", "heads": 16}, tmp_path).model.name is None
+
+
+@pytest.mark.parametrize(
+    "name", ["gpt-oss-120b", "deepseek-v3", "deepseek-v3.2", "kimi-k2-thinking", "qwen3-vl-30b"]
+)
+def test_the_layers_of_a_model_select_its_family(name):
+    assert described({"base": name, "name": "ours"}).model.name == name
 
 
 @pytest.mark.parametrize(("name", "extra_slots"), [("qwen3-30b", 1), ("glm-4.5-air", 0)])
@@ -81,6 +145,7 @@ def test_a_supported_model_is_offered_without_a_doubt(planned, printed, name, ex
     flags, messages = printed(name, extra_slots=extra_slots)
     assert flags.endswith("--tp-size 8 --nnodes 1")
     assert "unknown" not in messages
+    assert not headline_parts(planned(name, extra_slots=extra_slots)).details
 
 
 def test_an_unknown_model_gets_a_warning(make, tmp_path, caplog):

@@ -6,6 +6,8 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.results.gain import gain_words
+from planner.solvers.headline import Headline
 
 TEMPLATE = Path(__file__).parents[2] / "models/expert_placement/template.yaml"
 STEPS = np.random.default_rng(0).integers(1, 50, (4, 2, 8))
@@ -98,6 +100,20 @@ def test_a_plan_that_spreads_groups_is_also_compared_with_global_eplb(are_kept):
     fields = {"model": {"groups": 2}, "topology": {"gpus": 4, "nodes": 2}}
     instance = small(fields=fields | {"limits": {"groups_on_nodes": are_kept}})
     assert ("global EPLB" in pl.solve(instance, method="quick").headline) != are_kept
+
+
+def test_two_ties_share_one_clause():
+    steps = [[[4, 3, 2, 1]]] * 8 + [[[900, 97, 1, 100]]] * 2
+    fields = {"model": {"groups": 2}, "topology": {"gpus": 4, "nodes": 2}, "objective": "load"}
+    performance = pl.solve(small(np.array(steps), fields), method="contiguous").performance
+    tie = {"is_tie": True, "value": 9.0}
+    both = {
+        "baseline": performance.baseline.model_copy(update=tie),
+        "other_baselines": (performance.other_baselines[0].model_copy(update=tie),),
+    }
+    parts = Headline(decision="", outcome="", names_all=True)
+    words = gain_words(performance.model_copy(update=both), parts, lambda _: "9")
+    assert words == ", a tie within noise with hierarchical EPLB (9) and global EPLB (9)"
 
 
 @pytest.mark.parametrize(

@@ -12,18 +12,18 @@ import numpy as np
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.expert_placement.engine_support import (
-    SGLANG,
-    Family,
-    family_of,
-    plug_in_advice,
-)
 from planner.formats.expert_placement.sglang_launch import Launch, launch_of
 from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.expert_placement.engine_support import (
+    SGLANG,
+    Family,
+    family_of,
+    sglang_refusal,
+)
 from planner.models.expert_placement.fields import Split
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -78,17 +78,15 @@ def _launch(result: Any, view: View) -> Launch:
     name = view.model.name
     family = family_of(name) or UNKNOWN
 
-    refusal = f"{SGLANG} cannot place the experts of {name}: {family.sglang_cause}"
-    if family.sglang is None:
-        raise CapabilityError(f"{refusal}. {plug_in_advice(family)}")
-    if family.sglang == "permutations" and view.has_replicas:
-        raise CapabilityError(f"{refusal}. Plan without replicas; {plug_in_advice(family)}")
+    if refusal := sglang_refusal(view):
+        raise CapabilityError(refusal)
 
     uses_lp = view.has_replicas and result.plan.shares is not None
     if uses_lp and name and not WITH_LP.match(name):
+        split = "nearest" if family.has_deepep else "even"
         raise CapabilityError(
             f"uneven shares need `--ep-dispatch-algorithm lp`, which SGLang lacks for {name}; "
-            "solve with `--set split=nearest`"
+            f"solve with `--set split={split}`"
         )
     return launch_of(view, family, uses_lp=uses_lp)
 

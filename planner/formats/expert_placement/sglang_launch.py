@@ -7,14 +7,15 @@ dense layers, shared experts and the vocabulary by default.
 import math
 from dataclasses import dataclass
 
-from planner.formats.expert_placement.engine_support import SGLANG, Family
 from planner.models.base.errors import CapabilityError
+from planner.models.expert_placement.engine_support import (
+    SGLANG,
+    TP_SIZES,
+    Family,
+    shared_expert_divides,
+)
 from planner.models.expert_placement.view import View
 
-TP_SIZES = (1, 2, 4, 8)
-"""Sizes over which the heads and dense layers of every supported model divide."""
-FP8_BLOCK = 128
-"""Rows that share one scale, and so cannot be split over GPUs."""
 PREFILL_CHUNK = 8192
 """SGLang's default `--chunked-prefill-size` on an H100."""
 LARGEST_PAGE = 256
@@ -47,7 +48,7 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
         )
 
     # DeepEP keeps a whole shared expert on each GPU, but changes how replicas are chosen.
-    shards_shared_expert = _shared_expert_divides(view, family)
+    shards_shared_expert = shared_expert_divides(view.model, family, view.gpus)
     needs_deepep = not shards_shared_expert and not family.can_replicate_shared_expert
     uses_deepep = plans_deepep or needs_deepep
 
@@ -67,15 +68,6 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
         backends=tuple(name for name, works in backends.items() if works),
         replicates_shared_expert=not shards_shared_expert and not uses_deepep,
     )
-
-
-def _shared_expert_divides(view: View, family: Family) -> bool:
-    model = view.model
-    width = (model.shared_experts or 0) * (model.intermediate or 0)
-    # Beside FP4 experts, the shared one is FP8.
-    is_fp8 = family.precision in ("FP8", "FP4") or model.bytes_per_weight == 1
-    block = FP8_BLOCK if is_fp8 else 1
-    return width % (view.gpus * block) == 0
 
 
 def _data_parallel_flags(gpus: int, family: Family) -> list[str]:
