@@ -37,12 +37,15 @@ def does_not_fit(view: View, expert_memory: object) -> str | None:
     """Return one sentence with the excess and its fix, or `None` unless there is an excess."""
     if missing_memory(view, expert_memory) is None:
         return None
+    memory = view.fields.topology.gpu_memory
+    assert memory is not None
+    assert isinstance(expert_memory, float)
 
     taken = readable(expert_memory, SIZE)
     if others := other_weights(view, view.gpus):
         taken += f" and the other weights {readable(others, SIZE)}"
-    memory = readable(view.fields.topology.gpu_memory, SIZE)
-    return f"The experts do not fit, as they take {taken} of a GPU with {memory}: {_fix(view)}"
+    taken += f" of a GPU with {readable(memory, SIZE)}"
+    return f"The experts do not fit, as they take {taken}: {_fix(view)}"
 
 
 def other_weights(view: View, gpus: int) -> float | None:
