@@ -103,7 +103,7 @@ def test_bits_without_a_plan_are_proved_to_leave_none(build) -> None:
     )
     result = pl.solve(instance)
     assert result.status == "infeasible"
-    assert result.why[0].constraint == "policy.frameworks"
+    assert [each.constraint for each in result.why] == ["precision.gradients", "policy.frameworks"]
 
 
 @repeated("frameworks", CHOICES, quick=1, in_ci=(0, 1, 5), ids="+".join)
