@@ -472,12 +472,12 @@ class Network:
         The first stage is the last to have its gradient. The ring of a spread stage delays the
         exchange too if it uses the same fabric, since it passes through the same nodes.
         """
-        ends = places[0].parts[0].cluster, places[-1].parts[0].cluster
+        exchange = self.hop((places[0].parts[0].cluster, places[-1].parts[0].cluster))
         waiting = [0]
         for index, place in enumerate(places[1:], start=1):
             if not place.spread:
                 continue
-            own, exchange = self.hop((place.parts[0].cluster,)), self.hop(ends)
+            own = self.hop((place.parts[0].cluster,))
             if own and exchange and own.fabric == exchange.fabric:
                 waiting.append(index)
         return waiting

@@ -59,6 +59,7 @@ def _certify_for_all_placements(search: LayoutSearch, spread: LayoutSearch) -> N
     if not wants_bound or not isinstance(search.certificate, PeriodCertificate):
         return
 
+    spread.objective = search.objective  # The bound may reach it, whatever the margin.
     certify_period_bound(spread)
     if isinstance(spread.certificate, PeriodCertificate) and spread.bound > search.bound:
         search.certify(spread.certificate)
@@ -82,7 +83,8 @@ def _spread_only_where_needed(search: LayoutSearch, best: Candidate, cutoff: flo
             for place in best.pipeline.places
         ]
         pipeline = search.factory.build(best.pipeline.degrees, places, best.pipeline.extra_warmup)
-        assert pipeline is not None
+        if pipeline is None:
+            continue
 
         candidate = search.simulate(best._replace(pipeline=pipeline))
         if candidate.time < cutoff:
