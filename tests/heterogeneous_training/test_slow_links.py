@@ -70,19 +70,20 @@ def test_sites_that_add_speed_are_kept():
 
 
 @pytest.mark.parametrize(
-    ("slowdown", "is_proved", "gpus"), [(1.004, False, 5), (1.006, False, 6), (1.004, True, 6)]
+    ("slowdown", "lost", "gpus"),
+    [(1.004, None, 5), (1.006, None, 6), (1.004, "optimum", 6), (1.004, "scope", 6)],
 )
-def test_fewer_gpus_win_within_half_a_percent_unless_a_proof_would_be_lost(
-    slowdown, is_proved, gpus
-):
+def test_fewer_gpus_win_within_half_a_percent_unless_a_proof_would_be_lost(slowdown, lost, gpus):
     instance = sites(6, trunk="100 Gbit/s")
     search, smaller = started_on_every_site(instance), chain([7, 7, 6, 6, 6])
     pipeline = SimpleNamespace(places=instance.view.places(smaller))
     time = slowdown * search.objective
     candidate = SimpleNamespace(time=time, pipeline=pipeline, plan=lambda: smaller)
     search.simulated[Degrees.of(smaller)] = candidate
-    if is_proved:
+    if lost == "optimum":
         search.bound = search.objective
+    if lost == "scope":  # The pipeline returns to its first site.
+        pipeline.places[-1] = pipeline.places[0]
 
     shrinking.prefer_fewer_gpus(search)
     assert search.solution.gpus == gpus
@@ -97,6 +98,13 @@ def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
     seconds = crossings * 64 * (4096 * 4096 * 2) / 12.5e6
     assert (link.sender, link.receiver) == ("s0", "s1")
     assert link.seconds == pytest.approx(seconds, rel=0.02)
+
+
+@pytest.mark.parametrize(("interleave", "sets_the_pace"), [(1, True), (2, False)])
+def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace):
+    instance = pl.load(sites(2, "100 Gbit/s"), overrides={"cluster.links[0].latency": "1 s"})
+    iteration = Iteration(instance.view, chain([16, 16], interleave=interleave))
+    assert bool(pacing_link(iteration, iteration.time)) == sets_the_pace
 
 
 @pytest.mark.parametrize(("trunk", "is_named"), [("100 Mbit/s", True), ("100 Gbit/s", False)])

@@ -11,7 +11,9 @@ from narrow_search import NARROW
 from repeats import repeated
 
 import planner as pl
+from planner.formats.frameworks.megatron.read import _exported_nodes
 from planner.models.heterogeneous_training import evaluate
+from planner.models.heterogeneous_training.certificate import check_certificate
 from planner.models.heterogeneous_training.costs.spreading import spread_gpus
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.bounds.table import table_of
@@ -19,7 +21,8 @@ from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts import spreading
+from planner.solvers.heterogeneous_training.layouts import best_first, certificates, spreading
+from planner.solvers.heterogeneous_training.layouts.alternatives import Alternatives, TimedPlan
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 
 ETHERNET, RDMA = 1.25e9, 4 * 25e9
@@ -218,6 +221,19 @@ def test_the_period_bound_holds_for_spread_plans(seed):
         assert degrees in table.degrees(table.open_configurations(seconds * (1 + 1e-9)))
 
 
+def test_the_period_bound_allows_for_spread_stages_that_all_send_over_nvlink():
+    search = NARROW | {"data": 8, "tensor": 1, "pipeline": 4, "spread_stages": True}
+    question = rooms(4, ethernet=1e8, search=search)
+    question["cluster"]["pools"][0]["nics"][0]["bandwidth"] = "250 MB/s"
+    question["job"]["global_batch"] = 4096
+    instance = pl.load(question)
+    seconds = evaluate(instance, pipeline("aaaa", "a")).objective.value * (1 + 1e-9)
+
+    table = table_of(instance.view)
+    assert not len(table.open_configurations(seconds).bound)
+    assert len(table.for_all_placements.open_configurations(seconds).bound)
+
+
 SLOW = rooms(3, 3, search=NARROW | {"tensor": 1, "data": 8, "mixed_stages": False})
 
 
@@ -247,6 +263,24 @@ def test_a_bound_for_consecutive_stages_is_not_accepted_for_all(solved):
     consecutive = pl.load(SLOW, overrides={"search.spread_stages": False})
     assert not consecutive.view.costs.period_refusal(1.01 * solved.value)
     assert pl.load(SLOW).view.costs.period_refusal(1.01 * solved.value)
+
+
+def test_the_period_bound_of_consecutive_stages_is_certified_with_its_scope(solved):
+    search = LayoutSearch(pl.load(SLOW), Run())
+    stages = (*best_first.INITIAL_STAGES, *best_first.RANKING_STAGES)
+    search.run_stages((*stages, certificates.certify_period_bound))
+
+    checked = check_certificate(search.instance, search.certificate)
+    assert checked.bounds["iteration_time"] > solved.value
+    assert checked.scope == "clusters filled in turn"
+
+
+@pytest.mark.exhaustive
+def test_the_runners_up_of_a_spread_plan_are_spread(solved):
+    instance = pl.load(SLOW)
+    given = TimedPlan(solved.value, solved.plan)
+    others = Alternatives(instance, given, Run(), is_optimal=False).runners_up()
+    assert {each.plan.spread for each in others if len(each.plan.clusters) == 2} == {("a", "b")}
 
 
 def test_the_answer_says_over_which_nodes(solved):
@@ -338,3 +372,12 @@ def test_spreading_is_listed_as_a_change_to_a_script(solved, tmp_path):
     assert found.current.plan.spread == ()
     (change,) = (x for x in found.recommended.changes if x.name == "the placement of stages")
     assert "spread over the nodes of a, b" in change.new
+
+
+def test_a_rank_table_that_was_edited_into_nonsense_is_ignored(tmp_path):
+    (script,) = pl.export(
+        pl.evaluate(SLOW, pipeline("aaabbb", "ab")), "megatron", tmp_path / "a.sh"
+    )
+    text = script.read_text()
+    assert _exported_nodes(text)[0].ranks == (0, 3, 6, 8, 11, 15, 16, 19)
+    assert _exported_nodes(text.replace("[0, 3, ", "[999, 3, "))[0].ranks == ()
