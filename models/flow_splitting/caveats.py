@@ -2,7 +2,9 @@
 
 import math
 from collections.abc import Iterator
+from typing import NamedTuple
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import counted, limit, readable
@@ -42,49 +44,70 @@ WARNINGS = {
 FULL_UTILISATION = 1 + 1e-6
 """Utilisation up to which a link counts as exactly full; solvers stop at this gap by default."""
 MAX_NAMED_LINKS = 3
-"""Overloaded links that a warning names."""
+"""Overloaded links that a warning or a headline names."""
 NOTABLE_STARTUP = 0.1
 """Start-up time, as a share of the completion time, above which it is worth a warning."""
 
 
-def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator[PlanWarning]:
-    """Yield a warning if steady demands exceed the rate of an arc; `busiest` holds all loads."""
+class Overload(NamedTuple):
+    """A link whose rate is too low; both directions share that rate, so the busier one counts."""
+
+    field: str
+    """The field that sets the rate."""
+    arc: int
+    rate: float
+    load: float
+
+
+def overloads(instance: FlowSplitting, load: FloatArray) -> list[Overload]:
+    """Return the links of a graph that steady load[arc] overloads, the most utilised first."""
     topology = instance.topology
     network = instance.view.network
+    assert isinstance(topology, Graph)
+    assert network is not None
+
+    utilisation = load / network.rate
+    count = int((utilisation > FULL_UTILISATION).sum())
+    fields = _rate_fields(topology)
+    links: dict[str, Overload] = {}
+    for arc in (-utilisation).argsort(kind="stable")[:count].tolist():
+        overload = Overload(fields[arc], arc, float(network.rate[arc]), float(load[arc]))
+        links.setdefault(overload.field, overload)
+    return list(links.values())
+
+
+def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator[PlanWarning]:
+    """Yield a warning if steady demands exceed the rate of an arc; `busiest` holds all loads."""
     load = busiest.all_loads
     if not instance.workload.is_steady or (busiest.theta or 0.0) <= FULL_UTILISATION:
         return
-    assert isinstance(topology, Graph)
-    assert network is not None
     assert load is not None
     assert not isinstance(load, Loads)
-    utilisation = load / network.rate
-    arc = int(utilisation.argmax())
-    peak = float(utilisation[arc])
-    fields = _rate_fields(topology)
-    # Both directions of a link share one rate, which must carry the larger load.
-    needed: dict[str, float] = {}
-    for index in (-utilisation).argsort(kind="stable")[
-        : int((utilisation > FULL_UTILISATION).sum())
-    ]:
-        needed.setdefault(fields[index], float(load[index]))
+
+    links = overloads(instance, load)
     changes = [
-        f"`{field}` to "
-        + (f"{rate:.7g}" if instance.is_normalised else limit(rate, LINK_RATE, upper=False))
-        for field, rate in list(needed.items())[:MAX_NAMED_LINKS]
+        f"`{link.field}` to {sufficient_rate(instance, link)}" for link in links[:MAX_NAMED_LINKS]
     ]
-    if len(needed) > MAX_NAMED_LINKS:
+    if len(links) > MAX_NAMED_LINKS:
         changes.append(
-            f"the rate of {counted(len(needed) - MAX_NAMED_LINKS, 'more overloaded link')}"
+            f"the rate of {counted(len(links) - MAX_NAMED_LINKS, 'more overloaded link')}"
         )
-    # The share is that of this plan's paths, so it is also true of a plan that is not optimal.
+
+    # The factor is that of this plan's paths, so it is also true of a plan that is not optimal.
+    peak = links[0].load / links[0].rate
     message = (
-        f"{busiest.link} is at {format_percentage(peak)}, overloaded: "
-        f"at most {format_percentage(1 / peak)} "
-        "of the demand fits on this plan's paths (all demands scaled alike). "
-        f"Raise {' and '.join(changes)}, or lower the demands."
+        f"{busiest.link} is at {format_percentage(peak)}, overloaded. "
+        f"Raise {' and '.join(changes)}, "
+        f"or scale all demands to about {format_percentage(1 / peak)}."
     )
-    yield PlanWarning(code="link-overloaded", field=fields[arc], message=message)
+    yield PlanWarning(code="link-overloaded", field=links[0].field, message=message)
+
+
+def sufficient_rate(instance: FlowSplitting, link: Overload) -> str:
+    """Return the rate that ends an overload, as a value for the link's field."""
+    return (
+        f"{link.load:.7g}" if instance.is_normalised else limit(link.load, LINK_RATE, upper=False)
+    )
 
 
 def format_percentage(share: float) -> str:

@@ -306,8 +306,12 @@ def _utilisation_evaluation(
         flows = view.steps[0].flows
         if traffic := flows.size[flows.crosses].sum():
             metrics["mean_latency"] = float(busiest.all_loads @ view.network.latency / traffic)
-    objectives = _objectives(context, "max_utilisation", busiest.theta, subflows)
+
     warnings = tuple(overload_warnings(instance, busiest))
+    if warnings and isinstance(busiest.all_loads, np.ndarray):
+        metrics["excess_traffic"] = float((busiest.all_loads - context.network.rate).clip(0).sum())
+
+    objectives = _objectives(context, "max_utilisation", busiest.theta, subflows)
     return Evaluation(
         objectives=objectives, metrics=metrics, violations=violations, warnings=warnings
     )

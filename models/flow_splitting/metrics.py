@@ -56,6 +56,13 @@ METRICS = {
     "load_ratio": Measure(meaning="Link time divided by NIC time."),
     "busiest_link": Measure(meaning="Link with the highest utilisation.", is_main=True),
     "fabric_load_max": Measure(meaning="Load of the busiest link.", unit=SIZE, unit_on=size_unit),
+    "excess_traffic": Measure(
+        meaning="Bytes per second above the rates of an overloaded graph, summed over its arcs.",
+        unit=SIZE,
+        unit_on=size_unit,
+        is_main=True,
+        breaks_ties=True,
+    ),
     "mean_latency": Measure(
         meaning="One-way latency of the paths of a WAN, weighted by their traffic.",
         unit=DURATION,

@@ -10,7 +10,7 @@ from planner.models.base.performance import Figure
 from planner.models.base.readable import Aside, counted
 from planner.models.flow_splitting.caveats import FULL_UTILISATION, format_percentage
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
+from planner.models.flow_splitting.plan import FlowPlan, GraphPlan, uses_ecmp
 from planner.models.flow_splitting.timing import bus_bytes, stated_startup
 from planner.solvers.flow_splitting.advice import (
     MAX_TRACED_FLOWS,
@@ -26,6 +26,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     format_time,
 )
 from planner.solvers.flow_splitting.baselines.wan import wan_baselines
+from planner.solvers.flow_splitting.upgrades import upgrade_advice
 from planner.solvers.formulation import EXTENDED
 from planner.solvers.headline import LOWER, Baseline, Figures, Headline, Outcome, joined
 
@@ -210,8 +211,9 @@ def _on_graph(instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outc
         )
     remark = ""
     if is_steady and outcome.value > FULL_UTILISATION:
-        fitting = format_percentage(1 / outcome.value)
-        remark = f"The network is overloaded: {fitting} of the demand fits on these paths."
+        assert isinstance(plan, GraphPlan)
+        remark, rows = upgrade_advice(instance, plan)
+        details += rows
     summary = Headline(
         decision=decision,
         outcome=template,

@@ -1,16 +1,20 @@
-"""WANs: the least latency at the least utilisation, and shortest-path routing as the baseline."""
+"""WANs: the least excess traffic and latency at the least utilisation, and the baseline."""
+
+import re
 
 import networkx as nx
 import numpy as np
 import pytest
 from repeats import repeated
+from scipy import sparse
 from scipy.optimize import linprog
 
 import planner as pl
-from planner.solvers.contract import Run
+from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import equal_split
 from planner.solvers.flow_splitting.graphs import latency, min_cost_flow, multi_commodity
-from planner.solvers.flow_splitting.graphs.state import GraphState
+from planner.solvers.flow_splitting.graphs.paths_plan import arc_loads
+from planner.solvers.flow_splitting.graphs.state import GraphState, route_on_shortest_paths
 from planner.solvers.flow_splitting.graphs.trees import Paths
 
 
@@ -49,6 +53,41 @@ def least_latency(instance, utilisation):
         ).fun
         / 1e3
     )
+
+
+def overloaded(seed, splitting="free", nodes=8, *, has_latency=False, rates=(10, 40)):
+    """A full traffic matrix on links of two rates, which by default are too slow."""
+    rng = np.random.default_rng(seed)
+    graph = nx.relabel_nodes(
+        nx.connected_watts_strogatz_graph(nodes, 4, 0.3, seed=seed), "n{}".format
+    )
+    links = [
+        (a, b, rng.choice(rates), rng.integers(1, 9) if has_latency else 0) for a, b in graph.edges
+    ]
+    mass = dict(zip(graph, rng.uniform(0.2, 2, nodes), strict=True))
+    demands = [
+        (a, b, round(mass[a] * mass[b] * 120 / nodes, 2)) for a in graph for b in graph if a != b
+    ]
+    return wan(links, demands, splitting)
+
+
+def least_excess(instance, utilisation):
+    """Solve the arc formulation in Gbit/s, with a commodity for each source; return byte/s."""
+    network, flows = instance.view.network, instance.view.steps[0].flows
+    nodes, arcs, gigabit = network.nodes, len(network.rate), 1e9 / 8
+    node, rate = np.eye(nodes), network.rate / gigabit
+    received = np.zeros((nodes, nodes))
+    np.add.at(received, (flows.source, flows.target), flows.size / gigabit)
+    conservation = sparse.kron(node, (node[network.head] - node[network.tail]).T)
+    solution = linprog(
+        np.r_[np.zeros(nodes * arcs), np.ones(arcs)],
+        sparse.hstack([sparse.eye_array(arcs)] * nodes + [-sparse.eye_array(arcs)]),
+        rate,
+        sparse.hstack([conservation, sparse.csr_array((nodes**2, arcs))]),
+        (received - np.diag(received.sum(axis=1))).ravel(),
+        [(0, None)] * (nodes * arcs) + [(0, (utilisation - 1 + 1e-9) * each) for each in rate],
+    )
+    return solution.fun * gigabit
 
 
 def ecmp_utilisation(instance, cost):
@@ -96,6 +135,89 @@ def test_no_link_is_overloaded_for_the_sake_of_latency(splitting, on_long_link):
     assert result.metrics["mean_latency"] == pytest.approx(milliseconds / 1e3)
 
 
+@repeated("seed", range(40), quick=2, in_ci=10)
+def test_the_excess_traffic_is_that_of_the_arc_formulation(seed, monkeypatch):
+    if seed % 4 > 1:  # As on a large network, a master then holds only some of the paths.
+        monkeypatch.setattr(min_cost_flow, "NEW_PATHS", 8)
+        monkeypatch.setattr(min_cost_flow, "IDLE_PATHS", 24)
+    instance = overloaded(seed, has_latency=seed % 2)
+    answer = multi_commodity.solve(instance, Run())
+    result = pl.evaluate(instance, answer.plan)
+    assert not result.violations
+    assert result.value == pytest.approx(answer.certificate.value, rel=1e-9)
+    least = least_excess(instance, result.value)
+    assert result.metrics["excess_traffic"] == pytest.approx(least, rel=2e-3)
+
+
+# The spur fixes the utilisation at 200 %, within which both demands could share the direct link.
+DETOUR = [("a", "c", 100, 0), ("a", "b", 80, 0), ("b", "c", 80, 0), ("c", "spur", 10, 0)]
+AROUND_A_SPUR = [("c", "spur", 20), ("a", "c", 70), ("a", "c", 50)]
+
+
+@repeated("splitting", ["free", "whole", "equal"], quick=2, in_ci=3)
+def test_only_the_link_that_no_routing_relieves_is_to_be_upgraded(splitting):
+    result = pl.solve(wan(DETOUR, AROUND_A_SPUR, splitting))
+    assert result.value == pytest.approx(2)
+    assert result.metrics["excess_traffic"] == pytest.approx(10e9 / 8)
+    assert result.headline.endswith("this routing needs 10 Gbit/s more on c - spur.")
+
+
+@repeated("splitting", ["whole", "equal"], quick=1, in_ci=2)
+@repeated("seed", range(20), quick=2, in_ci=6)
+def test_no_single_flow_can_move_to_lower_the_excess_traffic(seed, splitting):
+    instance = overloaded(seed, splitting, nodes=6, has_latency=seed % 2)
+    network, state = instance.view.network, GraphState(instance.view, Run())
+    route_on_shortest_paths(state)
+    peak = state.objective
+    latency.minimise_latency(state)
+    assert state.objective <= peak * (1 + 1e-9)
+
+    plan, arcs = state.best, np.arange(len(network.rate))
+    load = arc_loads(network, plan)
+    for size, path in zip(plan.size, np.split(plan.arcs, plan.path_start[1:-1]), strict=True):
+        with_flow = load + size * ~np.isin(arcs, path)
+        added = (with_flow - network.rate).clip(0, size)
+        graph = nx.MultiDiGraph()
+        fits = with_flow <= peak * network.rate * (1 + 1e-12)
+        graph.add_weighted_edges_from(np.c_[network.tail, network.head, added][fits])
+        least = nx.dijkstra_path_length(graph, network.tail[path[0]], network.head[path[-1]])
+        assert added[path].sum() <= least + 0.01 * size
+
+
+def test_explain_lists_every_upgrade_and_together_they_suffice():
+    leaves = [f"n{number}" for number in range(5)]
+    demands = [(leaf, "hub", 11 + number) for number, leaf in enumerate(leaves)]
+    instance = wan([("hub", leaf, 10, 0) for leaf in leaves], [*demands, ("hub", "n4", 12)])
+    result = pl.solve(instance, "ecmp")
+    assert "needs 5 Gbit/s more on n4 - hub, 4 Gbit/s more on n3 - hub, " in result.headline
+    assert "and more on 2 other links (see `planner explain`)" in result.headline
+    assert result.metrics["excess_traffic"] == pytest.approx(17e9 / 8)
+
+    upgrades = re.findall(r"`(\S+)` from 10 Gbit/s to (\d+ Gbit/s)", str(pl.explain(result)))
+    upgraded = pl.solve(instance, "ecmp", overrides=dict(upgrades))
+    assert upgraded.value == pytest.approx(1)
+    assert "excess_traffic" not in upgraded.metrics
+
+
+@pytest.mark.exhaustive
+def test_a_study_does_not_reuse_a_plan_with_more_excess_traffic():
+    axes = {"topology.links[0].rate": [f"{rate}G" for rate in (200, *range(70, 133))]}
+    run = pl.study(wan(DETOUR, AROUND_A_SPUR, "whole"), axes=axes).run(1)
+    assert run.series("excess_traffic").values[:2] == pytest.approx([10e9 / 8] * 2)
+
+
+@repeated("seed", range(10), quick=1, in_ci=3)
+def test_only_more_than_the_default_effort_runs_the_milp_on_subflows(seed, monkeypatch):
+    instance, calls = overloaded(seed, nodes=6, rates=(1_000, 4_000)), []
+    monkeypatch.setattr(
+        multi_commodity, "with_fewer_subflows", lambda plan, *_: calls.append(plan) or plan
+    )
+    default = multi_commodity.solve(instance, Run(Budget(is_default_effort=True)))
+    assert not calls
+    assert multi_commodity.solve(instance, Run()).objective == default.objective
+    assert calls
+
+
 def test_equal_subflows_stay_on_distinct_paths():
     instance = wan(TRIANGLE, [("c", "spur", 8), ("a", "c", 16)], "equal")
     state = GraphState(instance.view, Run())
@@ -117,9 +239,10 @@ def test_the_latency_is_that_of_the_arc_formulation(seed, monkeypatch):
     assert not result.violations
     assert result.value == pytest.approx(answer.certificate.value, rel=1e-9)
     network, plan = instance.view.network, answer.plan
-    load = np.bincount(plan.arcs, np.repeat(plan.size, np.diff(plan.path_start)), len(network.rate))
-    is_overloaded = load > network.rate * (1 + 1e-6)
-    least = least_latency(instance, np.where(is_overloaded, result.value, min(result.value, 1)))
+    allowed = result.value
+    if result.value > 1:  # No shorter routing has the same excess traffic.
+        allowed = np.maximum(arc_loads(network, plan) / network.rate, 1)
+    least = least_latency(instance, allowed)
     assert result.metrics["mean_latency"] == pytest.approx(least, rel=1.1e-3)
 
 

@@ -189,7 +189,9 @@ def test_overloaded_network_says_so():
         "workload": {"demands": {"pairs": [{"from": "a", "to": "b", "rate": "180 Gbit/s"}]}},
     }
     headline = pl.solve(data, method="ecmp").headline
-    assert "utilisation 180 %. The network is overloaded: 55.6 % of the demand fits" in headline
+    assert (
+        "180 %. The network is overloaded: this routing needs 80 Gbit/s more on a - b." in headline
+    )
 
 
 def test_infeasible_and_outdated_results():

@@ -11,7 +11,7 @@ from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.core.answer import is_infeasible, precheck
 from planner.solvers.flow_splitting.graphs.exact_paths import MAX_FLOWS
-from planner.solvers.flow_splitting.graphs.latency import minimise_latency
+from planner.solvers.flow_splitting.graphs.latency import has_path_costs, minimise_latency
 from planner.solvers.flow_splitting.graphs.rerouting import SinglePathRouting
 from planner.solvers.flow_splitting.graphs.state import (
     GraphState,
@@ -58,10 +58,11 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     search = start_search(instance.view, _without_limit_if_small(instance.view, run))
     search.run_stages([route_quickly])
     search.report()
-    # The LP for the least latency needs the method's worker.
-    if search.open_steps() or (instance.view.has_latency and instance.view.splitting == "free"):
+    # The LP for the least excess traffic and latency needs the method's worker.
+    needs_lp = instance.view.splitting == "free" and any(map(has_path_costs, search.states))
+    if search.open_steps() or needs_lp:
         return None
-    search.run_stages([minimise_latency], where=lambda state: state.view.has_latency)
+    search.run_stages([minimise_latency], where=has_path_costs)
     return search.answer()
 
 

@@ -3,6 +3,8 @@
 Nearly every commodity leaves its initial path, so a master with all known paths would have a row
 for each, and take minutes at 150 nodes. Each round therefore builds a small master. A commodity's
 first path is the one that carries most of it, and only the most promising others are columns.
+
+Above a utilisation of 1, an arc's traffic beyond its rate is a penalised variable of its own.
 """
 
 from collections.abc import Iterator
@@ -12,6 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.graphs.column_generation import PathMaster
 from planner.solvers.flow_splitting.graphs.demand import Commodities
@@ -26,6 +29,23 @@ IDLE_PATHS = 1_500
 """Most paths without traffic that stay in it; they keep the duals from oscillating."""
 MAX_ROUNDS = 100
 """Limit on the work; a full matrix of demands between 150 nodes needs about 40 rounds."""
+EXCESS_COST = 1_000.0
+"""Cost of traffic above an arc's rate, in mean arc costs: far more than any detour."""
+
+
+class ArcCosts(NamedTuple):
+    """The piecewise linear cost of the traffic on each arc, and the limit on that traffic."""
+
+    unit: FloatArray
+    """Cost[arc] per unit of traffic, about 1 in the mean."""
+    capacity: FloatArray
+    """Traffic[arc] up to which there is no further cost."""
+    max_excess: FloatArray
+    """Traffic[arc] that is allowed beyond that, at `EXCESS_COST`."""
+
+    def penalty(self, load: FloatArray) -> float:
+        """Return the cost of the excess traffic in load[arc]."""
+        return EXCESS_COST * float((load - self.capacity).clip(0).sum())
 
 
 class PathFlows(NamedTuple):
@@ -48,20 +68,31 @@ class MinCostMaster(PathMaster):
         self.add(known.commodity[later], known.paths.take(later))
         self.value = self._unit = utilisation
 
-    def minimise(self, cost: FloatArray, run: Run) -> bool:
-        """Find the cheapest shares for cost[arc]; `False` if the solver found none."""
+    def minimise(self, costs: ArcCosts, run: Run) -> bool:
+        """Find the cheapest shares; `False` if the solver found none."""
+        from scipy.sparse import eye_array, hstack
+
         from planner.solvers.engines.highs import solve_lp
 
         amount = self.commodities.amount
-        detour = self.paths.lengths(cost) - self._first.lengths(cost)
-        row_upper = np.concatenate([1 - self._first_utilisation(), np.ones(self._rows)])
+        # An arc's row and its excess are in units of its greatest allowed load.
+        max_load = self._unit * self.demand.network.rate
+        free_share = costs.capacity / max_load - self._first_utilisation()
+        row_upper = np.concatenate([free_share, np.ones(self._rows)])
+
+        detour = self.paths.lengths(costs.unit) - self._first.lengths(costs.unit)
+        path_columns = self._matrix(0.0)[:, 1:]  # Without the column of the utilisation.
+        excess_columns = -eye_array(len(row_upper), len(max_load))
+        column_cost = np.concatenate([detour * amount[self.commodity], EXCESS_COST * max_load])
+        column_upper = np.concatenate([np.full(len(detour), np.inf), costs.max_excess / max_load])
+
         outcome = solve_lp(
-            detour * amount[self.commodity] / amount.mean(),
-            self._matrix(0.0)[:, 1:],  # Without the column of the utilisation.
+            column_cost / amount.mean(),
+            hstack([path_columns, excess_columns], "csc"),
             np.full(len(row_upper), -np.inf),
             row_upper,
-            np.zeros(len(detour)),
-            np.full(len(detour), np.inf),
+            np.zeros(len(column_cost)),
+            column_upper,
             run=run,
             method="simplex",
             options={"primal_feasibility_tolerance": 1e-10},
@@ -69,27 +100,33 @@ class MinCostMaster(PathMaster):
         self.backends = outcome.backends
         if outcome.values is None or outcome.duals is None:
             return False
-        self.share = outcome.values.clip(0.0, 1.0)
+        self.share = outcome.values[: len(detour)].clip(0.0, 1.0)
         self._read_duals(np.maximum(-outcome.duals, 0.0) * amount.mean() / self._unit)
         return True
 
 
 def cheaper_flows(
-    commodities: Commodities, known: PathFlows, cost: FloatArray, utilisation: float, run: Run
+    commodities: Commodities, known: PathFlows, costs: ArcCosts, utilisation: float, run: Run
 ) -> Iterator[PathMaster]:
     """Yield solved masters of falling cost, from a flow that is within the utilisation."""
     demand = commodities.demand
-    capacity = utilisation * demand.network.rate
-    dual = np.zeros(len(cost))
+    dual = np.zeros(len(costs.unit))
     bound = 0.0
     for _ in range(MAX_ROUNDS):
-        length = cost + dual
+        length = costs.unit + dual
         _, trees = demand.trees(length)
         distance = trees.lengths(length)[commodities.cell]
+
         # This is the Lagrangian relaxation of the capacities.
-        bound = max(bound, float(commodities.amount @ distance - dual @ capacity))
-        if known.size @ known.paths.lengths(cost) <= bound * (1 + COST_GAP) or run.stopping():
+        capacity_value = dual @ costs.capacity + (dual - EXCESS_COST).clip(0) @ costs.max_excess
+        bound = max(bound, float(commodities.amount @ distance - capacity_value))
+        load = sum_by(known.paths.arcs, known.size[known.paths.owner], len(length))
+        path_cost, penalty = float(load @ costs.unit), costs.penalty(load)
+        # Without latencies, the cost of the paths only breaks ties.
+        tolerance = COST_GAP * (path_cost if demand.network.latency.any() else penalty)
+        if path_cost + penalty <= bound + tolerance or run.stopping():
             return
+
         kept, entering = _sift(known, length, distance, commodities.amount)
         columns = PathFlows(
             np.concatenate([known.commodity[kept], entering]),
@@ -97,7 +134,7 @@ def cheaper_flows(
             concatenate_paths([known.paths.take(kept), trees.paths(commodities.cell[entering])]),
         )
         master = MinCostMaster(commodities, columns, utilisation)
-        if not master.minimise(cost, run):
+        if not master.minimise(costs, run):
             return
         yield master
         known = PathFlows(*all_paths(master))
