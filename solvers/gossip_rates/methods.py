@@ -51,9 +51,12 @@ def _fits_unfolding(instance: GossipRates) -> str | None:
 
 def _follows_unfolding(instance: GossipRates) -> bool:
     """Return whether to run as a later stage; on the largest graphs `newton` has already run it."""
-    edges = instance.view.edges
-    is_slow = edges > newton.SLOW_EDGES and orbits.refuses(instance) is not None
-    return edges > newton.QUICK_EDGES and not is_slow
+    view = instance.view
+    if view.edges <= newton.QUICK_EDGES:
+        return False
+    # Nor does reweighting close the small gap that `newton` may leave on weights.
+    is_useless = view.edges > newton.SLOW_EDGES or view.objective in SYNCHRONOUS
+    return not is_useless or orbits.refuses(instance) is None
 
 
 METHODS = (

@@ -9,8 +9,17 @@ Wolkowicz 1996).
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian.matrices import dense_laplacian, edge_gram
+from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.solvers.gossip_rates.newton.cones import Cone
+
+BLOCK_ENTRIES = 30_000
+"""Entries of the Schur complement that are formed together, so that they stay in the cache."""
+LARGE_NODES = 150
+"""Nodes from which products are sparse, and the step to the boundary is estimated."""
+LANCZOS_STEPS = 24
+"""Steps of that estimate."""
+SPARSE_SHARE = 0.05
+"""Share of non-zero entries below which a sparse product is faster."""
 
 
 class LaplacianLmi(Cone):
@@ -52,15 +61,22 @@ class LaplacianLmi(Cone):
         """Add (B^T X B) o (B^T S^-1 B) and the terms of the extras."""
         self._invert()
         m, i, j = len(self.ends), *self.ends.T
-        hessian[:m, :m] += edge_gram(self.dual, self.ends) * edge_gram(self.inverse, self.ends)
+        # These are X B and S^-1 B, (n, m), laid out so that only whole rows are gathered.
+        left = np.ascontiguousarray((self.dual[i] - self.dual[j]).T)
+        right = np.ascontiguousarray((self.inverse[i] - self.inverse[j]).T)
+        block_rows = BLOCK_ENTRIES // m + 1
+        for first in range(0, m, block_rows):
+            rows = slice(first, min(first + block_rows, m))
+            tail, head = i[rows], j[rows]
+            hessian[rows, :m] += (left[tail] - left[head]) * (right[tail] - right[head])
         if not self.slope.any():
             return
-        product = self.dual @ self.inverse
-        cross = product[i, i] + product[j, j] - product[i, j] - product[j, i]
+
+        cross = np.einsum("ne,ne->e", left, right)
         column = self.sign * np.outer(cross, self.slope)
         hessian[:m, m:] += column
         hessian[m:, :m] += column.T
-        hessian[m:, m:] += np.outer(self.slope, self.slope) * float(np.trace(product))
+        hessian[m:, m:] += np.outer(self.slope, self.slope) * np.vdot(self.dual, self.inverse)
 
     def rhs(self, mu: float) -> FloatArray:
         """Return the term of the right-hand side: the adjoint of mu S^-1 - corrector."""
@@ -76,18 +92,20 @@ class LaplacianLmi(Cone):
     def set_direction(self, dz: FloatArray, mu: float) -> tuple[float, float]:
         """Derive dS and dX from dz; return the longest primal and dual steps."""
         self.dslack = self._matrix(dz, 0.0)
-        product = self.dual @ self.dslack @ self.inverse
+        self.relative_dslack = _times_centred(self.dslack, self.inverse)
+        product = self.dual @ self.relative_dslack
         self.ddual = mu * self.inverse - self.dual - (product + product.T) / 2
         if self.corrector is not None:
             self.ddual -= self.corrector
-        half = _congruence(self.cholesky, self.dslack)
+
+        primal = _step_to_boundary(self.cholesky, self.dslack)
         ones = 1 / self.nodes
         size = max(float(np.trace(self.dual)), 1e-300) / self.nodes
         try:
             root: FloatArray = np.linalg.cholesky(self.dual + size * ones)
         except np.linalg.LinAlgError:
-            return _step_to_boundary(half), 0.0
-        return _step_to_boundary(half), _step_to_boundary(_congruence(root, self.ddual))
+            return primal, 0.0
+        return primal, _step_to_boundary(root, self.ddual)
 
     def gap_after(self, primal: float, dual: float) -> float:
         """Return <X + dual dX, S + primal dS>."""
@@ -97,7 +115,7 @@ class LaplacianLmi(Cone):
         """Keep dX dS S^-1 of the last direction (Mehrotra's correction)."""
         self.corrector = None
         if on:
-            product = self.ddual @ self.dslack @ self.inverse
+            product = self.ddual @ self.relative_dslack
             self.corrector = (product + product.T) / 2
 
     def take_step(self, primal: float, dual: float) -> None:
@@ -122,6 +140,18 @@ class LaplacianLmi(Cone):
         self.inverse = (full + full.T) / 2 - 1 / (self.lift * self.nodes)
 
 
+def _times_centred(matrix: FloatArray, centred: FloatArray) -> FloatArray:
+    """Return M C, where M is a Laplacian plus a multiple of P, and C's columns sum to zero."""
+    from scipy.sparse import csr_array
+
+    if len(matrix) >= LARGE_NODES:
+        # Adding a constant to M leaves the product as it is, and most entries of M are equal.
+        shifted = matrix - np.median(matrix[0])
+        if np.count_nonzero(shifted) < SPARSE_SHARE * matrix.size:
+            return np.asarray(csr_array(shifted) @ centred)
+    return matrix @ centred
+
+
 def _congruence(root: FloatArray, matrix: FloatArray) -> FloatArray:
     """Return R^-1 M R^-T for the lower triangular R."""
     from scipy.linalg import solve_triangular
@@ -131,9 +161,33 @@ def _congruence(root: FloatArray, matrix: FloatArray) -> FloatArray:
     return (result + result.T) / 2
 
 
-def _step_to_boundary(matrix: FloatArray) -> float:
-    """Return the longest t for which I + t M stays positive, infinity for every t."""
+def _step_to_boundary(root: FloatArray, change: FloatArray) -> float:
+    """Return the longest t for which R R^T + t M stays positive, infinity for every t."""
     from scipy.linalg import eigvalsh
 
-    smallest = float(eigvalsh(matrix, subset_by_index=[0, 0], check_finite=False)[0])
+    if len(root) >= LARGE_NODES:
+        smallest = _least_eigenvalue_by_lanczos(root, change)
+    else:
+        matrix = _congruence(root, change)
+        smallest = float(eigvalsh(matrix, subset_by_index=[0, 0], check_finite=False)[0])
     return -1 / smallest if smallest < 0 else np.inf
+
+
+def _least_eigenvalue_by_lanczos(root: FloatArray, matrix: FloatArray) -> float:
+    """Return the least Ritz value of R^-1 M R^-T, lowered by the norm of its residual."""
+    from scipy.linalg.blas import dtrsv
+
+    upper = np.asfortranarray(root.T)
+    basis = np.zeros((LANCZOS_STEPS, len(root)))
+    image = np.zeros_like(basis)
+    vector = np.random.default_rng(0).normal(size=len(root))
+    for step in range(LANCZOS_STEPS):
+        # One pass of Gram-Schmidt leaves too large an error once a Ritz value has converged.
+        for _ in range(2):
+            vector = vector - basis @ vector @ basis
+        basis[step] = vector / (np.linalg.norm(vector) or 1.0)
+        vector = image[step] = dtrsv(upper, matrix @ dtrsv(upper, basis[step]), trans=1)
+
+    values, vectors = np.linalg.eigh(basis @ image.T)
+    residual = vectors[:, 0] @ (image - values[0] * basis)
+    return float(values[0] - np.linalg.norm(residual))

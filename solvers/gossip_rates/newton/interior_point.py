@@ -108,7 +108,7 @@ def _step_lengths(
 def _factorise(
     hessian: FloatArray, basis: FloatArray | None
 ) -> Callable[[FloatArray], FloatArray] | None:
-    """Return a function that solves the Newton system, scaled by its diagonal."""
+    """Return a function that solves the Newton system, scaled in place by its diagonal."""
     from scipy.linalg import LinAlgError, cho_factor, cho_solve
 
     if basis is not None:
@@ -117,10 +117,15 @@ def _factorise(
     if not np.isfinite(diagonal).all() or (diagonal <= 0).any():
         return None
     scale = 1 / np.sqrt(diagonal)
-    scaled = hessian * scale[:, None] * scale
+    scaled = hessian
+    scaled *= scale[:, None]
+    scaled *= scale
+
     for ridge in RIDGES:
+        ridged = scaled.copy().T  # In LAPACK's order, so that it makes no further copy.
+        ridged[np.diag_indices_from(ridged)] += ridge
         try:
-            factors = cho_factor(scaled + ridge * np.eye(len(scaled)), check_finite=False)
+            factors = cho_factor(ridged, lower=True, overwrite_a=True, check_finite=False)
         except LinAlgError:
             continue
         break

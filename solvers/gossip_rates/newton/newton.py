@@ -19,7 +19,7 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.mixing import spectrum
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.view import NetworkView
-from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.contract import Answer, Budget, Run, StopReason
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.gossip_rates.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.limits import first_end_calls, limit_rows, scale_with_calls
@@ -46,7 +46,13 @@ MAX_RESTART_EDGES = 600
 ACCURACY = 1e-8
 """Smallest relative gap that is sought; rounding errors dominate far below it."""
 EXTRACTION_GAP = 1e-2
-"""Duality gap above which a quiet run does not evaluate its iterates."""
+"""Duality gap above which the iterates of a quiet run or a large graph are not evaluated."""
+NEGLIGIBLE_ROUNDS = 0.01
+"""Share of the averaging rounds that the default search does not try to save on a large graph."""
+NEGLIGIBLE_ROUNDS_NOTE = (
+    "The search ended once the gap was worth less than one round in a hundred. "
+    "The method `newton` closes it."
+)
 PATIENCE = 4
 """Steps without a better bound after which the run stops, once below `STALL_GAP`."""
 STALL_GAP = 1e-6
@@ -73,9 +79,10 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     view = instance.view
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
-    model = weights_model(view) if view.objective in SYNCHRONOUS else rates_model(view)
-    assert model is not None, "the minimum rates are feasible"
-    best = _reweighted(instance, run)
+    with blas_threads(run.budget.workers):
+        model = weights_model(view) if view.objective in SYNCHRONOUS else rates_model(view)
+        assert model is not None, "the minimum rates are feasible"
+        best = _reweighted(instance, run)
     if best is None or (best.is_open(run.budget.gap) and best.stopped_by is None):
         best = optimise(view, model, run, best=best)
     if best.is_open(run.budget.gap) and view.edges <= MAX_RESTART_EDGES and run.stopping() is None:
@@ -86,6 +93,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     notes: tuple[str, ...] = ()
     if view.objective == "fewest_messages":
         notes = ("The method `prune` may find a better plan by dropping edges.",)
+    if best.is_open(run.budget.gap) and _saves_too_few_rounds(view, best, run):
+        notes = (NEGLIGIBLE_ROUNDS_NOTE,)
     return Answer(
         plan=plan,
         certificate=best.proof,
@@ -207,7 +216,8 @@ def optimise(
         stopping, duality_gap = deadline.is_late(), mu * barrier_degree / abs(float(z[-1]))
         if stopping:
             best.stopped_by = deadline.ended_by
-        if (quiet or not prove) and duality_gap > EXTRACTION_GAP and not stopping:
+        skips_early = quiet or not prove or view.edges > QUICK_EDGES
+        if skips_early and duality_gap > EXTRACTION_GAP and not stopping:
             return False
         rate, calls = rates_at(view, model, z, sets)
         objective = objective_of(view, rate)
@@ -227,16 +237,28 @@ def optimise(
             objective = None if math.isnan(best.objective) else best.objective
             run.report("newton", answer=answer, objective=objective, bound=bound)
         has_stalled = stalled > PATIENCE and duality_gap < STALL_GAP
-        return best.gap() <= accuracy or has_stalled or stopping
+        is_close = best.gap() <= accuracy or _saves_too_few_rounds(view, best, run)
+        return is_close or has_stalled or stopping
 
     with blas_threads(run.budget.workers):
         last = follow_central_path(model.program, on_iterate)
     if math.isnan(best.objective):
         best.rate, best.calls = rates_at(view, model, last, sets)
         best.objective = objective_of(view, best.rate) or math.nan
-    if prove and best.gap() > accuracy:
+    if prove and best.gap() > accuracy and view.objective not in SYNCHRONOUS:
         _polish(view, best, (certificate(view, model, last, sets), best.proof), sets, run)
     return best
+
+
+def _saves_too_few_rounds(view: NetworkView, best: BestRates, run: Run) -> bool:
+    """Return whether the default search for the weights of a large graph may end at this gap."""
+    is_default = run.budget.is_default_effort and run.budget.gap >= Budget().gap
+    if not is_default or view.objective not in SYNCHRONOUS:
+        return False
+    if view.edges <= QUICK_EDGES or best.proof is None or best.proof.value <= 0:
+        return False
+    # The rounds to any accuracy are inversely proportional to the logarithm of the factor.
+    return best.objective ** (1 + NEGLIGIBLE_ROUNDS) <= best.proof.value
 
 
 def _polish(
