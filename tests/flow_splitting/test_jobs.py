@@ -12,6 +12,7 @@ from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
+from planner.solvers.flow_splitting.routed import partial_pinning
 from planner.solvers.flow_splitting.routed.job_balance import balance_jobs
 from planner.solvers.flow_splitting.routed.per_target import DestinationRoutingSearch
 
@@ -94,6 +95,39 @@ def test_each_queue_pair_has_its_own_share(workload, seconds):
     instance = load(*jobs, topology={"spines": 1}, **workload)
     result = pl.solve(instance, "ecmp", options={"queue_pairs": 2})
     assert result.metrics["job_times"][1] == pytest.approx(seconds)
+
+
+def crowded(seed):
+    """Four jobs of different sizes between random hosts, with the routes before the tie-break."""
+    rng = np.random.default_rng(seed)
+    jobs = [
+        job(
+            f"job{size}", size, *zip(rng.integers(16, size=6), rng.integers(16, 32, 6), strict=True)
+        )
+        for size in (1, 2, 5, 10)
+    ]
+    instance = load(*jobs, topology={"spines": 3, "nic_rate": "2 GB/s"}, routes="per_target")
+    search = DestinationRoutingSearch(instance.view, Run())
+    search.rounds = 10
+    return instance, search, search.improve()
+
+
+@repeated("seed", range(60), quick=3, in_ci=20)
+def test_the_tie_break_is_kept_only_if_the_simulated_jobs_gain(seed, monkeypatch):
+    instance, search, before = crowded(seed)
+    proposed = balance_jobs(search, before.plan)
+    monkeypatch.setattr(partial_pinning, "balance_jobs", lambda *_: proposed)
+    kept = partial_pinning.with_balanced_jobs(instance, search, before).plan
+
+    old, new = (evaluate(instance, x).metrics["job_times"] for x in (before.plan, proposed))
+    is_gain = np.prod(new) < np.prod(old) and max(new) <= 1.005 * max(old)
+    assert kept is (proposed if is_gain else before.plan)
+
+
+def test_a_tie_break_that_cannot_be_simulated_is_dropped(monkeypatch):
+    instance, search, before = crowded(0)
+    monkeypatch.setattr(fluid, "MAX_SIMULATED_FLOWS", 10)
+    assert partial_pinning.with_balanced_jobs(instance, search, before) is before
 
 
 @repeated("seed", range(60), quick=2, in_ci=10)

@@ -13,13 +13,14 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import PlanWarning
 from planner.models.flow_splitting.bounds import degree_bound
+from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.baselines.ecmp import hashed_answer
-from planner.solvers.flow_splitting.baselines.queue_pairs import usable_counts
+from planner.solvers.flow_splitting.baselines.queue_pairs import job_startups, usable_counts
 from planner.solvers.flow_splitting.core.answer import completion_time, simple_proofs
 from planner.solvers.flow_splitting.routed.construction import FIT_FACTOR
 from planner.solvers.flow_splitting.routed.job_balance import balance_jobs
@@ -62,7 +63,7 @@ def with_balanced_jobs(
     """Return the answer with routes that slow its shorter jobs less, if they are as fast."""
     assert isinstance(best.plan, ExplicitPlan)
     plan = balance_jobs(search, best.plan)
-    if plan is best.plan:
+    if plan is best.plan or not _jobs_gain(instance, best.plan, plan, search.run):
         return best
     if not uses_ecmp(plan):
         (subflows,) = list_subflows(instance.view, plan)
@@ -70,6 +71,25 @@ def with_balanced_jobs(
         return replace(best, plan=plan, objective=completion_time(instance.view, [link_time]))
     balanced = hashed_answer(instance, plan)
     return balanced if _time(balanced) <= LEAST_GAIN * _time(best) else best
+
+
+def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, run: Run) -> bool:
+    """Return whether the simulated jobs gain in the geometric mean, and the last is no later.
+
+    The search sees one link at a time, so the simulation that the answer reports decides.
+    """
+    deadline = run.part()
+    if len(instance.view.steps[0].traffic) > fluid.MAX_SIMULATED_FLOWS or deadline.is_late():
+        return False
+    startups = job_startups(instance)
+    before = fluid.job_times(instance, old) + startups
+    if deadline.is_late():
+        return False
+    after = fluid.job_times(instance, new) + startups
+
+    takes_time = before > 0
+    is_gain = np.log(after[takes_time] / before[takes_time]).sum() < 0
+    return bool(is_gain and after.max() <= LEAST_GAIN * before.max())
 
 
 def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
