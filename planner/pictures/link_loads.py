@@ -225,7 +225,7 @@ def _hashed(instance: FlowSplitting, step: int, name: str) -> Routing | None:
     if subflows > MAX_SUBFLOWS:
         return None
     flows = context.steps[step].flows
-    paths = ecmp.Sampler(context.view, context.steps[step]).hashed
+    paths = ecmp.Sampler(context.view, context.steps[step], is_weighted=tuning.is_weighted).hashed
 
     def sample(seed: int) -> Links:
         rng = np.random.default_rng(seed)

@@ -63,19 +63,23 @@ def against_ecmp(
     summary = replace(summary, details=rows)
     if tuning is None:
         return replace(summary, is_too_large=True)
-    time = tuning.times[tuning.count].mean
+    time = tuning.time
     if instance.is_infiniband:
         static = Baseline(name="random static routes on average", short="static routes", value=time)
         return replace(summary, baselines=[static], remark=f"{ON_INFINIBAND}.")
-    default = format_time(instance, tuning.times[1].mean + summary.overhead)
+
+    default = format_time(instance, tuning.plain.times[1].mean + summary.overhead)
     remark = f"NCCL's default of 1 takes {default}"
-    if uses_ecmp(plan) and not pinned_flows(instance, plan):
+    if tuning.is_weighted:
+        remark = _without_weights(instance, tuning.plain, summary.overhead)
+    elif uses_ecmp(plan) and not pinned_flows(instance, plan):
         return replace(summary, remark=f"{remark}.")
-    if tuning.count == 1:
+    elif tuning.count == 1:
         remark = "That is NCCL's default"
     if tuning.limit and tuning.count == max(tuning.times):
         remark += f" (tried up to {tuning.count}: {tuning.limit})"
-    scheme = "ECMP alone" if uses_ecmp(plan) else "ECMP on average"
+
+    scheme = f"{tuning.scheme} alone" if uses_ecmp(plan) else f"{tuning.scheme} on average"
     name = f"{scheme} with {counted(tuning.count, 'queue pair')}"
     if instance.pin:
         name += ", which ignores `pin`"
@@ -86,11 +90,20 @@ def against_ecmp(
     return _with_advice(instance, plan, summary, outcome, tuning)
 
 
+def _without_weights(instance: FlowSplitting, plain: Tuning, startup: float) -> str:
+    """Return the times of plain ECMP, beside a weighted baseline."""
+    remark = f"Without weights, ECMP takes {format_time(instance, plain.time + startup)}"
+    if plain.count > 1:
+        default = format_time(instance, plain.times[1].mean + startup)
+        remark += f", or {default} with NCCL's default of 1 queue pair"
+    return remark
+
+
 def _with_advice(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome, tuning: Tuning
 ) -> Headline:
     """Advise the plan if it or one of its jobs gains 5 %, and otherwise say so."""
-    time = tuning.times[tuning.count].mean
+    time = tuning.time
     gain = (time + summary.overhead) / (outcome.value + summary.overhead or 1.0)
     jobs = job_times(instance, outcome, tuning)
     if gain * MAX_LOSS >= 1:
@@ -98,6 +111,8 @@ def _with_advice(
     is_worthwhile = gain >= NEGLIGIBLE_RATIO or bool(instance.pin)  # ECMP cannot keep the pins.
     is_faster = time > outcome.value * FULL_UTILISATION
     summary = _with_jobs(summary, jobs)
+    if tuning.is_weighted and not is_worthwhile:
+        return _advising_ecmp(instance, plan, summary, tuning)
     if uses_ecmp(plan):
         if fallen := int((plan.spine != HASHED).sum()) - pinned_flows(instance, plan):
             remark = f"The hashed flows include {fallen:,} whose pinned link is down."
@@ -112,12 +127,23 @@ def _with_advice(
         return _with_deployment(instance, plan, summary, tuning)
     if instance.view.may_hash and is_faster:
         return replace(_remarked(summary, SMALL_GAIN), exports=["frr-policy", "nccl-env"])
+    return _advising_ecmp(instance, plan, summary, tuning)
+
+
+def _advising_ecmp(
+    instance: FlowSplitting, plan: FlowPlan, summary: Headline, tuning: Tuning
+) -> Headline:
+    """Advise tuned ECMP instead of the plan."""
+    decision = f"{_setting(tuning)} instead of pinning {counted(_flows(instance), 'flow')}"
+    exports = ["nccl-env"]
+    if uses_ecmp(plan):  # That export would set the plan's queue pairs.
+        decision, exports = _setting(tuning), []
     return replace(
         summary,
-        decision=f"{_setting(tuning)} instead of pinning {counted(_flows(instance), 'flow')}",
+        decision=decision,
         outcome=f"the plan has {summary.outcome}",
         baselines=[replace(summary.baselines[0], is_advised=True)],
-        exports=["nccl-env"],
+        exports=exports,
     )
 
 
@@ -159,7 +185,7 @@ def _with_deployment(
     if instance.why_not_hashed(instance.view):
         unsplit = replace(instance.view, splitting="whole")
         bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
-        if tuning.times[tuning.count].mean < NEGLIGIBLE_RATIO * bound:
+        if tuning.time < NEGLIGIBLE_RATIO * bound:
             remark = "Splitting needs `source-ports`; with stock NCCL, use tuned ECMP."
             return replace(_remarked(summary, remark), exports=["nccl-env"])
     setting = "`--set workload.routes=per_target_or_ecmp`"
@@ -222,7 +248,11 @@ def _flows(instance: FlowSplitting) -> int:
 
 
 def _setting(tuning: Tuning) -> str:
-    return f"Set `NCCL_IB_QPS_PER_CONNECTION={tuning.count}`" if tuning.count > 1 else "Keep ECMP"
+    variable = f"`NCCL_IB_QPS_PER_CONNECTION={tuning.count}`"
+    if tuning.is_weighted:
+        weights = "Weight ECMP by link bandwidth"
+        return f"{weights} and set {variable}" if tuning.count > 1 else weights
+    return f"Set {variable}" if tuning.count > 1 else "Keep ECMP"
 
 
 def _remarked(summary: Headline, sentence: str) -> Headline:

@@ -36,7 +36,11 @@ SCHEMES = (
         method="ecmp",
         meaning="each flow is hashed once onto a shortest path, without regard to load",
     ),
-    Contender(name="ecmp_tuned", method="ecmp", meaning="ECMP with tuned queue pairs"),
+    Contender(
+        name="ecmp_tuned",
+        method="ecmp",
+        meaning="ECMP with tuned queue pairs, weighted by link bandwidth where that is faster",
+    ),
     Contender(
         name="ethereal",
         method="ethereal",
@@ -106,11 +110,12 @@ def _ecmp(instance: FlowSplitting, scheme: Contender, given: Mapping[str, Any]) 
                 "Use `ecmp`."
             )
         options = {"queue_pairs": tuning.count}
-        meaning = f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
+        if tuning.is_weighted:
+            options["weighted"] = True
+        meaning = f"{tuning.scheme} with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
         if routes != "per_target_or_ecmp":  # There, the row `ecmp` has this time.
-            meaning += (
-                f"; the default needs {format_time(instance, tuning.times[1].mean)} of transfer"
-            )
+            default = tuning.plain.times[1].mean
+            meaning += f"; the default needs {format_time(instance, default)} of transfer"
         if ecmp.as_plan(instance, {**given, **options}) is None:
             options["draws"] = tuning.times[tuning.count].draws
     elif routes == "per_flow":

@@ -123,7 +123,8 @@ def _decision(instance: FlowSplitting, plan: FlowPlan, flows: int, outcome: Outc
     if outcome.method == "ecmp":
         count = outcome.options.get("queue_pairs")
         setting = f" and `NCCL_IB_QPS_PER_CONNECTION={count}`" if count else ""
-        return f"Hash {all_flows} with ECMP{setting}"
+        scheme = "bandwidth-weighted ECMP" if outcome.options.get("weighted") else "ECMP"
+        return f"Hash {all_flows} with {scheme}{setting}"
     if outcome.method == "tables":
         return f"Route {all_flows} by the forwarding tables"
     if outcome.options.get("method") in SPRAYING:

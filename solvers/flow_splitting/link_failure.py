@@ -64,6 +64,8 @@ def failure_report(
         return f"{name} with {setting}: {format_time(instance, before)}; {failed}."
 
     tuning = tune_queue_pairs(instance)
+    if tuning is not None:  # The failures are sampled with a uniform hash.
+        tuning = tuning.plain
     if uses_ecmp(plan):
         lines = ["The plan leaves flows to ECMP, so the job needs the export `nccl-env` too."]
         lines.append(line("Plan", plan.queue_pairs, time))

@@ -52,8 +52,13 @@ def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
     if tuning is None:
         message = "ECMP cannot be sampled: it needs flows with sizes and paths, and not too many"
         raise CapabilityError(f"{message}. Give a graph `hosts`, or plan a part of the workload")
-    chosen = result.plan.queue_pairs if uses_ecmp(result.plan) else tuning.count
-    lines = ["# Predicted transfer time under ECMP by queue pairs: mean (5th to 95th percentile)"]
+
+    chosen = tuning.count
+    if uses_ecmp(result.plan):  # Such a plan assumes a uniform hash.
+        tuning, chosen = tuning.plain, result.plan.queue_pairs
+
+    title = f"Predicted transfer time under {tuning.scheme} by queue pairs"
+    lines = [f"# {title}: mean (5th to 95th percentile)"]
     for count, spread in tuning.times.items():
         mean, low, high = (format_time(instance, t) for t in (spread.mean, spread.p5, spread.p95))
         note = ", NCCL's default" * (count == 1) + ", set below" * (count == chosen)

@@ -4,6 +4,7 @@ The plan is the first sample, and the statistics cover all samples. The option `
 each flow into equal subflows that are hashed independently (as MP-RDMA does). Fabrics and graphs
 with hosts are hashed. On other graphs, every node splits traffic equally over its next hops on
 shortest paths. Theta is the time of a step's busiest link: its load divided by its rate.
+With the option `weighted`, a leaf hashes in proportion to the link rates of the spines.
 
 Under `routes: per_target_or_ecmp`, the plan instead pins nothing, and its objective is the mean.
 """
@@ -74,6 +75,18 @@ class LeafSpineHash:
     uplinks: Uplinks
     """The uplinks that each pair can use."""
     subflows: PerFlow
+    is_weighted: bool = False
+
+    @functools.cached_property
+    def probability(self) -> FloatArray:
+        """The probability[kind of pair, uplink] that a subflow takes an uplink."""
+        links = self.uplinks
+        is_usable = np.arange(links.link.shape[1]) < links.choices[:, None]
+        weight = np.zeros(links.link.shape)
+        np.put_along_axis(weight, links.link.astype(np.int64), is_usable, axis=1)
+        if self.is_weighted:
+            weight *= spine_speeds(self.fabric).repeat(self.fabric.lanes)
+        return np.asarray(weight / weight.sum(axis=1, keepdims=True))
 
     @functools.cached_property
     def flow(self) -> IntArray:
@@ -108,13 +121,33 @@ class LeafSpineHash:
         self, pair: IntArray, rng: np.random.Generator
     ) -> tuple[IntArray, IntArray, IntArray]:
         """Return (spine, lane upwards, lane downwards) for one subflow of each given pair."""
-        choices = self.uplinks.choices[self.uplinks.kind[pair]]
-        choice = (rng.random(len(pair)) * choices).astype(np.int64)
-        spine, up_lane = np.divmod(self.uplinks.pick(pair, choice), self.fabric.lanes)
+        kind, draw = self.uplinks.kind[pair], rng.random(len(pair))
+        if self.is_weighted:
+            # Each kind's probabilities sum to 1, so one search inverts all their distributions.
+            entry = np.searchsorted(self.probability.cumsum(), kind + draw, side="right")
+            uplink = entry % self.probability.shape[1]
+        else:
+            uplink = self.uplinks.pick(pair, (draw * self.uplinks.choices[kind]).astype(np.int64))
+
+        spine, up_lane = np.divmod(uplink, self.fabric.lanes)
         if self.fabric.lanes == 1:
             return spine, up_lane, up_lane
         lanes = (self.fabric.down > 0).sum(axis=2)[self.pairs.target[pair], spine]
         return spine, up_lane, (rng.random(len(pair)) * lanes).astype(np.int64)
+
+
+def spine_speeds(fabric: Fabric) -> FloatArray:
+    """Return the rate[spine] of its fastest link; 0 for a spine that is down."""
+    return np.asarray(fabric.up.max(axis=(0, 2), initial=0.0))
+
+
+def can_weight(instance: FlowSplitting) -> bool:
+    """Return whether the fabric has two tiers of Ethernet, and spines of different speeds."""
+    fabric = instance.view.fabric
+    if fabric is None or fabric.is_tiered or instance.is_infiniband:
+        return False
+    speeds = spine_speeds(fabric)
+    return len(np.unique(speeds[speeds > 0])) > 1
 
 
 def hash_of(fabric: Fabric, step: Step) -> LeafSpineHash:
@@ -147,11 +180,7 @@ def draw_times(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> F
 def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:
     """Sample how many equal subflows take each link, from multinomial distributions."""
     fabric, pairs, links = hashed.fabric, hashed.pairs, hashed.uplinks
-    probability: FloatArray = np.zeros(links.link.shape)
-    usable = np.arange(probability.shape[1]) < links.choices[:, None]
-    np.put_along_axis(
-        probability, links.link.astype(np.int64), usable / links.choices[:, None], axis=1
-    )
+    probability = hashed.probability
     trials = pairs.count * hashed.subflows
     counts = np.zeros((2, draws, fabric.leaves, probability.shape[1]), dtype=np.int64)
     if hashed.is_dense:
@@ -199,7 +228,7 @@ def _max_link_time(load: FloatArray, rate: FloatArray) -> FloatArray:
 class Sampler:
     """Monte Carlo samples of one step under ECMP, for any number of subflows per flow."""
 
-    def __init__(self, view: View, step: Step) -> None:
+    def __init__(self, view: View, step: Step, *, is_weighted: bool = False) -> None:
         self.hashed: LeafSpineHash | HashedHops | Routes
         self._flows = len(step.traffic)
         if view.fabric is None:
@@ -208,7 +237,7 @@ class Sampler:
         elif view.fabric.is_tiered:
             self.hashed = Routes(view.fabric, step.flows)
         else:
-            self.hashed = hash_of(view.fabric, step)
+            self.hashed = replace(hash_of(view.fabric, step), is_weighted=is_weighted)
 
     def work(self, subflows: PerFlow) -> int:
         """Return the cost of one sample, in random numbers and links."""
@@ -253,13 +282,14 @@ def refuses(instance: FlowSplitting) -> str | None:
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the first draw with statistics over all draws, or the equal split of aggregates.
 
-    Options: `draws`, `subflows` and `queue_pairs` (each at least 1).
+    Options: `draws`, `subflows` and `queue_pairs` (each at least 1), and `weighted`.
     """
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
     view, rng = instance.view, run.rng("ecmp")
     draws = count_option(run, "draws", DRAWS)
     pieces = count_option(run, "subflows", 1)
+    is_weighted = _weighted_option(instance, run)
     subflows: list[PerFlow] = [pieces] * len(view.steps)
     if "queue_pairs" in run.options:
         pieces *= count_option(run, "queue_pairs", 1)
@@ -275,7 +305,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         notes = (OSPF_NOTE,) if igp.is_ospf else ()
         proofs = simple_proofs(view)
         return answer_for(instance, split, proofs, objective=igp.utilisation, notes=notes)
-    steps = list(zip((Sampler(view, step) for step in view.steps), subflows, strict=True))
+    samplers = [Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
+    steps = list(zip(samplers, subflows, strict=True))
     plan, first_thetas = sample_plan(instance, steps, rng)
     if "draws" not in run.options and (view.fabric is None or view.fabric.is_tiered):
         draws = min(draws, max(MIN_DRAWS, MAX_SAMPLED_SUBFLOWS // (1 + len(plan.size))))
@@ -308,6 +339,8 @@ def as_plan(instance: FlowSplitting, options: Mapping[str, Any]) -> ExplicitPlan
     count = count_option(Run(options=options), "queue_pairs", 1)
     most = min(MAX_QUEUE_PAIRS, instance.limits.parts_per_flow or count)
     if not instance.view.may_hash or options.keys() & {"draws", "subflows"} or count > most:
+        return None
+    if options.get("weighted"):  # Such a plan stands for a uniform hash.
         return None
     plan = all_hashed(instance.view, count)
     return plan if sample_count(instance.view, plan) else None
@@ -352,6 +385,20 @@ def count_option(run: Run, name: str, default: int) -> int:
     if isinstance(value, bool) or not isinstance(value, int) or value < 1:
         message = f"{value!r} is not a number of {name}"
         raise refuse("option-value", message, "Give an integer of at least 1.", f"options.{name}")
+    return value
+
+
+def _weighted_option(instance: FlowSplitting, run: Run) -> bool:
+    """Return the option `weighted`; raises `InputError` where weights are not modelled."""
+    value = run.options.get("weighted", False)
+    if not isinstance(value, bool):
+        message = f"{value!r} is not a truth value"
+        raise refuse("option-value", message, "Give `true` or `false`.", "options.weighted")
+    if value and not can_weight(instance):
+        message = (
+            "weights need two tiers of Ethernet without planes, and spines of different speeds"
+        )
+        raise refuse("option-value", message, "Remove the option.", "options.weighted")
     return value
 
 

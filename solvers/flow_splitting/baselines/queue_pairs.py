@@ -1,7 +1,10 @@
-"""ECMP with a tuned `NCCL_IB_QPS_PER_CONNECTION`: Monte Carlo over the usual counts."""
+"""ECMP with a tuned `NCCL_IB_QPS_PER_CONNECTION`: Monte Carlo over the usual counts.
+
+Where spines differ in speed, ECMP is also tried with weights by link bandwidth.
+"""
 
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -51,6 +54,28 @@ class Tuning:
     """Why larger counts were not tried; empty if all were, and on InfiniBand."""
     job_times: FloatArray | None = None
     """Time[job] with `count` queue pairs, where there are jobs and they can be simulated."""
+    unweighted: "Tuning | None" = None
+    """Plain ECMP, if these are the times of weighted ECMP."""
+
+    @property
+    def is_weighted(self) -> bool:
+        """Whether the hash is weighted by link bandwidth."""
+        return self.unweighted is not None
+
+    @property
+    def plain(self) -> "Tuning":
+        """The times without weights."""
+        return self.unweighted or self
+
+    @property
+    def time(self) -> float:
+        """The mean completion time with `count` queue pairs."""
+        return self.times[self.count].mean
+
+    @property
+    def scheme(self) -> str:
+        """The kind of ECMP, as it stands in a sentence."""
+        return "bandwidth-weighted ECMP" if self.is_weighted else "ECMP"
 
 
 @cached_per_view
@@ -64,23 +89,37 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     view = instance.view
     if not ecmp.is_hashed(view) or not _can_sample(view) or is_infeasible(instance):
         return None
-    times, limit = _times_by_count(instance)
+
+    plain = _tune(instance, is_weighted=False)
+    if plain is None or not ecmp.can_weight(instance):
+        return plain
+    weighted = _tune(instance, is_weighted=True)
+    # Weights must gain more than the error of the samples.
+    if weighted is None or weighted.time * (1 + MAX_ERROR) >= plain.time:
+        return plain
+    return replace(weighted, unweighted=plain)
+
+
+def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
+    """Return the times and the best count for one kind of hash."""
+    times, limit = _times_by_count(instance, is_weighted)
     if not times:
         return None
     best = min(time.mean for time in times.values())
     enough = [count for count, time in times.items() if time.mean <= NEGLIGIBLE_RATIO * best]
     if instance.workload.jobs and instance.workload.counts_connections:
         with suppress(CapabilityError):  # There are too many flows to simulate.
-            count, job_times = _tune_for_jobs(instance, enough)
+            count, job_times = _tune_for_jobs(instance, enough, is_weighted)
             return Tuning(times, count, limit, job_times)
     return Tuning(times, enough[0], limit)
 
 
-def _times_by_count(instance: FlowSplitting) -> tuple[dict[int, Spread], str]:
+def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[int, Spread], str]:
     """Return the completion time by count of queue pairs, and why no larger ones were tried."""
     view = instance.view
     connections = ecmp.nccl_connections(instance)
-    steps = list(zip((ecmp.Sampler(view, step) for step in view.steps), connections, strict=True))
+    samplers = [ecmp.Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
+    steps = list(zip(samplers, connections, strict=True))
     counts, limit = usable_counts(instance)
     has_few_flows = sum(len(step.traffic) for step in view.steps) <= SAMPLING_WORK // MIN_SAMPLES
     run = Run()
@@ -95,7 +134,8 @@ def _times_by_count(instance: FlowSplitting) -> tuple[dict[int, Spread], str]:
             limit = "there are too many flows to sample more"
             break
         # The samples of the method `ecmp` give the same time as that, but are slow on many flows.
-        plan = ecmp.as_plan(instance, {"queue_pairs": count}) if has_few_flows else None
+        options = {"queue_pairs": count, "weighted": is_weighted}
+        plan = ecmp.as_plan(instance, options) if has_few_flows else None
         if plan is not None and sample_count(view, plan) > MIN_SAMPLES:
             times[count] = ecmp.hashed_answer(instance, plan).statistics["completion_time"]
             continue
@@ -108,9 +148,12 @@ def _times_by_count(instance: FlowSplitting) -> tuple[dict[int, Spread], str]:
     return times, limit
 
 
-def _tune_for_jobs(instance: FlowSplitting, counts: list[int]) -> tuple[int, FloatArray]:
+def _tune_for_jobs(
+    instance: FlowSplitting, counts: list[int], is_weighted: bool
+) -> tuple[int, FloatArray]:
     """Return the least of `counts` if it slows no job, or else the most; and the time[job]."""
-    times = {count: _job_times(instance, count) for count in {min(counts), max(counts)}}
+    extremes = {min(counts), max(counts)}
+    times = {count: _job_times(instance, count, is_weighted) for count in extremes}
     startups = job_startups(instance)
     tolerated = NEGLIGIBLE_RATIO * (times[max(counts)] + startups)
     slows_a_job = (times[min(counts)] + startups > tolerated).any()
@@ -118,16 +161,18 @@ def _tune_for_jobs(instance: FlowSplitting, counts: list[int]) -> tuple[int, Flo
     return count, times[count]
 
 
-def _job_times(instance: FlowSplitting, count: int) -> FloatArray:
+def _job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatArray:
     """Return the mean time[job] under ECMP with `count` queue pairs, by fluid simulation."""
     (step,) = instance.view.steps
     (connections,) = ecmp.nccl_connections(instance)
     subflows = int(np.full(len(step.traffic), count * connections).sum())
     if subflows > MAX_SIMULATED_SUBFLOWS:
         raise CapabilityError("there are too many queue pairs to simulate")
-    if (plan := ecmp.as_plan(instance, {"queue_pairs": count})) is not None:
+    if (
+        plan := ecmp.as_plan(instance, {"queue_pairs": count, "weighted": is_weighted})
+    ) is not None:
         return fluid.job_times(instance, plan)
-    steps = [(ecmp.Sampler(instance.view, step), count * connections)]
+    steps = [(ecmp.Sampler(instance.view, step, is_weighted=is_weighted), count * connections)]
     rng = Run().rng("ecmp")
     samples = (ecmp.sample_plan(instance, steps, rng)[0] for _ in fluid.samples_for(subflows))
     return np.asarray(np.mean([fluid.job_times(instance, each) for each in samples], axis=0))
