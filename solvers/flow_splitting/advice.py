@@ -137,7 +137,8 @@ def _advising_ecmp(
     decision = f"{_setting(tuning)} instead of pinning {counted(_flows(instance), 'flow')}"
     exports = ["nccl-env"]
     if uses_ecmp(plan):  # That export would set the plan's queue pairs.
-        decision, exports = _setting(tuning), []
+        decision = _setting(tuning)
+        exports = []
     return replace(
         summary,
         decision=decision,

@@ -121,7 +121,8 @@ class LeafSpineHash:
         self, pair: IntArray, rng: np.random.Generator
     ) -> tuple[IntArray, IntArray, IntArray]:
         """Return (spine, lane upwards, lane downwards) for one subflow of each given pair."""
-        kind, draw = self.uplinks.kind[pair], rng.random(len(pair))
+        kind = self.uplinks.kind[pair]
+        draw = rng.random(len(pair))
         if self.is_weighted:
             # Each kind's probabilities sum to 1, so one search inverts all their distributions.
             entry = np.searchsorted(self.probability.cumsum(), kind + draw, side="right")

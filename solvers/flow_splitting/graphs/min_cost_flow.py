@@ -121,7 +121,8 @@ def cheaper_flows(
         capacity_value = dual @ costs.capacity + (dual - EXCESS_COST).clip(0) @ costs.max_excess
         bound = max(bound, float(commodities.amount @ distance - capacity_value))
         load = sum_by(known.paths.arcs, known.size[known.paths.owner], len(length))
-        path_cost, penalty = float(load @ costs.unit), costs.penalty(load)
+        path_cost = float(load @ costs.unit)
+        penalty = costs.penalty(load)
         # Without latencies, the cost of the paths only breaks ties.
         tolerance = COST_GAP * (path_cost if demand.network.latency.any() else penalty)
         if path_cost + penalty <= bound + tolerance or run.stopping():

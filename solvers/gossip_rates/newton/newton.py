@@ -258,7 +258,7 @@ def _saves_too_few_rounds(view: NetworkView, best: BestRates, run: Run) -> bool:
     if view.edges <= QUICK_EDGES or best.proof is None or best.proof.value <= 0:
         return False
     # The rounds to any accuracy are inversely proportional to the logarithm of the factor.
-    return best.objective ** (1 + NEGLIGIBLE_ROUNDS) <= best.proof.value
+    return math.pow(best.objective, 1 + NEGLIGIBLE_ROUNDS) <= best.proof.value
 
 
 def _polish(
