@@ -124,6 +124,15 @@ def test_the_tie_break_is_kept_only_if_the_simulated_jobs_gain(seed, monkeypatch
     assert kept is (proposed if is_gain else before.plan)
 
 
+@pytest.mark.parametrize(("last", "is_kept"), [(10, True), (11, False)])
+def test_no_gain_of_the_tie_break_outweighs_a_later_end(last, is_kept, monkeypatch):
+    instance, search, before = crowded(0)
+    times = iter(np.array([[4.0, 4, 5, 10], [1, 2, 5, last]]))
+    monkeypatch.setattr(fluid, "job_times", lambda *_: next(times))
+    after = partial_pinning.with_balanced_jobs(instance, search, before)
+    assert (after is not before) == is_kept
+
+
 def test_a_tie_break_that_cannot_be_simulated_is_dropped(monkeypatch):
     instance, search, before = crowded(0)
     monkeypatch.setattr(fluid, "MAX_SIMULATED_FLOWS", 10)

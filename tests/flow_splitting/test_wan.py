@@ -12,7 +12,12 @@ from scipy.optimize import linprog
 import planner as pl
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import equal_split
-from planner.solvers.flow_splitting.graphs import latency, min_cost_flow, multi_commodity
+from planner.solvers.flow_splitting.graphs import (
+    greedy_paths,
+    latency,
+    min_cost_flow,
+    multi_commodity,
+)
 from planner.solvers.flow_splitting.graphs.paths_plan import arc_loads
 from planner.solvers.flow_splitting.graphs.state import GraphState, route_on_shortest_paths
 from planner.solvers.flow_splitting.graphs.trees import Paths
@@ -160,6 +165,12 @@ def test_only_the_link_that_no_routing_relieves_is_to_be_upgraded(splitting):
     assert result.value == pytest.approx(2)
     assert result.metrics["excess_traffic"] == pytest.approx(10e9 / 8)
     assert result.headline.endswith("this routing needs 10 Gbit/s more on c - spur.")
+
+
+def test_a_demand_is_split_for_less_excess_although_one_path_has_the_least_utilisation():
+    instance = wan(DETOUR, [("c", "spur", 20), ("a", "c", 150)])
+    assert pl.solve(instance).metrics["excess_traffic"] == pytest.approx(10e9 / 8)
+    assert greedy_paths.report_initial_plan(instance, Run()) is None  # The LP runs in the worker.
 
 
 @repeated("splitting", ["whole", "equal"], quick=1, in_ci=2)

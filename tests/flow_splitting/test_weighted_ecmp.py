@@ -62,6 +62,17 @@ def test_a_spine_that_is_down_gets_no_weight(sizes):
     assert tuning.time == pytest.approx(balls_in_bins([1, 3], sizes, 16, [1, 3]), rel=0.02)
 
 
+def test_the_times_of_jobs_are_those_of_the_weighted_hash():
+    data = load([1, 3], [2, 2, 2, 2]).data()
+    flows = data["workload"].pop("flows")
+    data["workload"]["jobs"] = [
+        {"name": "a", "flows": flows[::2]},
+        {"name": "b", "flows": flows[1::2]},
+    ]
+    tuning = tune_queue_pairs(pl.load(data))
+    assert tuning.job_times.max() == pytest.approx(tuning.time, rel=0.1)
+
+
 def test_weights_that_gain_nothing_are_left_out():
     assert not tune_queue_pairs(load([100, 200], [1, 1], nic_rate="1 GB/s")).is_weighted
 
