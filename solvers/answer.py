@@ -48,6 +48,8 @@ class Answer:
     infeasible: bool = False
     reasons: tuple[Reason, ...] = ()
     stopped_by: StopReason | None = None
+    is_final: bool = False
+    """Whether the method's own stopping rule also ends `auto`, although a gap may remain."""
     deterministic: bool = True
     """False where several threads or a time stop may have changed the plan."""
     backends: Mapping[str, str] = field(default_factory=dict)

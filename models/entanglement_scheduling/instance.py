@@ -15,7 +15,7 @@ from planner.models.entanglement_scheduling.demands import (
     count_demands,
     has_fractional_periods,
 )
-from planner.models.entanglement_scheduling.fitting.admission import WarmStart
+from planner.models.entanglement_scheduling.fitting.admission import Timetable, WarmStart
 from planner.models.entanglement_scheduling.fitting.search import fitted_timing
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Hardware
@@ -45,6 +45,8 @@ class EntanglementScheduling(Fields):
     _has_partial_periods: bool = PrivateAttr(default=False)
     # The timetable for which the periods were chosen.
     _warm_start: WarmStart = PrivateAttr(default_factory=dict)
+    # The baseline in a common period, if their choice has computed it.
+    _common_edf: Timetable | None = PrivateAttr(default=None)
     # Whether Ctrl-C ended their choice.
     _is_interrupted: bool = PrivateAttr(default=False)
     # The search that the periods are for. It starts from that timetable, even after Ctrl-C.
@@ -145,8 +147,9 @@ class EntanglementScheduling(Fields):
         )
         if timing.stopped_by == "interrupt" and self._search is None:
             raise KeyboardInterrupt
-        prepared = cast("Self", timing.instance._with_chosen("limits", jitter=jitter))
-        prepared._warm_start = timing.warm_start
+        prepared = cast("Self", timing.best.instance._with_chosen("limits", jitter=jitter))
+        prepared._warm_start = timing.best.warm_start
+        prepared._common_edf = timing.common_edf
         prepared._has_partial_periods = timing.stopped_by is not None
         prepared._is_interrupted = timing.stopped_by == "interrupt"
         return prepared

@@ -58,6 +58,17 @@ class View:
         return math.lcm(*self.period.tolist())
 
     @functools.cached_property
+    def canonical_order(self) -> list[int]:
+        """The demands sorted by their requirements, so that the input's order breaks no tie."""
+
+        def requirements(index: int) -> tuple[float, ...]:
+            own = self.demands[index]
+            fields = own.source, own.target, own.min_fidelity, own.rate, own.weight, own.jitter
+            return tuple(-1 if each is None else each for each in fields)
+
+        return sorted(range(len(self.demands)), key=requirements)
+
+    @functools.cached_property
     def has_shortened_periods(self) -> bool:
         """Whether the planner chose the periods, so that others may admit more."""
         return self.counts_pairs or any(

@@ -236,6 +236,8 @@ class Stages:
         is_close = figures.gap is not None and figures.gap <= self._asked.tolerance
         is_cut = last.stopped_by in ("interrupt", "memory") or last.findings.stopped_by is not None
         is_wrong = best.is_defective or bool(figures.conflicts)
+        if last.answer.is_final and best.feasible is not None:
+            return True
         return is_close or figures.status == "infeasible" or is_cut or is_wrong
 
     def _is_late(self) -> bool:

@@ -1,6 +1,7 @@
 """Conversion between the searches' start times and plans, and assembly of a method's answer."""
 
 import math
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
@@ -133,7 +134,7 @@ def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
     return replace(answer, notes=(*answer.notes, note))
 
 
-def admits_mandatory(view: View, starts: Starts | IntArray) -> bool:
+def admits_mandatory(view: View, starts: Collection[int] | IntArray) -> bool:
     """Return whether every mandatory demand is admitted."""
     return all(index in starts for index, demand in enumerate(view.demands) if demand.mandatory)
 

@@ -1,7 +1,8 @@
 """The headline of a result: admitted demands, compared with plain reservations or EDF."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -28,29 +29,23 @@ from planner.models.entanglement_scheduling.reservations.physics import RATE_SHA
 from planner.models.entanglement_scheduling.view import View, compile_view
 from planner.solvers.entanglement_scheduling.answers import admits_mandatory
 from planner.solvers.entanglement_scheduling.baselines.schedulers import (
-    densest_first_plan,
     edf_plan,
-    tuned_edf_plan,
-    with_own_periods,
 )
-from planner.solvers.entanglement_scheduling.baselines.tasks import choose_published
+from planner.solvers.entanglement_scheduling.baselines.tuned import (
+    in_best_periods,
+    may_choose_periods,
+)
 from planner.solvers.entanglement_scheduling.reservations.greedy import (
     EMPTY,
     best_answer,
     plain_plan,
 )
 from planner.solvers.entanglement_scheduling.sizes import (
-    MAX_EDF_SLOTS,
-    estimate_intervals,
-    suits_one_edf_run,
+    suits_edf,
 )
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Figures, Headline, Outcome, joined
 
-MAX_TASKS = 30
-MAX_DEMANDS = 12
-MAX_INTERVALS = 20_000
-"""Sizes up to which all variants of the baseline run; each searches for its demands' protocols."""
-TUNED_EDF = "tuned earliest deadline first"
+EDF = "earliest deadline first"
 LISTED = 8
 """Demands that a row of the overview names."""
 EXPLAINED = 4
@@ -59,7 +54,7 @@ NOTABLE_GAP = 1.2
 """Ratio of the requested to the admitted value, above which the headline names the scope."""
 
 MAX_COMPARED = 1_000
-"""Demands up to which standing reservations are planned for comparison."""
+"""Demands up to which baselines are planned for comparison."""
 
 _UNITS = {"throughput": " ebit/s", "demands": " served", "weight": " in weight"}
 _OUTCOMES = {
@@ -123,12 +118,15 @@ def headline(
     has_reservations = view.counts_pairs and not instance._against_reservations()
     is_fair = view.is_rigid or view.network.communication.max() == 1 or has_reservations
     is_wanted = admitted > 0 and is_comparable and is_fair
-    baselines = _schedulers(instance) if is_wanted else []
-    is_too_large = (is_wanted and not baselines) or len(view.demands) > MAX_COMPARED
+    is_schedulable = suits_edf(instance) or may_choose_periods(instance)
+    is_too_large = (is_wanted and not is_schedulable) or len(view.demands) > MAX_COMPARED
+    baselines, scheduler = [], None
     if (even := outcome.baselines.get("even_allocation")) is not None:
         baselines = [
             Baseline(name="a timetable of these periods on an even allocation", value=even)
         ]
+    elif is_wanted and not is_too_large:
+        scheduler = partial(_scheduler, instance)
     decision = f"Admit {admitted:,} of {demands}"
     parts = Headline(
         decision=f"{decision} in a cycle of {cycle}" if admitted else decision,
@@ -143,24 +141,15 @@ def headline(
     )
     if admitted and view.counts_pairs:
         parts = replace(parts, details=[("margin", Aside(_margins(view, plan, outcome.metrics)))])
-    return _with_details(view, plan, parts, outcome, other_mode="reservations")
+    return _with_details(view, plan, parts, outcome, other_mode="reservations", scheduler=scheduler)
 
 
-def _schedulers(instance: EntanglementScheduling) -> list[Baseline]:
-    """Return as many variants of earliest deadline first as the size of the instance allows."""
-    view = instance.view
-    if view.hyperperiod > MAX_EDF_SLOTS:
-        return []
-    demands = len(view.demands)
-    intervals = estimate_intervals(instance)
-    if demands <= (MAX_TASKS if view.is_rigid else MAX_DEMANDS) and intervals <= MAX_INTERVALS:
-        name = "earliest deadline first"
-        plain = Baseline(name=name, method="rcpsp_np_edf", plan=lambda: edf_plan(instance))
-        tuned = Baseline(name=TUNED_EDF, plan=lambda: tuned_edf_plan(instance))
-        return [plain, tuned] if view.counts_pairs else [plain]
-    if suits_one_edf_run(instance):
-        return [Baseline(name=TUNED_EDF, plan=lambda: densest_first_plan(instance))]
-    return []
+def _scheduler(instance: EntanglementScheduling) -> Baseline:
+    """Return earliest deadline first: as published where rates count attempts, otherwise tuned."""
+    if not instance.view.counts_pairs:
+        return Baseline(name=EDF, method="rcpsp_np_edf", plan=lambda: edf_plan(instance))
+    best = in_best_periods(instance)
+    return Baseline(name=f"tuned {EDF}", plan=lambda: best.plan, instance=best.instance)
 
 
 def _margins(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> str:
@@ -181,6 +170,7 @@ def _with_details(
     parts: Headline,
     outcome: Outcome,
     other_mode: str,
+    scheduler: Callable[[], Baseline] | None = None,
 ) -> Headline:
     """Return parts that add the baselines and the causes of rejections if there is time."""
     rejected = [] if view.is_rigid else sorted({*range(len(view.demands))} - {*plan.demand})
@@ -197,33 +187,11 @@ def _with_details(
             rows.append((label, f"{view.described(j)}: {cause_of(own, use, j)}"))
         if others := rejected[EXPLAINED:]:
             rows.append(("", f"`planner explain` has {len(others):,} more"))
-        compared = _compared(view, parts, outcome, other_mode)
-        baselines = list(compared.baselines)
-        has_edf = any(each.plan for each in baselines) and outcome.objective != "latency"
-        may_retime = has_edf and view.is_fitted and not view.instance._is_written("limits.periods")
-        if may_retime:
-            baselines = list(map(_in_planned_periods, baselines))
-            if any(each.method == "rcpsp_np_edf" for each in baselines):  # The instance is small.
-                baselines.append(_retimed_edf(view))
-        return replace(compared, baselines=baselines, details=rows)
+        baselines = [*parts.baselines, scheduler()] if scheduler else parts.baselines
+        compared = _compared(view, replace(parts, baselines=baselines), outcome, other_mode)
+        return replace(compared, details=rows)
 
     return replace(parts, details=[*parts.details, *(pointer if rejected else ())], refined=refined)
-
-
-def _in_planned_periods(baseline: Baseline) -> Baseline:
-    """Return a scheduler under a name that tells it from the one with its own periods."""
-    if baseline.plan is None:
-        return baseline
-    return replace(baseline, name=f"{baseline.name} in the plan's periods", short=baseline.name)
-
-
-def _retimed_edf(view: View) -> Baseline:
-    retimed = with_own_periods(view)
-    return Baseline(
-        name="earliest deadline first in its own periods",
-        plan=lambda: tuned_edf_plan(retimed, choose_published),
-        instance=retimed,
-    )
 
 
 def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) -> Headline:

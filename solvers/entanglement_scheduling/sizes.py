@@ -23,7 +23,9 @@ INITIAL_NEIGHBOURHOOD = 12
 MAX_PAIRS = 1_000_000
 """Most pairs of alternatives that are compared phase by phase."""
 MAX_EDF_DEMANDS, MAX_EDF_SLOTS = 300, 20_000
-"""Sizes up to which a timetable is compared with earliest deadline first."""
+"""Sizes up to which earliest deadline first runs in the periods of a timetable."""
+MAX_PLAIN_TASKS, MAX_PLAIN_DEMANDS, MAX_PLAIN_INTERVALS = 30, 12, 20_000
+"""The same in the published setting: rates count attempts, or generations have one length."""
 _INTERVALS_PER_PROTOCOL = 12
 """Rough number of intervals that a candidate protocol has on scarce pools."""
 Refusal = Callable[[EntanglementScheduling], str | None]
@@ -40,12 +42,16 @@ def estimate_intervals(instance: EntanglementScheduling) -> int:
     return sum(count * segments for count, segments in zip(counts, held, strict=True))
 
 
-def suits_one_edf_run(instance: EntanglementScheduling) -> bool:
-    """Return whether earliest deadline first schedules the demands in about a second."""
+def suits_edf(instance: EntanglementScheduling) -> bool:
+    """Return whether earliest deadline first takes about a second in the instance's periods."""
     view = instance.view
-    if not view.counts_pairs or view.hyperperiod > MAX_EDF_SLOTS:
+    if view.hyperperiod > MAX_EDF_SLOTS:
         return False
-    return len(view.demands) <= MAX_EDF_DEMANDS and estimate_intervals(instance) <= MAX_INTERVALS
+    demands, intervals = len(view.demands), estimate_intervals(instance)
+    if view.counts_pairs:
+        return demands <= MAX_EDF_DEMANDS and intervals <= MAX_INTERVALS
+    most = MAX_PLAIN_TASKS if view.is_rigid else MAX_PLAIN_DEMANDS
+    return demands <= most and intervals <= MAX_PLAIN_INTERVALS
 
 
 def estimate_pairs(instance: EntanglementScheduling) -> int:

@@ -5,6 +5,7 @@ import runpy
 import subprocess
 import sys
 import warnings
+from itertools import cycle
 from statistics import fmean
 
 import networkx as nx
@@ -97,6 +98,22 @@ def test_fitted_timetables(seed):
     deviation = min(each.fidelity - each.demand["planned_fidelity"] for each in outcomes)
     assert max(map(abs, errors)) < 3
     assert deviation > -0.01
+
+
+def test_a_timetable_with_a_common_period():
+    """The core is overloaded, and its three qubits are best shared in one long period."""
+    links = [("ox", 0.97, 110), ("oy", 0.97, 140), ("oz", 0.97, 150)]
+    links += [(ends, 0.99, 400) for ends in ("xa", "xb", "yc", "yd", "ze", "zf")]
+    pairs = ["ac", "ad", "ae", "af", "bc", "bd", "be", "bf", "ce", "cf", "de", "df", "ab", "cd"]
+    demands = [(ends, 0.8, rate) for ends, rate in zip(pairs, cycle([6, 4, 10]), strict=False)]
+    overrides = {"topology.storage_qubits": 3}
+    result = pl.solve(network("timetable", links, demands, 3, overrides, storage_time="2 s"))
+    assert len(set(result.instance.data["limits"]["periods"])) == 1
+
+    outcomes = simulate(result)
+    delivered = sum(each.rate for each in outcomes)
+    assert delivered == pytest.approx(result.metrics["goodput"], rel=0.05)
+    assert min(each.fidelity - each.demand["planned_fidelity"] for each in outcomes) > -0.01
 
 
 def test_the_unchanged_simulator_serves_an_imported_campus():

@@ -5,8 +5,9 @@ laboratory has a second repeater. Links are 4 to 14 km long, with the hardware o
 Seven demands ask for 2 to 12 ebit/s each, at a fidelity of 0.7 to 0.8. No seed is left out.
 
 The baseline is the one in the headline: the best feasible timetable of our reimplementation of
-earliest deadline first, over several protocols, admission orders and two sets of periods. It fixes
-each demand's route before it schedules. Each solve has a limit of 10 s. Values are in ebit/s.
+earliest deadline first, over several protocols, admission orders and periods, common ones included.
+It fixes each demand's route before it schedules. Solves use the default effort, and values are in
+ebit/s.
 """
 
 import random
@@ -26,7 +27,7 @@ def report(*, quick: bool, repeats: int) -> str:
     rows = []
     for seed in range(1 if quick else NETWORKS_PER_SHAPE * len(SHAPES)):
         shape = SHAPES[seed // NETWORKS_PER_SHAPE]
-        result = pl.solve(metro_network(random.Random(seed), shape, demands=7), time_limit=10)
+        result = pl.solve(metro_network(random.Random(seed), shape, demands=7))
         baseline = result.performance and result.performance.baseline
         if baseline is None:
             verdict = "not compared"

@@ -2,5 +2,5 @@
 
 `swaps`, `distillation` and `options` define the candidates as a function of route, demand and
 period. Stored bounds rely on them, so their rules must not change. `periods`, `occupancy`,
-`admission` and `search` choose the slot and the periods, which a result stores.
+`admission`, `common_periods` and `search` choose the slot and the periods, which a result stores.
 """

@@ -7,8 +7,10 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.edf.tuned import Modes, tuned_edf
 from planner.models.entanglement_scheduling.fitting.occupancy import Hold, Occupancy, holds_of
 from planner.models.entanglement_scheduling.fitting.options import Option
+from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
@@ -39,8 +41,15 @@ class Placement(NamedTuple):
     starts: int
 
 
+class Timetable(NamedTuple):
+    """An instance with its slot and periods, and the timetable for which they were chosen."""
+
+    instance: Fields
+    warm_start: WarmStart
+
+
 class AdmissionSearch:
-    """A timetable that begins with greedy insertion, and never gets worse."""
+    """A timetable that begins with greedy insertion, and that no round makes worse."""
 
     def __init__(self, view: View, options: dict[int, list[Option]]) -> None:
         self.view, self.value = view, demand_values(view).tolist()
@@ -83,6 +92,30 @@ class AdmissionSearch:
         periods = self.periods()
         cycle = math.lcm(*periods)
         return self.score, len(self.options), -sum(cycle // period for period in periods)
+
+    def edf_timetable(self) -> dict[int, Placement]:
+        """Return what earliest deadline first admits in `periods`."""
+        periods = self.periods()
+        usable, modes = {}, {}
+        for j, own in self.options.items():
+            usable[j] = [index for index, each in enumerate(own) if each.period == periods[j]]
+            shapes = [own[index].shape.with_lanes(own[index].lanes) for index in usable[j]]
+            modes[j] = Modes(periods[j], shapes)
+
+        placed = {}
+        for j, own in tuned_edf(self.view, modes).items():
+            starts = sum(1 << start for start in own.starts)
+            cycle = len(own.starts) * periods[j]
+            placed[j] = Placement(usable[j][own.shape], self.occupancy.tiled(starts, cycle))
+        return placed
+
+    def restart_from(self, placed: dict[int, Placement]) -> None:
+        """Continue from another timetable of these options."""
+        self.occupancy = Occupancy(self.view.network, self.occupancy.cycle)
+        self.placed, self.used = dict(placed), np.zeros(len(self.size))
+        for j, own in placed.items():
+            self.holds[j, own.option] = holds_of(self.options[j][own.option])
+            self._reserve(j, own)
 
     def improve(self, rounds: int) -> None:
         """Replan the neighbourhood of a rejected demand in each round, and undo any loss."""
@@ -165,17 +198,20 @@ class AdmissionSearch:
                 ):
                     alternates &= not is_strict and table.cycle <= MAX_ALTERNATING * option.period
                     starts = table.one_per_period(starts, option.period, alternates=alternates)
-                    table.reserve(holds, starts)
-                    self.placed[j] = Placement(index, starts)
-                    self.used[pools] += self.use[j][index]
-                    self.use_of[j, pools] = self.use[j][index]
+                    self._reserve(j, Placement(index, starts))
                     return
+
+    def _reserve(self, j: int, placement: Placement) -> None:
+        self.occupancy.reserve(self.holds[j, placement.option], placement.starts)
+        self.placed[j] = placement
+        self.used[self.pools[j]] += self.use[j][placement.option]
+        self.use_of[j, self.pools[j]] = self.use[j][placement.option]
 
     def periods(self) -> list[int]:
         """Return the period of every demand; a rejected one should not lengthen the cycle."""
         periods = {j: self.options[j][own.option].period for j, own in self.placed.items()}
         cycle = math.lcm(*periods.values())
-        for j in sorted(self.options.keys() - periods):
+        for j in [each for each in self.options if each not in periods]:
             cycles = [math.lcm(cycle, each.period) for each in self.options[j]]
             periods[j] = self.options[j][np.argmin(self.costs[j] * cycles)].period
             cycle = math.lcm(cycle, periods[j])
@@ -189,3 +225,7 @@ class AdmissionSearch:
             starts = np.flatnonzero(bits[:cycle] == ord("1")).tolist()
             rows[j] = self.options[j][own.option].protocol(self.view.network), tuple(starts)
         return rows
+
+    def timetable(self) -> Timetable:
+        """Return the instance in `periods`, with `warm_start`."""
+        return Timetable(self.view.instance._with_periods(self.periods()), self.warm_start())

@@ -123,7 +123,7 @@ class Annealing:
     def run(self, rounds: int) -> None:
         """Anneal, and store each better timetable in `search.placed` at once.
 
-        The search's own occupancy is not updated, so it cannot be improved afterwards.
+        The search's own occupancy is not updated, so it can only be annealed afterwards.
         """
         search = self.search
         _, best = search.score

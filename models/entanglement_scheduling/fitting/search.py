@@ -5,12 +5,15 @@ from heapq import nlargest
 from typing import Literal, NamedTuple
 
 from planner.models.base.errors import StoppedError
-from planner.models.entanglement_scheduling.fitting.admission import AdmissionSearch, WarmStart
+from planner.models.entanglement_scheduling.fitting.admission import AdmissionSearch, Timetable
 from planner.models.entanglement_scheduling.fitting.annealing import Annealing, suits_annealing
+from planner.models.entanglement_scheduling.fitting.common_periods import common_period_searches
 from planner.models.entanglement_scheduling.fitting.periods import BASES, Menus
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.proofs.node_use import admission_score
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
+from planner.models.entanglement_scheduling.view import View
 
 FIRST_BATCH, BATCH_GROWTH = 4, 2
 """Demands of the first timetable, which no deadline interrupts, and the growth of later ones."""
@@ -18,8 +21,10 @@ ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 """Rounds of the admission search on each menu."""
 FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400
 """Further rounds on each of the two best menus."""
-ANNEALING_ROUNDS = 4_000
-"""Rounds on the best menu that replace those if it admits many demands."""
+SCREENING_ROUNDS, ANNEALING_ROUNDS = 400, 3_000
+"""Annealing rounds on each menu and on the best one, which replace those among many demands."""
+COMMON_ROUNDS = 40
+"""Rounds of the admission search on each common period."""
 MAX_FITTED = 400
 """Demands times menus of a stage; the first menu is always tried."""
 REFINEMENT, MAX_REFINED = 10, 12
@@ -27,10 +32,11 @@ REFINEMENT, MAX_REFINED = 10, 12
 
 
 class Timing(NamedTuple):
-    """An instance with its slot and periods, and the timetable for which they were chosen."""
+    """The result of the search for periods."""
 
-    instance: Fields
-    warm_start: WarmStart
+    best: Timetable
+    common_edf: Timetable | None
+    """The baseline in its best common period, if the search has computed it."""
     stopped_by: Literal["time", "interrupt"] | None
 
 
@@ -39,6 +45,14 @@ class _Trials:
 
     def __init__(self, menus: Menus) -> None:
         self.best = AdmissionSearch(menus.view, {})
+        self.common = self.best
+        """The best with one period. It loses a tie: CP-SAT gains more in mixed periods."""
+        self.common_edf: Timetable | None = None
+
+    @property
+    def winner(self) -> AdmissionSearch:
+        """The best of all timetables."""
+        return max(self.best, self.common, key=lambda own: own.score)
 
     def run(self, menus: Menus, base: int, rounds: int = 0) -> AdmissionSearch:
         """Search one menu. At a deadline, the demands that have their options still count."""
@@ -47,32 +61,50 @@ class _Trials:
             for demand in menus.ranges:
                 options[demand] = menus.options(demand, base)
             search = AdmissionSearch(menus.view, options)
-            search.improve(rounds)
+            if rounds:
+                _screen(search, rounds)
         finally:
             search = search or AdmissionSearch(menus.view, options)
             self.best = max(self.best, search, key=lambda own: own.rank)
         return search
 
-    def run_menus(self, menus: Menus) -> None:
-        """Search the common menus, and those of demands that have no option in some of them."""
+    def run_common(self, menus: Menus) -> None:
+        """Note the baseline in its best common period, and improve on it in each of them."""
+        searches = common_period_searches(menus)
+        self.common = max(searches, key=lambda own: own.score)
+        self.common_edf = self.common.timetable()
+        for search in searches:
+            search.improve(COMMON_ROUNDS)
+            self.common = max(self.common, search, key=lambda own: own.score)
+
+    def run_menus(self, menus: Menus, first: AdmissionSearch | None) -> None:
+        """Search the usual menus, and those of demands that have no option in some of them.
+
+        `first` is the search of the first menu, if it has run already.
+        """
         count, bases = len(menus.ranges), list(BASES)
         searches: list[AdmissionSearch] = []
         for base in bases:
-            if menus.ranges.keys() <= self.best.placed.keys():
+            if menus.ranges.keys() <= self.winner.placed.keys():
                 return
-            searches.append(self.run(menus, base, min(ROUNDS_PER_DEMAND * count, MAX_ROUNDS)))
+            if first is not None and base == BASES[0]:
+                searches.append(first)
+            else:
+                searches.append(self.run(menus, base, _rounds(menus)))
             if (len(searches) + 1) * count > MAX_FITTED:
                 break
             lacking = (j for j in menus.ranges if j not in searches[-1].options)
             bases += [
                 own for own in dict.fromkeys(map(menus.own_base, lacking)) if own not in bases
             ]
+
         leaders = nlargest(2, searches, key=lambda own: own.score)
         if not suits_annealing(menus.view, leaders[0].placed):
             for leader in leaders:
                 leader.improve(min(FINAL_ROUNDS_PER_DEMAND * count, MAX_FINAL_ROUNDS))
                 self.best = max(self.best, *searches, key=lambda own: own.rank)
         winner = max(leaders, key=lambda own: own.rank)
+        winner = max(winner, self.common, key=lambda own: own.score)
         if suits_annealing(menus.view, winner.placed):
             self.anneal(winner)
 
@@ -100,39 +132,79 @@ def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
         size *= BATCH_GROWTH
 
 
+def _rounds(menus: Menus) -> int:
+    return min(ROUNDS_PER_DEMAND * len(menus.ranges), MAX_ROUNDS)
+
+
+def _screen(search: AdmissionSearch, rounds: int) -> None:
+    """Improve a greedy timetable enough to compare its menu with others."""
+    view = search.view
+    if len(search.placed) == len(search.options):
+        return
+    if suits_annealing(view, search.placed):
+        Annealing(search).run(SCREENING_ROUNDS)
+        return
+
+    # Insertion never moves an admitted demand, whereas earliest deadline first reschedules all.
+    if not view.network.spare:
+        scheduled = search.edf_timetable()
+        if admission_score(view, scheduled) > search.score:
+            search.restart_from(scheduled)
+    search.improve(rounds)
+
+
+def _demand_order(view: View) -> list[int]:
+    """Return `search_order`, with ties broken regardless of the order of the input."""
+    demands = [view.demands[j] for j in view.canonical_order]
+    ends = [demand.ends_and_fidelity[:2] for demand in demands]
+    positions = search_order(view.network, ends, [demand.mandatory for demand in demands])
+    return [view.canonical_order[position] for position in positions]
+
+
 def fitted_timing(instance: Fields) -> Timing:
     """Return the best timing that is found before Ctrl-C or `protocols.time_limit` ends it."""
     is_wide = instance.protocols.widened
     stopped_by: Literal["time", "interrupt"] | None = None
     narrow, wide = (instance._with_chosen("protocols", widened=each) for each in (False, True))
     trials = _Trials(Menus(narrow, ()))
-    view = trials.best.view
-    ends = [demand.ends_and_fidelity[:2] for demand in view.demands]
-    order = search_order(view.network, ends, [demand.mandatory for demand in view.demands])
+    order = _demand_order(trials.best.view)
     with stop_when(bool):
         trials.run(Menus(narrow, order[:FIRST_BATCH]), BASES[0])
+
     try:
         for batch in _batches(order, BATCH_GROWTH * FIRST_BATCH):
             trials.run(Menus(narrow, batch), BASES[0])
-        trials.run_menus(simple := Menus(narrow, order))
+        simple = Menus(narrow, order)
+        first = trials.run(simple, BASES[0], _rounds(simple))
+
         if len(trials.best.placed) < len(order):
             for batch in _batches([j for j in order if j not in simple.ranges], 1):
                 if Menus(wide, batch).ranges:
                     trials.run(Menus(wide, [*simple.ranges, *batch]), BASES[0])
             widened = Menus(wide, order)
+            trials.run_common(widened)
             if widened.samples > simple.samples:
-                trials.run_menus(widened)
+                trials.run_menus(widened, None)
+            else:
+                trials.run_menus(simple, first)
             is_wide = True  # The exact search may gain from candidates that this one did not use.
-            if len(trials.best.placed) < len(widened.ranges) <= MAX_REFINED:
+            if len(trials.winner.placed) < len(widened.ranges) <= MAX_REFINED:
                 trials.refine(Menus(wide, widened.ranges, REFINEMENT))
     except StoppedError:
         stopped_by = "time"
     except KeyboardInterrupt:
         stopped_by = "interrupt"
-    best = trials.best
-    chosen = best.view.instance._with_periods(best.periods())
-    chosen = chosen._with_chosen("protocols", widened=is_wide or chosen.protocols.widened)
-    return Timing(chosen, best.warm_start(), stopped_by)
+
+    best = trials.winner.timetable()
+    if is_wide:
+        best = best._replace(instance=best.instance._with_chosen("protocols", widened=True))
+    return Timing(best, trials.common_edf, stopped_by)
+
+
+def common_period_edf(instance: Fields) -> Timetable:
+    """Return `Timing.common_edf` where the search did not need it, or a result was stored."""
+    menus = Menus(instance, _demand_order(Menus(instance, ()).view))
+    return max(common_period_searches(menus), key=lambda own: own.score).timetable()
 
 
 def serves_alone(instance: Fields) -> bool:

@@ -11,7 +11,7 @@ own, see `least_use`; the higher of the two counts.
 
 import heapq
 import math
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 import numpy as np
 
@@ -89,6 +89,12 @@ def demand_values(view: View) -> FloatArray:
     if name == "weight":
         return np.array([demand.weight for demand in view.demands])
     return view.rate
+
+
+def admission_score(view: View, admitted: Collection[int]) -> tuple[int, float]:
+    """Return the number of mandatory demands among the admitted ones, and the value of all."""
+    mandatory = sum(view.demands[j].mandatory for j in admitted)
+    return mandatory, math.fsum(demand_values(view)[list(admitted)])
 
 
 def _cheapest_route_cost(view: View, demand: int, duals: FloatArray) -> float:

@@ -8,6 +8,8 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
+from planner.models.entanglement_scheduling.edf.admission import AdmissionResult
+from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import PreemptedPlan, Protocol, SchedulePlan
 from planner.models.entanglement_scheduling.proofs.certificate import (
@@ -18,9 +20,7 @@ from planner.models.entanglement_scheduling.proofs.node_use import node_use_boun
 from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of, dual_bound
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
-from planner.solvers.entanglement_scheduling.baselines.admission import AdmissionResult
 from planner.solvers.entanglement_scheduling.baselines.pieces import Execution
-from planner.solvers.entanglement_scheduling.baselines.tasks import PeriodicTask
 from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import (
     NO_BOUND,
     CertifiedBound,
@@ -45,8 +45,8 @@ def non_preemptive_answer(
         certificate=proof.certificate
         if uses_candidates
         else general_certificate(view, proof.certificate),
-        stopped_by=admitted.stopped_by,
-        deterministic=admitted.stopped_by is None,
+        stopped_by=run.stopping() if admitted.is_stopped else None,
+        deterministic=not admitted.is_stopped,
     )
 
 
@@ -93,8 +93,8 @@ def preemptive_answer(
         plan=plan,
         objective=_objective(instance, tasks, spans),
         certificate=certificate,
-        stopped_by=admitted.stopped_by,
-        deterministic=admitted.stopped_by is None,
+        stopped_by=run.stopping() if admitted.is_stopped else None,
+        deterministic=not admitted.is_stopped,
     )
 
 

@@ -8,7 +8,9 @@ some). RCPSP-PB-block, RCPSP-PBS and RCPSP-PB of arXiv 2111.13124 differ only in
 
 from collections.abc import Sequence
 
-from planner.solvers.entanglement_scheduling.baselines.admission import Scheduler, Tick
+from planner.models.entanglement_scheduling.edf.admission import Scheduler, Tick
+from planner.models.entanglement_scheduling.edf.rcpsp import QubitCalendar, ReleaseQueue
+from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask, Span
 from planner.solvers.entanglement_scheduling.baselines.pieces import (
     Execution,
     Piece,
@@ -17,8 +19,6 @@ from planner.solvers.entanglement_scheduling.baselines.pieces import (
     split_into_pieces,
     uninterrupted_spans,
 )
-from planner.solvers.entanglement_scheduling.baselines.rcpsp import QubitCalendar, ReleaseQueue
-from planner.solvers.entanglement_scheduling.baselines.tasks import PeriodicTask, Span
 
 
 def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Execution]:

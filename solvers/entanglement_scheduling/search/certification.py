@@ -27,6 +27,7 @@ from planner.solvers.entanglement_scheduling.model.interval_model import (
 )
 from planner.solvers.entanglement_scheduling.model.jobs import JobSet
 from planner.solvers.entanglement_scheduling.search.incumbent import ScheduleIncumbent
+from planner.solvers.entanglement_scheduling.search.patience import Patience
 
 PROOF_SHARE, PROOF_SECONDS = 0.5, 10.0
 """Share of the remaining time, and most seconds, for a certificate; enumeration takes fewer."""
@@ -142,8 +143,9 @@ def _certify_bound(
             return certificate
     if jobs.minimises:
         return None
-    tree = branch_and_cut(incumbent.view, best, incumbent.proof.cliques, run, seconds)
+    patience = Patience(instance, run)
+    tree = branch_and_cut(incumbent.view, best, incumbent.proof.cliques, patience, seconds)
     if tree is not None or jobs.is_periodic or not supports_sequence_bound(incumbent.view):
         return tree
-    incumbent.run_lagrangian(run.part(PROOF_SHARE, PROOF_SECONDS))
+    incumbent.run_lagrangian(patience.part(PROOF_SHARE, PROOF_SECONDS))
     return incumbent.proof.certificate if incumbent.is_closed() else None

@@ -1,11 +1,13 @@
 """Exact search with CP-SAT, decomposed into components of demands that share no scarce pool.
 
-1. The utilisation LP gives a bound, and greedy insertion an incumbent.
+1. The utilisation LP gives a bound, and greedy insertion or the baseline an incumbent.
 2. CP-SAT solves each component, first strictly periodic and then with free starts in each window.
    Components run smallest first, and pass on the time that they do not use.
 3. If a short run leaves a gap, admission control and a Lagrangian search improve the incumbent
    and the bound, and CP-SAT resumes from there.
 4. With `certify`, CP-SAT's bound is replaced by a verifiable certificate if one is found quickly.
+
+At the default effort, a fitted timetable gets one run of CP-SAT, which `patience` ends.
 """
 
 from collections.abc import Callable
@@ -22,6 +24,7 @@ from planner.solvers.entanglement_scheduling.answers import (
     widen_scope,
     with_advice,
 )
+from planner.solvers.entanglement_scheduling.baselines.tuned import edf_starts
 from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import root_bound
 from planner.solvers.entanglement_scheduling.model.interval_model import (
     IntervalModel,
@@ -41,8 +44,10 @@ from planner.solvers.entanglement_scheduling.search.insertion import (
     best_schedule,
     by_density,
     greedy_schedule,
+    strictly_periodic,
     warm_start,
 )
+from planner.solvers.entanglement_scheduling.search.patience import Patience, concluded, is_brief
 
 STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0
 """Share of a component's time, and most seconds, for its strictly periodic warm start."""
@@ -62,13 +67,16 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
         return Answer(infeasible=True, certificate=proof.certificate)
     jobs = jobs_of(view)
     greedy = greedy_schedule(view, by_density(jobs.jobs), run.stopping)
-    known = warm_start(view, strict=strict)
-    incumbent = ScheduleIncumbent(
-        view, run, proof, best_schedule(view, greedy, known) if known else greedy
-    )
+    baseline = edf_starts(instance, run)
+    if strict:
+        baseline = strictly_periodic(view, baseline)
+    known = filter(None, (warm_start(view, strict=strict), baseline))
+    incumbent = ScheduleIncumbent(view, run, proof, best_schedule(view, greedy, *known))
     components = independent_components(jobs)
     uses_lagrangian = (
-        not strict and admits_mandatory(view, incumbent.starts) and supports_sequence_bound(view)
+        not (strict or is_brief(instance, run))
+        and admits_mandatory(view, incumbent.starts)
+        and supports_sequence_bound(view)
     )
     brief = run.part(BRIEF_SHARE, BRIEF_SECONDS) if uses_lagrangian else run
     results = _solve_components(components, incumbent, [], strict=strict, clock=brief)
@@ -90,7 +98,8 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
     if results and results[-1].infeasible:
         return infeasible_answer(instance, results[-1], exact=not strict or jobs.is_periodic)
     complete = len(results) == len(components) and (not strict or jobs.is_periodic)
-    return final_answer(instance, incumbent, jobs, results, complete=complete, certify=certify)
+    answer = final_answer(instance, incumbent, jobs, results, complete=complete, certify=certify)
+    return concluded(instance, run, answer)
 
 
 def _solve_components(
@@ -135,7 +144,11 @@ def _solve_component(
     if len(component.jobs) == 1:
         return _solve_single_job(component)
     best = known if _has_mandatory_jobs(component, known) else None
-    stages = [True] if strict or component.is_periodic else [True, False]
+    stages = [True, False]
+    if strict or component.is_periodic:
+        stages = [True]
+    elif is_brief(incumbent.instance, run):
+        stages = [False]  # The fitted timetable is the warm start.
     result = ComponentResult(best, None)
     for index, is_strict in enumerate(stages):
         is_last = index == len(stages) - 1
@@ -174,11 +187,14 @@ def _run_model(
     options: dict[str, Any] = {}
     if seconds is not None:
         options["max_time_in_seconds"] = seconds
+    patience = Patience(incumbent.instance, run)
     outcome = solve_cpsat(
         cp.model,
-        run=run,
+        run=patience,
         scale=component.scale,
-        on_solution=_listener(cp, component, incumbent, "strict" if strict else "windows"),
+        on_solution=_listener(
+            cp, component, incumbent, patience, "strict" if strict else "windows"
+        ),
         options=options,
     )
     if outcome.status is Status.INFEASIBLE:
@@ -194,7 +210,11 @@ def _run_model(
 
 
 def _listener(
-    cp: IntervalModel, component: JobSet, incumbent: ScheduleIncumbent, phase: str
+    cp: IntervalModel,
+    component: JobSet,
+    incumbent: ScheduleIncumbent,
+    patience: Patience,
+    phase: str,
 ) -> Callable[[FloatArray, float, float | None], None]:
     def on_solution(values: FloatArray, objective: float, bound: float | None) -> None:
         new = cp.starts(values)
@@ -204,6 +224,7 @@ def _listener(
         ):
             incumbent.set_starts(component, new)
             incumbent.report(phase)
+            patience.renew()
 
     return on_solution
 

@@ -6,7 +6,9 @@ Components share no scarce qubit pool, so each keeps the best schedule that any 
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from typing import cast
 
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import is_closed
@@ -29,6 +31,7 @@ class ScheduleIncumbent:
 
     def __init__(self, view: View, run: Run, proof: CertifiedBound, starts: Starts) -> None:
         self.view, self.run, self.proof, self.starts = view, run, proof, dict(starts)
+        self.instance = cast("EntanglementScheduling", view.instance)
         self.has_run_lagrangian = False
         self.report("insertion")
 

@@ -121,11 +121,22 @@ def warm_start(view: View, *, strict: bool = False) -> Starts:
     instance = cast("EntanglementScheduling", view.instance)
     for demand, (protocol, times) in instance._warm_start.items():
         protocols = [candidate.protocol for candidate in view.candidates_of(demand)]
-        if protocol in protocols and not (strict and (np.diff(times) != view.period[demand]).any()):
+        if protocol in protocols:
             starts[demand] = protocols.index(protocol), times
+    if strict:
+        starts = strictly_periodic(view, starts)
     # Under a budget, the view may have another allocation.
     has_budget = starts and view.instance.topology.qubit_budget
     return {} if has_budget and PartialSchedule(view, starts).free.min() < 0 else starts
+
+
+def strictly_periodic(view: View, starts: Starts) -> Starts:
+    """Return the part of a schedule that has no jitter."""
+    return {
+        demand: (alternative, times)
+        for demand, (alternative, times) in starts.items()
+        if (np.diff(times) == view.period[demand]).all()
+    }
 
 
 def best_schedule(view: View, *schedules: Starts) -> Starts:

@@ -10,8 +10,6 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.entanglement_scheduling.evaluate import evaluate
-from planner.models.entanglement_scheduling.fitting.annealing import suits_annealing
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
@@ -22,7 +20,7 @@ from planner.solvers.entanglement_scheduling.answers import (
     starts_of,
     widen_scope,
 )
-from planner.solvers.entanglement_scheduling.baselines.schedulers import densest_first_plan
+from planner.solvers.entanglement_scheduling.baselines.tuned import edf_starts
 from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import CertifiedBound, root_bound
 from planner.solvers.entanglement_scheduling.model.interval_model import (
     FixedUsage,
@@ -40,11 +38,11 @@ from planner.solvers.entanglement_scheduling.search.insertion import (
     greedy_schedule,
     warm_start,
 )
+from planner.solvers.entanglement_scheduling.search.patience import Patience, concluded
 from planner.solvers.entanglement_scheduling.sizes import (
     INITIAL_NEIGHBOURHOOD,
     LNS_MIN_DEMANDS,
     refuses_windows,
-    suits_one_edf_run,
 )
 
 ROUND_SECONDS = 10.0
@@ -57,7 +55,6 @@ MAX_STALLED_ROUNDS = 30
 """Rounds without a better schedule after which a run without a time limit ends."""
 MAX_ROUND_INTERVALS = 100_000
 """Most intervals of one round's model."""
-ANNEALED = "auto ended after simulated annealing; a time limit lets CP-SAT continue the search."
 
 
 def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
@@ -67,17 +64,19 @@ def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
     search = NeighbourhoodSearch(view, run, proof)
-    search.construct()
-    is_open = run.stopping() is None and not search.is_closed
-    if is_open and _annealing_suffices(instance, run):
-        starts = best_schedule(view, search.schedule.starts, _baseline_starts(instance))
-        return answer_for(view, starts, proof, notes=(ANNEALED,))
-    stalled = 0
-    while run.stopping() is None and not search.is_closed:
+    search.construct(edf_starts(instance, run))
+
+    patience, stalled = Patience(instance, run), 0
+    while patience.stopping() is None and not search.is_closed:
         may_continue = run.budget.time_limit is not None or stalled < MAX_STALLED_ROUNDS
         if search.exhausted or not search.pools or not may_continue:
             break
-        stalled = 0 if search.destroy_and_repair() else stalled + 1
+        stalled += 1
+        if search.destroy_and_repair(patience):
+            stalled = 0
+            patience.renew()
+    stopped_by = None if search.is_closed else patience.stopping()
+
     has_gap = not search.is_closed and run.stopping() is None
     may_come_first = len(view.demands) >= LNS_MIN_DEMANDS and refuses_windows(instance) is None
     if search.exhausted and has_gap and may_come_first:
@@ -85,34 +84,15 @@ def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -
         # method soon proves the plan; as a further stage it would always take half of the time.
         answer = run.better(windows(instance, run, certify=certify), proof.bound)
         return replace(answer, deterministic=False)
-    return answer_for(
+    answer = answer_for(
         view,
         search.schedule.starts,
         widen_scope(view, search.schedule.starts, proof, run),
-        stopped_by=None if search.is_closed else run.stopping(),
+        stopped_by=stopped_by,
         deterministic=False,
         backends=search.backends,
     )
-
-
-def _baseline_starts(instance: EntanglementScheduling) -> Starts:
-    """Return the timetable that the headline compares with, so that the plan never loses to it."""
-    if not suits_one_edf_run(instance):
-        return {}
-    plan = densest_first_plan(instance)
-    if evaluate(instance, plan).violations:
-        return {}
-    return starts_of(instance.view, plan) or {}
-
-
-def _annealing_suffices(instance: EntanglementScheduling, run: Run) -> bool:
-    """Return whether to skip CP-SAT, which gains little on an annealed timetable in a minute."""
-    if not run.budget.is_default_effort or instance._has_partial_periods:
-        return False
-    if instance.objective == "latency":
-        return False  # Annealing admits demands, and does not shorten their protocols.
-    has_budget = instance.topology.qubit_budget is not None
-    return not has_budget and suits_annealing(instance.view, instance._warm_start)
+    return concluded(instance, run, answer)
 
 
 class NeighbourhoodSearch:
@@ -137,20 +117,20 @@ class NeighbourhoodSearch:
         value = schedule_value(self.view, self.schedule.starts)
         return abs(value - self.proof.bound) <= self.run.budget.gap * abs(self.proof.bound)
 
-    def construct(self) -> None:
-        """Start from the best of three greedy schedules, the warm start and the previous plan."""
+    def construct(self, baseline: Starts) -> None:
+        """Start from the best of the previous plan, warm start, baseline and greedy schedules."""
         orders = [
             self._by_lp_value(by_period(self.jobs.jobs)),
             by_density(self.jobs.jobs),
             self._by_lp_value(by_density(self.jobs.jobs)),
         ]
-        known = starts_of(self.view, self.run.previous), warm_start(self.view)
+        known = starts_of(self.view, self.run.previous), warm_start(self.view), baseline
         greedy = (greedy_schedule(self.view, order, self.run.stopping) for order in orders)
         best = best_schedule(self.view, *filter(None, known), *greedy)
         self.schedule = PartialSchedule(self.view, best)
         self._report("insertion")
 
-    def destroy_and_repair(self) -> bool:
+    def destroy_and_repair(self, clock: Run) -> bool:
         """Reoptimise one neighbourhood, accepting ties; return whether the schedule improved."""
         from planner.solvers.engines.cpsat import solve_cpsat
         from planner.solvers.engines.outcome import Status
@@ -170,7 +150,7 @@ class NeighbourhoodSearch:
         remaining = self.run.remaining()
         seconds = ROUND_SECONDS if remaining is None else min(ROUND_SECONDS, remaining)
         outcome = solve_cpsat(
-            cp.model, run=self.run, scale=subproblem.scale, options={"max_time_in_seconds": seconds}
+            cp.model, run=clock, scale=subproblem.scale, options={"max_time_in_seconds": seconds}
         )
         self.backends |= outcome.backends
         solved = outcome.status is Status.OPTIMAL

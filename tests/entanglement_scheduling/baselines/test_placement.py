@@ -5,17 +5,17 @@ from dataclasses import replace
 import numpy as np
 from repeats import repeated
 
-from planner.models.entanglement_scheduling.plan import Distil, Link, Protocol, Swap
-from planner.models.entanglement_scheduling.shape import Shape
-from planner.solvers.entanglement_scheduling.baselines.pieces import split_into_pieces
-from planner.solvers.entanglement_scheduling.baselines.rcpsp import QubitCalendar, ReleaseQueue
-from planner.solvers.entanglement_scheduling.baselines.rcpsp_pb import place_pieces
-from planner.solvers.entanglement_scheduling.baselines.tasks import (
+from planner.models.entanglement_scheduling.edf.rcpsp import QubitCalendar, ReleaseQueue
+from planner.models.entanglement_scheduling.edf.tasks import (
     PeriodicTask,
     QubitMapper,
     protocol_preemption_points,
     task_preemption_points,
 )
+from planner.models.entanglement_scheduling.plan import Distil, Link, Protocol, Swap
+from planner.models.entanglement_scheduling.shape import Shape
+from planner.solvers.entanglement_scheduling.baselines.pieces import split_into_pieces
+from planner.solvers.entanglement_scheduling.baselines.rcpsp_pb import place_pieces
 
 
 def _periodic(place, period, length, *spans, label="", pauses=()):

@@ -14,9 +14,10 @@ from planner.models.entanglement_scheduling.fitting import search as timing
 from planner.models.entanglement_scheduling.fitting.admission import AdmissionSearch
 from planner.models.entanglement_scheduling.fitting.periods import Menus
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
-from planner.solvers.entanglement_scheduling import sizes
+from planner.solvers.entanglement_scheduling import headline, sizes
 from planner.solvers.entanglement_scheduling.answers import plan_of
-from planner.solvers.entanglement_scheduling.search import large_neighbourhoods
+from planner.solvers.entanglement_scheduling.baselines import tuned
+from planner.solvers.entanglement_scheduling.search import large_neighbourhoods, patience
 from planner.solvers.entanglement_scheduling.search.insertion import warm_start
 
 
@@ -39,6 +40,15 @@ def overloaded(seed=0, qubits=1, mandatory=0, **fields):
         "workload": {"demands": demands},
     }
     return pl.load(data | fields)
+
+
+@pytest.fixture
+def short_search(monkeypatch):
+    """Skip the rounds on mixed periods, and choose `lns` with no time at the default effort."""
+    monkeypatch.setattr(timing, "MAX_ROUNDS", 0)
+    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 0)
+    monkeypatch.setattr(patience, "PATIENCE", 0)
+    monkeypatch.setattr(sizes, "LNS_MIN_INTERVALS", 0)
 
 
 def greedy(instance):
@@ -91,13 +101,13 @@ def test_a_deadline_keeps_the_gain_so_far():
 
 
 @pytest.mark.exhaustive
-@pytest.mark.usefixtures("in_process")
+@pytest.mark.usefixtures("in_process", "short_search")
 @pytest.mark.parametrize("arguments", [{}, {"method": "lns"}, {"time_limit": 600}])
-def test_only_the_default_effort_ends_without_cp_sat(monkeypatch, arguments):
-    monkeypatch.setattr(timing, "MAX_ROUNDS", 0)
-    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 50)
+def test_only_the_default_effort_runs_out_of_patience(monkeypatch, arguments):
     monkeypatch.setattr(
-        large_neighbourhoods.NeighbourhoodSearch, "destroy_and_repair", lambda own: own.run.stop()
+        large_neighbourhoods.NeighbourhoodSearch,
+        "destroy_and_repair",
+        lambda own, _: own.run.stop(),
     )
     result = pl.solve(overloaded(), **arguments)
     assert result.method == "lns"
@@ -106,23 +116,23 @@ def test_only_the_default_effort_ends_without_cp_sat(monkeypatch, arguments):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.usefixtures("in_process")
+@pytest.mark.usefixtures("in_process", "short_search")
 def test_a_large_timetable_never_loses_to_earliest_deadline_first(monkeypatch):
-    monkeypatch.setattr(timing, "MAX_ROUNDS", 0)
-    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 0)
-    monkeypatch.setattr(large_neighbourhoods.NeighbourhoodSearch, "construct", lambda _: None)
+    monkeypatch.setattr(large_neighbourhoods, "greedy_schedule", lambda *_: {})
+    monkeypatch.setattr(large_neighbourhoods, "warm_start", lambda _: {})
+    monkeypatch.setattr(tuned, "may_choose_periods", lambda _: False)
     result = pl.solve(overloaded())
     baseline = result.performance.baseline
     assert "earliest deadline first" in baseline.name
-    assert result.value >= baseline.value > 0
+    assert result.value == baseline.value > 0
 
 
 @pytest.mark.exhaustive
-@pytest.mark.usefixtures("in_process")
-def test_no_gain_is_stated_where_the_scheduler_cannot_run(monkeypatch):
-    monkeypatch.setattr(timing, "MAX_ROUNDS", 0)
-    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 0)
+@pytest.mark.usefixtures("in_process", "short_search")
+@pytest.mark.parametrize("may_choose", [True, False])
+def test_beyond_its_size_the_scheduler_runs_only_in_common_periods(monkeypatch, may_choose):
     monkeypatch.setattr(sizes, "MAX_EDF_DEMANDS", 59)
+    monkeypatch.setattr(headline, "may_choose_periods", lambda _: may_choose)
     result = pl.solve(overloaded(qubits=2, mode="timetable"))
-    assert result.performance.baseline is None
-    assert "Plain reservations reach" in result.headline
+    assert (result.performance.baseline is not None) == may_choose
+    assert ("Plain reservations reach" in result.headline) != may_choose

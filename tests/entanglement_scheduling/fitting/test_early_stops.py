@@ -7,9 +7,9 @@ import pytest
 
 import planner as pl
 from planner.models.entanglement_scheduling import instance as instance_module
+from planner.models.entanglement_scheduling.fitting import search as timing
 from planner.models.entanglement_scheduling.fitting.admission import AdmissionSearch
 from planner.models.entanglement_scheduling.fitting.periods import Menus
-from planner.models.entanglement_scheduling.fitting.search import _Trials
 from planner.solvers.contract import Budget, Run
 from planner.solvers.entanglement_scheduling import variants
 from planner.solvers.entanglement_scheduling.reservations.greedy import initial_solution
@@ -28,14 +28,14 @@ def interrupt(*_):
     [("auto", "auto"), ("auto", "timetable"), ("strict", "auto"), ("lns", "auto")],
 )
 def test_ctrl_c_keeps_the_timetable_of_the_first_demands(monkeypatch, method, mode):
-    monkeypatch.setattr(_Trials, "run_menus", interrupt)
+    monkeypatch.setattr(timing, "_rounds", interrupt)
     result = pl.solve(TEMPLATE, method, overrides={"mode": mode})
     assert (result.stopped_by, result.metrics["admitted"]) == ("interrupt", 4)
     assert pl.verify(result)
 
 
 def test_ctrl_c_still_stops_what_cannot_use_that_timetable(monkeypatch):
-    monkeypatch.setattr(_Trials, "run_menus", interrupt)
+    monkeypatch.setattr(timing, "_rounds", interrupt)
     with pytest.raises(KeyboardInterrupt):
         pl.solve(TEMPLATE, "rcpsp_np_edf")
 

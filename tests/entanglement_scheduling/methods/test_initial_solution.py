@@ -85,7 +85,7 @@ def test_demands_too_large_for_a_model_are_inserted_again(instance, monkeypatch)
     search = large_neighbourhoods.NeighbourhoodSearch(
         view, run, large_neighbourhoods.root_bound(view, run)
     )
-    assert search.destroy_and_repair()
+    assert search.destroy_and_repair(search.run)
     assert search.schedule.starts.keys() == {0, 1, 2}
-    assert not search.destroy_and_repair()
+    assert not search.destroy_and_repair(search.run)
     assert search.schedule.starts.keys() == {0, 1, 2}

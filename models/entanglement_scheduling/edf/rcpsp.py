@@ -9,8 +9,8 @@ import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from planner.solvers.entanglement_scheduling.baselines.admission import Tick, hyperperiod
-from planner.solvers.entanglement_scheduling.baselines.tasks import PeriodicTask, Span
+from planner.models.entanglement_scheduling.edf.admission import Tick, hyperperiod
+from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask, Span
 
 Spans = Iterable[tuple[int, int, int]]
 """(qubit, first slot, slot after the last), counted from the start of a protocol."""

@@ -13,7 +13,6 @@ import numpy as np
 
 from planner.models.entanglement_scheduling.demands import DemandSpec
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols.candidates import CandidateProtocol
 from planner.models.entanglement_scheduling.shape import Shape
@@ -65,19 +64,13 @@ def choose_shortest(view: View, index: int) -> CandidateProtocol | None:
     return next(iter(view.candidates[index]), None)
 
 
-def choose_least_load(view: View, index: int) -> CandidateProtocol | None:
-    """Choose the candidate that loads its busiest pool least."""
-    return min(view.candidates[index], key=lambda own: own.shape.load(view.capacity), default=None)
-
-
 def choose_published(view: View, index: int) -> CandidateProtocol | None:
     """Choose the protocol of the published search, which takes no notice of decoherence."""
     return next(iter(view.candidates_for(view.demands[index], PUBLISHED)), None)
 
 
-def periodic_tasks(instance: EntanglementScheduling, choose: ProtocolChoice) -> list[PeriodicTask]:
+def periodic_tasks(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
     """Return the tasks in order of arrival; demands without a protocol are left out."""
-    view = instance.view
     return _from_tasks(view) if view.is_rigid else _from_demands(view, choose)
 
 
@@ -88,7 +81,7 @@ def _from_tasks(view: View) -> list[PeriodicTask]:
         spans = tuple(zip(*columns, strict=True))
         pauses = task_preemption_points(view, shape)
         tasks.append(
-            PeriodicTask(index, _label(view, demand), demand.period, shape.length, spans, pauses)
+            PeriodicTask(index, label_of(view, demand), demand.period, shape.length, spans, pauses)
         )
     return tasks
 
@@ -98,7 +91,7 @@ def _from_demands(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
     for index, demand in enumerate(view.demands):
         if (candidate := choose(view, index)) is None:
             continue
-        shape, label = candidate.shape, _label(view, demand)
+        shape, label = candidate.shape, label_of(view, demand)
         spans = mapper.assign(shape, demand.period)
         pauses = protocol_preemption_points(candidate.protocol)
         tasks.append(
@@ -107,7 +100,7 @@ def _from_demands(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
     return tasks
 
 
-def _label(view: View, demand: DemandSpec) -> str:
+def label_of(view: View, demand: DemandSpec) -> str:
     """Return the text that the published code names a task by, and so orders tasks by."""
     names = view.network.names
     source = "" if demand.source is None else names[demand.source]

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from planner.models.base.errors import StoppedError
-from planner.solvers.contract import Run, StopReason
-from planner.solvers.entanglement_scheduling.baselines.tasks import PeriodicTask
+from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask
+from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 
 T = TypeVar("T")
 
@@ -41,10 +41,10 @@ class Component(Generic[T]):
 
 @dataclass(frozen=True)
 class AdmissionResult(Generic[T]):
-    """The scheduled components, and why admission stopped early if it did."""
+    """The scheduled components, and whether admission stopped early."""
 
     components: tuple[Component[T], ...]
-    stopped_by: StopReason | None
+    is_stopped: bool
 
 
 def hyperperiod(tasks: Sequence[PeriodicTask]) -> int:
@@ -53,7 +53,11 @@ def hyperperiod(tasks: Sequence[PeriodicTask]) -> int:
 
 
 def admit(
-    tasks: Sequence[PeriodicTask], schedule: Scheduler[T], run: Run, *, together: bool = False
+    tasks: Sequence[PeriodicTask],
+    schedule: Scheduler[T],
+    tick: Tick = raise_if_stopped,
+    *,
+    together: bool = False,
 ) -> AdmissionResult[T]:
     """Admit tasks in order of arrival, and return their schedules.
 
@@ -67,7 +71,7 @@ def admit(
     utilisation = _QubitUtilisation(hyperperiod(tasks))
     try:
         for task in tasks:
-            run.check()
+            tick()
             if not utilisation.fits(task):
                 continue
             touched = [
@@ -77,15 +81,15 @@ def admit(
                 (*(member for component in touched for member in component.tasks), task),
                 key=_arrival,
             )
-            schedules = schedule(members, run.check)
+            schedules = schedule(members, tick)
             if schedules is not None:
                 utilisation.add(task)
                 qubits = task.qubits.union(*(component.qubits for component in touched))
                 components = [component for component in components if component not in touched]
                 components.append(Component(tuple(members), qubits, schedules))
     except StoppedError:
-        return AdmissionResult(tuple(components), run.stopping())
-    return AdmissionResult(tuple(components), None)
+        return AdmissionResult(tuple(components), is_stopped=True)
+    return AdmissionResult(tuple(components), is_stopped=False)
 
 
 def _arrival(task: PeriodicTask) -> int:

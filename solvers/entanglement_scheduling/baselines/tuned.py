@@ -1,0 +1,112 @@
+"""The scheduling baseline: earliest deadline first in its best periods."""
+
+from contextlib import suppress
+from typing import NamedTuple, cast
+
+import numpy as np
+
+from planner.models.base.errors import PlannerError, StoppedError
+from planner.models.entanglement_scheduling.edf.tasks import choose_published
+from planner.models.entanglement_scheduling.edf.tuned import Modes, tuned_edf
+from planner.models.entanglement_scheduling.evaluate import evaluate
+from planner.models.entanglement_scheduling.fitting.admission import WarmStart
+from planner.models.entanglement_scheduling.fitting.search import common_period_edf
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import SchedulePlan
+from planner.models.entanglement_scheduling.proofs.node_use import admission_score
+from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
+from planner.models.entanglement_scheduling.timing import derived_slot, has_free_slot
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.contract import Run
+from planner.solvers.entanglement_scheduling.answers import plan_of, starts_of
+from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan
+from planner.solvers.entanglement_scheduling.model.interval_model import Starts
+from planner.solvers.entanglement_scheduling.sizes import MAX_PLAIN_DEMANDS, suits_edf
+
+
+class TimedPlan(NamedTuple):
+    """A plan, and the instance with the periods in which it counts."""
+
+    instance: EntanglementScheduling
+    plan: SchedulePlan
+
+
+def tuned_edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
+    """Return the scheduler's best plan in the periods of an instance."""
+    view = instance.view
+    modes = {j: Modes(int(view.period[j]), shapes) for j, shapes in enumerate(view.shapes)}
+    return plan_of(view, dict(tuned_edf(view, modes)))
+
+
+def edf_starts(instance: EntanglementScheduling, run: Run) -> Starts:
+    """Return the baseline in the instance's periods as a start, so that no search loses to it."""
+    if instance.topology.qubit_budget is not None or not suits_edf(instance):
+        return {}
+    with suppress(StoppedError), stop_when(lambda: run.stopping() is not None):
+        plan = tuned_edf_plan(instance) if instance.view.counts_pairs else edf_plan(instance)
+        if not evaluate(instance, plan).violations:
+            return starts_of(instance.view, plan) or {}
+    return {}
+
+
+def may_choose_periods(instance: EntanglementScheduling) -> bool:
+    """Return whether the planner chose the periods, so that the baseline may choose its own."""
+    view = instance.view
+    if not view.is_fitted or view.network.spare or instance.objective == "latency":
+        return False
+    return not view.instance._is_written("limits.periods")
+
+
+def in_best_periods(instance: EntanglementScheduling) -> TimedPlan:
+    """Return the scheduler's best plan in the instance's periods, or in periods of its own."""
+    view, plans = instance.view, []
+    if suits_edf(instance):
+        plans.append(TimedPlan(instance, tuned_edf_plan(instance)))
+    if may_choose_periods(instance):
+        prepared = cast("EntanglementScheduling", view.instance)
+        common = prepared._common_edf or common_period_edf(prepared)
+        retimed = cast("EntanglementScheduling", common.instance)
+        plans.append(TimedPlan(retimed, _plan_of_rows(common.warm_start)))
+        if len(view.demands) <= MAX_PLAIN_DEMANDS:
+            plans += _in_uniform_timing(prepared)
+    return max(plans, key=lambda own: admission_score(view, own.plan.demand.tolist()))
+
+
+def _in_uniform_timing(fitted: EntanglementScheduling) -> list[TimedPlan]:
+    """Return the feasible plans with generations of one length, as in the published pipeline.
+
+    Fitted generations suit our own timetable. With these, the scheduler sometimes admits more.
+    """
+    slot = derived_slot(fitted) if has_free_slot(fitted) else fitted.hardware.slot
+    uniform = fitted._with_chosen("protocols", distillation=())
+    uniform = uniform._with_chosen("hardware", link_success="uniform", slot=slot)
+    uniform = uniform._with_chosen("limits", periods=None)
+    try:
+        plans = [tuned_edf_plan(uniform), _with_published_protocols(uniform.view)]
+    except PlannerError:
+        return []
+    # The published protocols take no notice of decoherence.
+    return [TimedPlan(uniform, plan) for plan in plans if not evaluate(uniform, plan).violations]
+
+
+def _with_published_protocols(view: View) -> SchedulePlan:
+    chosen = {j: own for j in range(len(view.demands)) if (own := choose_published(view, j))}
+    modes = {j: Modes(int(view.period[j]), [own.shape]) for j, own in chosen.items()}
+    scheduled = tuned_edf(view, modes)
+    return _plan_of_rows({j: (chosen[j].protocol, own.starts) for j, own in scheduled.items()})
+
+
+def _plan_of_rows(rows: WarmStart) -> SchedulePlan:
+    """Return the plan of some protocols and their starts, without a search for candidates."""
+    admitted = sorted(rows)
+    protocols, starts = [], list[int]()
+    for demand in admitted:
+        protocol, times = rows[demand]
+        protocols.append(protocol)
+        starts += times
+    return SchedulePlan(
+        demand=np.array(admitted, dtype=np.int64),
+        start=np.array(starts, dtype=np.int64),
+        protocol=np.arange(len(admitted)),
+        protocols=tuple(protocols),
+    )

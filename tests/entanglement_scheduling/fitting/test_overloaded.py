@@ -1,0 +1,194 @@
+"""On overloaded networks, `auto` loses to no baseline, common period or order of the demands."""
+
+import itertools
+import random
+import sys
+
+import pytest
+from repeats import repeated
+
+import planner as pl
+from planner.models.entanglement_scheduling.edf.tuned import Modes, tuned_edf
+from planner.models.entanglement_scheduling.fitting.search import common_period_edf
+from planner.results.instance import instance_of
+from planner.solvers.contract import Budget, Run
+from planner.solvers.entanglement_scheduling.baselines.tuned import (
+    edf_starts,
+    in_best_periods,
+    tuned_edf_plan,
+)
+from planner.solvers.entanglement_scheduling.search import exact, patience
+
+pytestmark = pytest.mark.usefixtures("in_process")
+COMMON_SLOTS = (300, 500, 800, 1_200)
+"""Common periods in slots of 0.2 ms, which are not derived from those of the search."""
+
+
+@pytest.fixture
+def no_patience(monkeypatch):
+    """Give CP-SAT no time, so that no value depends on the speed of the machine."""
+    monkeypatch.setattr(patience, "PATIENCE", 0)
+
+
+def question(rng, links, users, demands, qubits, objective):
+    listed = [
+        {
+            "from": a,
+            "to": b,
+            "min_fidelity": rng.choice([0.75, 0.8, 0.85]),
+            "rate": f"{rng.choice([4, 6, 10, 20])} Hz",
+            "weight": rng.choice([1, 2, 5, 10]),
+        }
+        for a, b in rng.sample(list(itertools.combinations(users, 2)), demands)
+    ]
+    return {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "objective": objective,
+        "topology": {"links": links, "communication_qubits": qubits, "storage_qubits": qubits},
+        "hardware": {"storage_time": "2 s"},
+        "workload": {"demands": listed},
+    }
+
+
+def link(a, b, fidelity, hertz):
+    return {"a": a, "b": b, "fidelity": fidelity, "rate": f"{hertz} Hz"}
+
+
+def switch(seed, demands=18):
+    """Return seven users of one hub."""
+    rng = random.Random(seed)
+    links = [link(user, "hub", 0.97, rng.choice([100, 200, 400])) for user in "abcdefg"]
+    return question(rng, links, "abcdefg", demands, qubits=2, objective="weight")
+
+
+def cities(seed, demands=16):
+    """Return three cities with three users each, and slow links to a core."""
+    rng = random.Random(seed)
+    users = [f"{city}{number}" for city in "xyz" for number in range(3)]
+    links = [link("core", city, 0.97, rng.randint(100, 160)) for city in "xyz"]
+    links += [link(user[0], user, 0.99, 400) for user in users]
+    return question(rng, links, users, demands, qubits=3, objective="throughput")
+
+
+def shuffled(data):
+    demands = data["workload"]["demands"]
+    return data | {"workload": {"demands": random.Random(0).sample(demands, len(demands))}}
+
+
+def edf_in_one_period(data, slots):
+    periods = [slots] * len(data["workload"]["demands"])
+    instance = pl.load(data, overrides={"hardware.slot": "0.2 ms", "limits.periods": periods})
+    result = pl.evaluate(instance, tuned_edf_plan(instance))
+    assert not result.violations
+    return result.value
+
+
+@pytest.mark.usefixtures("no_patience")
+@pytest.mark.parametrize("network", [switch, cities])
+@repeated("seed", range(20), quick=0, in_ci=2)
+def test_auto_loses_to_no_baseline_common_period_or_order(network, seed):
+    data = network(seed)
+    result = pl.solve(data)
+    assert result.metrics["admitted"] < result.metrics["offered"]
+    assert result.stopped_by is None
+
+    baselines = [result.performance.baseline, *result.performance.other_baselines]
+    assert sum("earliest deadline first" in each.name for each in baselines) == 1
+    assert result.value >= max(each.value for each in baselines)
+    assert result.value >= max(edf_in_one_period(data, slots) for slots in COMMON_SLOTS)
+    assert pl.solve(shuffled(data)).value == pytest.approx(result.value, rel=0.01)
+
+
+def test_a_common_period_gives_a_valid_baseline_in_any_order():
+    values = []
+    for data in (cities(0, demands=8), shuffled(cities(0, demands=8))):
+        instance = pl.load(data)._with_chosen("hardware", link_success="fitted")
+        common = common_period_edf(instance)
+        assert len(set(common.instance.limits.periods)) == 1
+        values.append(common.instance.view.rate[list(common.warm_start)].sum())
+    assert values[0] == values[1] > 0
+
+
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("no_patience")
+def test_a_common_period_wins_and_a_stored_result_has_the_same_baseline():
+    links = [link("o", "x", 0.97, 110), link("o", "y", 0.97, 140), link("o", "z", 0.97, 150)]
+    links += [link(*ends, 0.99, 400) for ends in ("xa", "xb", "yc", "yd", "ze", "zf")]
+    pairs = ["ac", "ad", "ae", "af", "bc", "bd", "be", "bf", "ce", "cf", "de", "df", "ab", "cd"]
+    demands = [
+        {"from": a, "to": b, "min_fidelity": 0.8, "rate": f"{rate} Hz"}
+        for (a, b), rate in zip(pairs, itertools.cycle([6, 4, 10]))
+    ]
+    data = cities(0) | {"workload": {"demands": demands}}
+    data["topology"]["links"] = links
+    result = pl.solve(data)
+    stored = pl.load(result.instance)
+    assert len(set(stored.limits.periods)) == 1
+    assert common_period_edf(stored).warm_start == instance_of(result)._common_edf.warm_start
+
+    best = in_best_periods(stored)
+    assert pl.evaluate(best.instance, best.plan).value == result.performance.baseline.value
+
+
+def tasks_on_one_qubit(*tasks, **fields):
+    """Return rigid tasks that are given as (period, length)."""
+    listed = [
+        {"name": f"task{index}", "period": period, "length": slots, "busy": {"0-C0": [[0, slots]]}}
+        for index, (period, slots) in enumerate(tasks)
+    ]
+    data = {
+        "problem": "entanglement_scheduling",
+        "topology": {"kind": "line", "size": 2},
+        "workload": {"kind": "tasks", "tasks": listed},
+    }
+    return pl.load(data | fields)
+
+
+@pytest.mark.parametrize(("jitter", "admitted"), [("windows", 2), ("zero", 1)])
+def test_the_tuned_scheduler_keeps_jitter_limits(jitter, admitted):
+    """Tasks of coprime periods collide unless a start is moved."""
+    view = tasks_on_one_qubit((2, 1), (3, 1), limits={"jitter": jitter}).view
+    modes = {j: Modes(int(view.period[j]), shapes) for j, shapes in enumerate(view.shapes)}
+    assert len(tuned_edf(view, modes)) == admitted
+
+
+def test_the_exact_search_starts_from_the_baseline(monkeypatch):
+    instance, run = tasks_on_one_qubit((2, 1), (3, 1)), Run()
+    monkeypatch.setattr(exact, "greedy_schedule", lambda *_: {})
+    monkeypatch.setattr(exact, "independent_components", lambda _: run.stop() or [])
+    assert len(edf_starts(instance, run)) == 2
+    assert exact.windows(instance, run).plan.demand.tolist() == [0, 1]
+
+
+@pytest.mark.parametrize("is_default", [True, False])
+def test_patience_is_renewed_and_applies_only_at_the_default_effort(monkeypatch, is_default):
+    instance = pl.load(switch(0, demands=1)).view.instance
+    now = [0.0]
+    monkeypatch.setattr(patience, "process_time", lambda: now[0])
+    clock = patience.Patience(instance, Run(Budget(is_default_effort=is_default)))
+    now[0] = 1.0
+    clock.renew()
+    now[0] = 2.0
+    assert clock.stopping() is None
+    now[0] = 3.0
+    assert clock.stopping() == ("time" if is_default else None)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("no_patience")
+def test_the_stopping_rule_is_no_time_limit_and_no_method_follows():
+    result = pl.solve(switch(1))
+    assert (result.method, result.status, result.stopped_by) == ("windows", "feasible", None)
+    assert patience.NOTE in result.provenance.notes
+    assert not any("`lns`" in note for note in result.provenance.notes)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("no_patience")
+def test_the_choice_of_periods_obeys_the_cutoff(monkeypatch):
+    monkeypatch.setattr(sys.modules["planner.api.solve"], "CUTOFF", 0.0)
+    monkeypatch.setattr("planner.models.entanglement_scheduling.instance.MIN_SEARCH_TIME", 0)
+    result = pl.solve(cities(0) | {"mode": "timetable"})
+    assert result.stopped_by == "time"
+    assert result.value > 0
