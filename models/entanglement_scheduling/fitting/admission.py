@@ -103,10 +103,10 @@ class AdmissionSearch:
             modes[j] = Modes(periods[j], shapes)
 
         placed = {}
-        for j, own in tuned_edf(self.view, modes).items():
-            starts = sum(1 << start for start in own.starts)
-            cycle = len(own.starts) * periods[j]
-            placed[j] = Placement(usable[j][own.shape], self.occupancy.tiled(starts, cycle))
+        for j, row in tuned_edf(self.view, modes).items():
+            starts = sum(1 << start for start in row.starts)
+            cycle = len(row.starts) * periods[j]
+            placed[j] = Placement(usable[j][row.shape], self.occupancy.tiled(starts, cycle))
         return placed
 
     def restart_from(self, placed: dict[int, Placement]) -> None:
