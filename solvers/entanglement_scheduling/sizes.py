@@ -47,7 +47,8 @@ def suits_edf(instance: EntanglementScheduling) -> bool:
     view = instance.view
     if view.hyperperiod > MAX_EDF_SLOTS:
         return False
-    demands, intervals = len(view.demands), estimate_intervals(instance)
+    demands = len(view.demands)
+    intervals = estimate_intervals(instance)
     if view.counts_pairs:
         return demands <= MAX_EDF_DEMANDS and intervals <= MAX_INTERVALS
     most = MAX_PLAIN_TASKS if view.is_rigid else MAX_PLAIN_DEMANDS

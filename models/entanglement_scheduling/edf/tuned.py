@@ -74,7 +74,8 @@ def _variants(
 
 
 def _tasks(view: View, modes: Mapping[int, Modes], chosen: Mapping[int, int]) -> list[PeriodicTask]:
-    mapper, tasks = QubitMapper(view.capacity.tolist()), []
+    mapper = QubitMapper(view.capacity.tolist())
+    tasks = []
     for j, own in modes.items():
         shape = own.shapes[chosen[j]]
         spans = mapper.assign(shape, own.period)

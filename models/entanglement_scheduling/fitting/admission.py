@@ -112,7 +112,8 @@ class AdmissionSearch:
     def restart_from(self, placed: dict[int, Placement]) -> None:
         """Continue from another timetable of these options."""
         self.occupancy = Occupancy(self.view.network, self.occupancy.cycle)
-        self.placed, self.used = dict(placed), np.zeros(len(self.size))
+        self.placed = dict(placed)
+        self.used = np.zeros(len(self.size))
         for j, own in placed.items():
             self.holds[j, own.option] = holds_of(self.options[j][own.option])
             self._reserve(j, own)

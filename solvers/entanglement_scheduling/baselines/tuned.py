@@ -99,7 +99,8 @@ def _with_published_protocols(view: View) -> SchedulePlan:
 def _plan_of_rows(rows: WarmStart) -> SchedulePlan:
     """Return the plan of some protocols and their starts, without a search for candidates."""
     admitted = sorted(rows)
-    protocols, starts = [], list[int]()
+    protocols = []
+    starts: list[int] = []
     for demand in admitted:
         protocol, times = rows[demand]
         protocols.append(protocol)

@@ -66,7 +66,8 @@ def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -
     search = NeighbourhoodSearch(view, run, proof)
     search.construct(edf_starts(instance, run))
 
-    patience, stalled = Patience(instance, run), 0
+    patience = Patience(instance, run)
+    stalled = 0
     while patience.stopping() is None and not search.is_closed:
         may_continue = run.budget.time_limit is not None or stalled < MAX_STALLED_ROUNDS
         if search.exhausted or not search.pools or not may_continue:

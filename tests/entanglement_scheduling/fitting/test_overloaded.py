@@ -9,15 +9,20 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.entanglement_scheduling.edf.tuned import Modes, tuned_edf
+from planner.models.entanglement_scheduling.fitting import search as timing
+from planner.models.entanglement_scheduling.fitting.admission import AdmissionSearch
+from planner.models.entanglement_scheduling.fitting.periods import Menus
 from planner.models.entanglement_scheduling.fitting.search import common_period_edf
 from planner.results.instance import instance_of
 from planner.solvers.contract import Budget, Run
+from planner.solvers.entanglement_scheduling.answers import plan_of
 from planner.solvers.entanglement_scheduling.baselines.tuned import (
     edf_starts,
     in_best_periods,
     tuned_edf_plan,
 )
 from planner.solvers.entanglement_scheduling.search import exact, patience
+from planner.solvers.entanglement_scheduling.search.insertion import warm_start
 
 pytestmark = pytest.mark.usefixtures("in_process")
 COMMON_SLOTS = (300, 500, 800, 1_200)
@@ -100,14 +105,16 @@ def test_auto_loses_to_no_baseline_common_period_or_order(network, seed):
     assert pl.solve(shuffled(data)).value == pytest.approx(result.value, rel=0.01)
 
 
-def test_a_common_period_gives_a_valid_baseline_in_any_order():
-    values = []
+def test_a_common_period_gives_the_same_timetable_in_any_order():
+    timetables = []
     for data in (cities(0, demands=8), shuffled(cities(0, demands=8))):
         instance = pl.load(data)._with_chosen("hardware", link_success="fitted")
         common = common_period_edf(instance)
         assert len(set(common.instance.limits.periods)) == 1
-        values.append(common.instance.view.rate[list(common.warm_start)].sum())
-    assert values[0] == values[1] > 0
+        view = common.instance.view
+        rows = common.warm_start.items()
+        timetables.append({view.described(j): starts for j, (_, starts) in rows})
+    assert timetables[0] == timetables[1] != {}
 
 
 @pytest.mark.exhaustive
@@ -129,6 +136,24 @@ def test_a_common_period_wins_and_a_stored_result_has_the_same_baseline():
 
     best = in_best_periods(stored)
     assert pl.evaluate(best.instance, best.plan).value == result.performance.baseline.value
+
+
+@pytest.mark.exhaustive
+def test_a_menu_continues_from_the_scheduler_if_that_admits_more():
+    instance = pl.load(switch(0))._with_chosen("hardware", link_success="fitted")
+    menus = Menus(instance, range(18))
+    search = AdmissionSearch(menus.view, {j: menus.options(j, 1) for j in menus.ranges})
+    scheduled = search.edf_timetable()
+    search.restart_from({})
+    timing._screen(search, rounds=0)
+    assert search.placed
+
+    search.restart_from(scheduled)
+    timetable = search.timetable()
+    timetable.instance._warm_start = timetable.warm_start
+    view = timetable.instance.view
+    result = pl.evaluate(timetable.instance, plan_of(view, warm_start(view)))
+    assert (result.metrics["admitted"], result.violations) == (len(scheduled), ())
 
 
 def tasks_on_one_qubit(*tasks, **fields):
