@@ -105,6 +105,15 @@ def test_auto_loses_to_no_baseline_common_period_or_order(network, seed):
     assert pl.solve(shuffled(data)).value == pytest.approx(result.value, rel=0.01)
 
 
+def test_the_search_takes_the_demands_in_the_same_order_whatever_the_input():
+    orders = []
+    for data in (switch(0), shuffled(switch(0))):
+        instance = pl.load(data)._with_chosen("hardware", link_success="fitted")
+        view = Menus(instance, ()).view
+        orders.append([view.described(j) for j in timing._demand_order(view)])
+    assert orders[0] == orders[1]
+
+
 def test_a_common_period_gives_the_same_timetable_in_any_order():
     timetables = []
     for data in (cities(0, demands=8), shuffled(cities(0, demands=8))):
