@@ -46,7 +46,7 @@ class Method:
     """Name of the shipped instance on which it beats all other methods; `None` for baselines and
     for the reference formulation."""
     instead: str | None = None
-    """The method that this name is an alias of."""
+    """The method that this name is an alias of; `auto` means the one that it starts with."""
     replans: bool = False
     """Whether it repairs `Run.previous`, which it receives even if infeasible. `auto` only suggests
     it, because fewer changes may worsen the objectives."""

@@ -16,7 +16,7 @@ INSTANCES = Path(__file__).parents[2] / "instances"
     [
         # Their first plans meet the bound on the time, with many more parts than are needed.
         ("flow_splitting/moe_dispatch", "auto"),
-        ("flow_splitting/all_to_all_16x16", "splittable_lp"),
+        ("flow_splitting/all_to_all_16x16", "halving"),
         ("flow_splitting/unequal_sizes", "exact"),
         ("gossip_rates/geant", "auto"),
     ],

@@ -148,7 +148,7 @@ def test_a_study_runs_it():
         ("whole", "formulation", {}, "ILP, by PuLP and HiGHS"),
         ("whole", "formulation", {"backend": "cbc"}, "ILP, by PuLP and CBC"),
         ("free", "formulation", {}, "LP, by PuLP and HiGHS"),
-        ("free", "wrap_around", {}, "McNaughton's wrap-around rule, by built-in code"),
+        ("free", "routing", {}, "Edge colouring and local search, by built-in code"),
     ],
 )
 def test_the_answer_names_what_ran(splitting, method, options, words):

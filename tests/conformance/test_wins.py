@@ -37,11 +37,10 @@ HARDER = {
 }
 """Changes to shipped instances that are too easy to tell a method from its rivals."""
 KNOWN_EQUALS = {
-    # `halving` refuses workloads of over four million leaf pairs, which `colouring` solves.
-    # No shipped instance shows that.
-    ("flow_splitting", "colouring"): {"halving"},
+    # `routing` starts with the closed form, but pays for starting the worker process.
+    ("flow_splitting", "closed_form"): {"routing"},
     # These split nothing, which is within 0.5 % with so many flows, but is not optimal.
-    ("flow_splitting", "equal_parts"): {"colouring", "halving", "local_search"},
+    ("flow_splitting", "equal_parts"): {"halving", "routing"},
     # The first-order method comes within 0.5 % of the interior-point method's optimum.
     ("gossip_rates", "newton"): {"unfolding"},
     # Only `strict` gives a strictly periodic schedule where jitter is allowed.
@@ -72,8 +71,9 @@ def test_every_method_has_a_place(problem: pl.Problem) -> None:
     ]
     assert len(plain) <= 1, plain
     for method in methods.values():
-        assert method.instead is None or methods[method.instead].instead is None
-        assert method.instead is None or methods[method.instead].proves == method.proves
+        if method.instead not in (None, "auto"):
+            assert methods[method.instead].instead is None
+            assert methods[method.instead].proves == method.proves
 
 
 @repeated(

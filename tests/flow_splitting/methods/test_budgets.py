@@ -13,7 +13,6 @@ from planner.models.base.grouping import order_by
 from planner.models.flow_splitting import Instance, samples
 from planner.solvers.contract import Answer, Budget, Method, Run
 from planner.solvers.flow_splitting import METHODS
-from planner.solvers.flow_splitting.closed_form import wrap_around
 from planner.solvers.flow_splitting.core import flow_classes
 from planner.solvers.flow_splitting.core.caching import cached_per_view
 from planner.solvers.flow_splitting.graphs import (
@@ -21,6 +20,7 @@ from planner.solvers.flow_splitting.graphs import (
     rerouting,
 )
 from planner.solvers.flow_splitting.initial_plan import report_initial_plan
+from planner.solvers.flow_splitting.routed import search as routing
 from planner.solvers.flow_splitting.unsplittable import exact_search
 
 LATE = Budget(time_limit=1.0)
@@ -48,7 +48,7 @@ def test_a_question_is_answered_once(fresh, on_fabric):
 
 def test_the_opening_is_kept_at_the_limit(fresh):
     """A method that would go to the worker when its time is over gives the first plan at once."""
-    for name in ("splittable_lp", "slow"):
+    for name in ("isolated", "slow"):
         method = Method(
             name=name,
             proves="exact",
@@ -66,7 +66,7 @@ def test_the_opening_is_kept_at_the_limit(fresh):
 
 def test_late_methods_keep_their_bound(fresh):
     """From the limit on a result is feasible, verified, and has a bound."""
-    for name in ("splittable_lp", "equal_search", "local_search"):
+    for name in ("halving", "equal_search", "routing"):
         found = pl.solve(fresh, name, time_limit=1e-9)
         assert (found.status, found.stopped_by) == ("feasible", "time")
         assert found.verified
@@ -195,7 +195,7 @@ def test_sizes_far_apart_on_one_link(on_fabric, judge):
     flows = [("host7", "host0", 1.1e14), ("host6", "host3", 3.7e-9), ("host1", "host2", 1.7e-6),
              ("host6", "host0", 1.7e-6), ("host4", "host3", 2e-3)]  # fmt: skip
     instance = on_fabric(leaves=3, spines=2, hosts_per_leaf=3, flows=flows)
-    found, bound = judge(instance, wrap_around.solve(instance, Run()))
+    found, bound = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value == pytest.approx(bound.bounds["completion_time"], rel=1e-9)
 
 

@@ -9,7 +9,9 @@ from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting import evaluate
 from planner.models.flow_splitting.traffic import AllPairs
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.closed_form import colouring
+from planner.solvers.flow_splitting.closed_form import matchings
+from planner.solvers.flow_splitting.linear import halving
+from planner.solvers.flow_splitting.routed import search as routing
 
 HALVING_DOUBLING = {
     "operation": "all_reduce",
@@ -27,7 +29,7 @@ def test_halving_doubling_needs_no_split(on_fabric, judge):
         nic_rate=1.0,
         collective={**HALVING_DOUBLING, "step": 4},
     )
-    found, bound = judge(instance, colouring.solve(instance, Run()))
+    found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.metrics["load_ratio"] == pytest.approx(1.0, rel=1e-12)
     assert (found.metrics["parts"], found.metrics["split_flows"]) == (256, 0)
     assert found.objective.value == pytest.approx(bound.bounds["completion_time"], rel=1e-9)
@@ -36,9 +38,14 @@ def test_halving_doubling_needs_no_split(on_fabric, judge):
 def test_all_steps_of_a_collective_are_planned(on_fabric, judge):
     """Rack-local steps take no path, cross-rack steps do, and all add up."""
     instance = on_fabric(
-        leaves=4, spines=3, hosts_per_leaf=4, nic_rate=1.0, collective=HALVING_DOUBLING
+        leaves=4,
+        spines=3,
+        hosts_per_leaf=4,
+        nic_rate=1.0,
+        collective=HALVING_DOUBLING,
+        splitting="whole",
     )
-    found, bound = judge(instance, colouring.solve(instance, Run()))
+    found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.metrics["split_flows"] == 0
     assert bound.bounds["completion_time"] <= found.objective.value
 
@@ -51,7 +58,7 @@ def test_large_random_steps_meet_the_counting_bound(between_leaves, judge, leave
     instance = between_leaves(source, target, leaves=leaves, spines=spines, splitting="whole")
     cross = source != target
     delta = max(np.bincount(end[cross]).max() for end in (source, target))
-    found, bound = judge(instance, colouring.solve(instance, Run()))
+    found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.objective.value == math.ceil(delta / spines)
     assert bound.bounds["completion_time"] == pytest.approx(found.objective.value, rel=1e-9)
 
@@ -62,7 +69,7 @@ def test_spines_without_links_are_left_out(on_fabric, judge):
     instance = on_fabric(
         leaves=5, spines=3, failed_links=failed, demands={"uniform": 1.0}, splitting="whole"
     )
-    found, _ = judge(instance, colouring.solve(instance, Run()))
+    found, _ = judge(instance, matchings.solve(instance, Run()))
     assert found.objective.value == 2.0
 
 
@@ -71,7 +78,7 @@ def test_parallel_links_are_colours(on_fabric, judge):
     instance = on_fabric(
         leaves=5, spines=2, parallel_links=2, demands={"uniform": 1.0}, splitting="whole"
     )
-    found, _ = judge(instance, colouring.solve(instance, Run()))
+    found, _ = judge(instance, matchings.solve(instance, Run()))
     assert found.objective.value == 1.0
 
 
@@ -81,7 +88,7 @@ def test_faster_spines_take_more_flows(on_fabric, judge):
     instance = on_fabric(
         leaves=14, spine_groups=groups, demands={"uniform": 1.0}, splitting="whole"
     )
-    found, bound = judge(instance, colouring.solve(instance, Run()))
+    found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.objective.value == 2.5
     assert bound.bounds["completion_time"] == pytest.approx(2.5, rel=1e-9)
 
@@ -95,7 +102,7 @@ def test_leaves_of_different_speed(on_fabric, judge):
     instance = on_fabric(
         leaves=6, spines=3, link_overrides=slow, demands={"uniform": 1.0}, splitting="whole"
     )
-    found, bound = judge(instance, colouring.solve(instance, Run()))
+    found, bound = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value == 4.0
     assert bound.bounds["completion_time"] == pytest.approx(4.0, rel=1e-9)
 
@@ -107,11 +114,12 @@ def test_all_to_all_of_uneven_leaves_is_never_listed(on_fabric):
         spines=8,
         hosts_per_leaf=100,
         collective={"operation": "all_to_all", "size": 2301.0, "ranks": 2301},
+        splitting="whole",
     )
     step = instance.view.steps[0]
     assert isinstance(step.traffic, AllPairs)
     assert len(step.traffic) > 4_000_000
-    answer = colouring.solve(instance, Run())
+    answer = halving.solve(instance, Run())
     found = evaluate(instance, answer.plan)
     assert answer.plan.kind == "aggregated"
     assert found.violations == ()
@@ -136,7 +144,6 @@ def test_all_to_all_of_uneven_leaves_is_never_listed(on_fabric):
 def test_refusals_say_why(on_fabric, fields, word):
     """Unequal flows and single failures are refused in words, and `solve` refuses them too."""
     instance = on_fabric(leaves=3, spines=3, **fields)
-    assert word in colouring.refuses(instance)
-    assert not colouring.reaches_bound(instance)
+    assert word in matchings.refuses(instance)
     with pytest.raises(CapabilityError, match=word):
-        colouring.solve(instance, Run())
+        matchings.solve(instance, Run())

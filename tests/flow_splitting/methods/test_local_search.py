@@ -6,10 +6,9 @@ from repeats import ALL, repeated
 
 from planner.models.flow_splitting.routes import Routes
 from planner.solvers.contract import Budget, Run
+from planner.solvers.flow_splitting.routed import search as routing
 from planner.solvers.flow_splitting.routed import tabu
 from planner.solvers.flow_splitting.routed.construction import random_routes
-from planner.solvers.flow_splitting.unsplittable import local_search
-from planner.solvers.flow_splitting.unsplittable.ranked_colouring import ranked_colouring
 
 GAP = [
     (0, 1, 2), (2, 3, 2), (3, 0, 2), (3, 1, 2), (0, 3, 1),
@@ -37,7 +36,7 @@ def random_flows(between_leaves):
 def test_improves_on_longest_first(parallel, judge, sizes, links, value):
     """The worked examples on which LPT fails are solved."""
     instance = parallel(sizes, spines=links, splitting="whole")
-    found, _ = judge(instance, local_search.solve(instance, Run()))
+    found, _ = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value == value
 
 
@@ -45,7 +44,7 @@ def test_gap_of_whole_flows(on_fabric, judge):
     """Where whole flows need 1.5 and split ones 1.0, the plan of 1.5 is found."""
     flows = [(f"leaf{source}", f"leaf{target}", size) for source, target, size in GAP]
     instance = on_fabric(leaves=4, spines=2, link_rate=2.0, flows=flows, splitting="whole")
-    found, _ = judge(instance, local_search.solve(instance, Run()))
+    found, _ = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value == 1.5
 
 
@@ -55,7 +54,7 @@ def test_two_failures_leave_a_link_for_every_flow(on_fabric, judge):
     instance = on_fabric(
         leaves=16, spines=16, failed_links=failed, demands={"uniform": 1.0}, splitting="whole"
     )
-    found, bound = judge(instance, local_search.solve(instance, Run()))
+    found, bound = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value == 1.0
     assert bound.bounds["completion_time"] == pytest.approx(1.0, rel=1e-9)
 
@@ -65,7 +64,7 @@ def test_slow_link_stays_empty(on_fabric, judge):
     slow = [{"leaf": "leaf1", "spine": "spine1", "down_rate": 0.25}]
     flows = [("leaf0", "leaf1", 1)] * 2
     instance = on_fabric(leaves=2, spines=2, link_overrides=slow, flows=flows, splitting="whole")
-    found, _ = judge(instance, local_search.solve(instance, Run()))
+    found, _ = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value == 2.0
 
 
@@ -73,7 +72,7 @@ def test_slow_link_stays_empty(on_fabric, judge):
 def test_many_flows_meet_the_bound(random_flows, judge, flows, leaves, spines):
     """Flows of random sizes end within a millionth of the bound, which counts as optimal."""
     instance = random_flows(flows, leaves=leaves, spines=spines, splitting="whole")
-    found, bound = judge(instance, local_search.solve(instance, Run()))
+    found, bound = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value <= bound.bounds["completion_time"] * (1 + 1e-6)
 
 
@@ -91,27 +90,8 @@ def test_failed_and_parallel_links(random_flows, judge):
         failed_links=failed,
         splitting="whole",
     )
-    found, bound = judge(instance, local_search.solve(instance, Run(Budget(gap=1e-2))))
+    found, bound = judge(instance, routing.solve(instance, Run(Budget(gap=1e-2))))
     assert found.objective.value <= bound.bounds["completion_time"] * 1.05
-
-
-def test_ranked_colouring_is_within_one_flow_of_even(random_flows):
-    """Seven flows of a leaf that follow each other in size go seven ways: links stay even."""
-    instance = random_flows(2_000, leaves=9, spines=7)
-    fabric, flows = instance.view.fabric, instance.view.steps[0].traffic
-    parts = ranked_colouring(fabric, flows)
-    assert sorted(parts.flow) == sorted(flows.crosses)
-    for end in (flows.source, flows.target):
-        load = np.zeros((9, 7))
-        np.add.at(load, (end[parts.flow], parts.route), parts.size)
-        largest = np.zeros(9)
-        np.maximum.at(largest, end[parts.flow], parts.size)
-        assert (load.max(axis=1) - load.min(axis=1) <= largest * (1 + 1e-12)).all()
-        for leaf in range(9):
-            slots = parts.route[end[parts.flow] == leaf]
-            ranked = slots[np.argsort(-parts.size[end[parts.flow] == leaf], kind="stable")]
-            blocks = np.split(ranked, range(7, len(ranked), 7))
-            assert all(len(set(block.tolist())) == len(block) for block in blocks)
 
 
 def test_swaps_are_priced_as_they_turn_out(random_flows):
@@ -136,9 +116,9 @@ def test_swaps_are_priced_as_they_turn_out(random_flows):
 
 def test_stops_at_the_time_limit_with_a_plan(random_flows, judge):
     """A limit already reached still leaves the first placement, marked as stopped."""
-    instance = random_flows(40, leaves=4, spines=3)
+    instance = random_flows(40, leaves=4, spines=3, splitting="whole")
     run = Run(Budget(time_limit=1.0), elapsed=2.0)
-    answer = local_search.solve(instance, run)
+    answer = routing.solve(instance, run)
     judge(instance, answer)
     assert answer.stopped_by == "time"
     assert not answer.deterministic
@@ -148,6 +128,6 @@ def test_stops_at_the_time_limit_with_a_plan(random_flows, judge):
 @pytest.mark.exhaustive
 def test_same_seed_same_plan(random_flows):
     """Two runs with one seed end in the same plan."""
-    instance = random_flows(40, leaves=4, spines=3)
-    plans = [local_search.solve(instance, Run(seed=3)).plan for _ in range(2)]
+    instance = random_flows(40, leaves=4, spines=3, splitting="whole")
+    plans = [routing.solve(instance, Run(seed=3)).plan for _ in range(2)]
     assert (plans[0].spine == plans[1].spine).all()

@@ -5,15 +5,13 @@ from math import gcd
 
 import numpy as np
 import pytest
-from hypothesis import assume, given
+from hypothesis import given
 from hypothesis import strategies as st
 from repeats import ALL, repeated
 
-from planner.solvers.flow_splitting.packing.fragmentation import fewest_pieces, pack_many, pack_pair
 from planner.solvers.flow_splitting.packing.mcnaughton import split_unit_flows, wrap_around
 
 SIZES = st.lists(st.integers(1, 9).map(float), min_size=1, max_size=5)
-ROOMS = st.lists(st.integers(1, 12).map(float), min_size=1, max_size=4)
 
 
 def assert_fits(size, room, pieces):
@@ -84,61 +82,6 @@ def test_units_on_different_links_need_the_fewest_pieces(twelfths, data):
     pieces = split_unit_flows(flows, room)
     assert_fits(np.ones(flows), room, pieces)
     assert len(pieces[0]) == least_pieces([12.0] * flows, [float(r) for r in twelfths])
-
-
-@pytest.mark.exhaustive
-@given(SIZES, ROOMS)
-def test_search_finds_the_fewest_pieces(sizes, rooms):
-    """The search agrees with trying every grouping of flows and links."""
-    assume(sum(sizes) <= sum(rooms))
-    pieces = pack_pair(np.array(sizes), np.array(rooms))
-    assert_fits(np.array(sizes), np.array(rooms), pieces)
-    assert len(pieces[0]) == least_pieces(sizes, rooms)
-
-
-@pytest.mark.exhaustive
-def test_search_gives_up_beyond_its_budget():
-    """Hard sets of flows end the search instead of hanging it."""
-    rng = np.random.default_rng(0)
-    sizes = rng.integers(10**6, 2 * 10**6, 30) * 1.0
-    room = np.array([sizes.sum() / 2 - 0.5, sizes.sum() / 2 + 0.5])
-    groups = fewest_pieces(sizes, room)
-    assert groups is None or len(groups) in (1, 2)
-    assert_fits(sizes, room, pack_pair(sizes, room))
-
-
-@given(SIZES, ROOMS)
-def test_many_pairs_are_packed_whole_where_they_fit(sizes, rooms):
-    """Packing without search serves every flow and cuts nothing that fits a roomy link."""
-    assume(sum(sizes) <= sum(rooms))
-    group = np.zeros(len(sizes), dtype=np.int64)
-    for tight in (True, False):
-        pieces = pack_many(group, np.array(sizes), np.array([rooms]), best_fit=tight)
-        assert_fits(np.array(sizes), np.array(rooms), pieces)
-        assert len(pieces[0]) <= len(sizes) + len(rooms) - 1
-
-
-@pytest.mark.parametrize("search", [True, False])
-def test_a_fast_link_does_not_blur_slow_ones(search):
-    """Flows a little longer than the room of the slow links do not fit these, however fast one is.
-
-    So the slow links stay empty but for the one flow that fits.
-    """
-    size = np.array([1.00001, 1.00001, 1.00001, 1.00001])
-    room = np.array([3e7, 1.000005, 1.000005, 1.000005, 1.000005])
-    item, link, amount = pack_pair(np.append(size, 1.0), room, search=search)
-    assert (np.bincount(link, amount, len(room)) <= room * (1 + 1e-9)).all()
-    assert np.bincount(item, amount) == pytest.approx(np.append(size, 1.0), rel=1e-9)
-
-
-def test_many_groups_with_fast_links():
-    """Each link has its own idea of what is rounding."""
-    room = np.array([[3e7, 1.000005], [1.000005, 3e7]])
-    size = np.full(4, 1.00001)
-    group = np.array([0, 0, 1, 1])
-    item, link, amount = pack_many(group, size, room)
-    load = np.bincount(group[item] * 2 + link, amount, 4).reshape(2, 2)
-    assert (load <= room * (1 + 1e-9)).all()
 
 
 def test_dust_is_not_lost_when_flows_are_cut():

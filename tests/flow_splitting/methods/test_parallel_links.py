@@ -27,12 +27,11 @@ def test_lanes_that_differ_at_a_spine_cost_nothing() -> None:
     assert result.value == pytest.approx(6, rel=1e-9)
 
 
-@pytest.mark.parametrize("method", ["wrap_around", "equal_parts"])
-def test_methods_that_keep_lanes_refuse(method: str) -> None:
+def test_a_method_that_keeps_lanes_refuses() -> None:
     """What joins equal lanes only says so instead of a plan twice as slow."""
     down = [{"leaf": "leaf0", "spine": "spine0", "links": 1}]
     fast = {"leaf": "leaf0", "spine": "spine0", "up_rate": 2, "down_rate": 2}
     topology = {"spines": 1, "link_rate": 1, "parallel_links": 2, "failed_links": down}
     topology["link_overrides"] = [fast]
     with pytest.raises(pl.CapabilityError, match="differ at the two ends"):
-        pl.solve(data(topology, "free", (6, 6)), method)
+        pl.solve(data(topology, "free", (6, 6)), "equal_parts")

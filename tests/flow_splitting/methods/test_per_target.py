@@ -298,7 +298,8 @@ def test_an_all_to_all_too_long_to_list_takes_destination_mod_k():
 def test_other_planners_refuse_and_baselines_may_break_it():
     instance = load({"failed_links": [{"leaf": "leaf2", "spine": "spine0"}]}, INCAST)
     planners = [each for each in METHODS if each.proves != "baseline"]
-    assert [each.name for each in planners if each.refuses(instance) is None] == ["routing"]
+    able = [each for each in planners if not each.instead and each.refuses(instance) is None]
+    assert [each.name for each in able] == ["routing"]
     assert pl.solve(instance, "lpt").violations[0].code == "next-hop-conflict"
     with pytest.raises(pl.CapabilityError, match="per_flow"):
         pl.formulate(load({"parallel_links": 2}, INCAST))

@@ -8,8 +8,8 @@ from planner.models.flow_splitting import Instance, samples
 from planner.models.flow_splitting.enumeration import optimum
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt
-from planner.solvers.flow_splitting.closed_form import colouring, equal_parts, rules, wrap_around
-from planner.solvers.flow_splitting.unsplittable import local_search
+from planner.solvers.flow_splitting.closed_form import equal_parts, matchings, rules
+from planner.solvers.flow_splitting.routed import search as routing
 
 WHOLE = {"greedy_online": greedy_online, "lpt": lpt, "ecmp": ecmp}
 
@@ -31,10 +31,10 @@ def instances():
     ("refuses", "solve"),
     [
         (rules.refuses, rules.closed_form),
-        (wrap_around.refuses, wrap_around.solve),
+        (matchings.refuses, matchings.solve),
         (equal_parts.refuses, equal_parts.solve),
     ],
-    ids=["rule", "wrap_around", "equal_parts"],
+    ids=["rule", "closed_form", "equal_parts"],
     quick=[1],
     in_ci=ALL,
 )
@@ -46,22 +46,6 @@ def test_exact_methods_reach_the_optimum(instances, judge, refuses, solve):
             found, bound = judge(instance, solve(instance, Run()))
             assert found.objective.value == pytest.approx(bound.bounds["completion_time"], rel=1e-9)
             assert best is None or found.objective.value == pytest.approx(best, rel=1e-9)
-            taken += 1
-    assert taken >= 12
-
-
-@pytest.mark.exhaustive
-def test_colouring_is_optimal_among_whole_flows(instances, judge):
-    """Whole flows of one size are placed optimally; `reaches_bound` foretells the proof."""
-    taken = 0
-    for instance, best in instances:
-        if colouring.refuses(instance) is None:
-            found, bound = judge(instance, colouring.solve(instance, Run()))
-            value = found.objective.value
-            met = value == pytest.approx(bound.bounds["completion_time"], rel=1e-9)
-            assert colouring.reaches_bound(instance) == met
-            if instance.view.splitting == "whole" and best is not None:
-                assert value == pytest.approx(best, rel=1e-9)
             taken += 1
     assert taken >= 12
 
@@ -82,7 +66,7 @@ def test_local_search_finds_the_optimum_of_small_whole_instances(instances):
     for instance, best in instances:
         is_whole = instance.view.splitting == "whole" and instance.view.fabric is not None
         if is_whole and best is not None:
-            answer = local_search.solve(instance, Run())
+            answer = routing.solve(instance, Run())
             assert answer.objective == pytest.approx(best, rel=1e-9)
 
 

@@ -96,14 +96,14 @@ PINNED = {
     "exact_paths mesh whole 7 14 large": (7, 7, 7, "optimal", 7),
     # bisect_at_rising_targets
     "halving uniform whole 200 4 small": (12, 12, 12, "optimal", 200),
-    # assign_longest_first
-    "local_search two_tier whole 15 21 brief": (1, 1, 1, "optimal", 15),
-    # assign_round_robin
-    "local_search two_tier whole 15 48 brief": (8, 8, 8, "optimal", 15),
-    # colour_by_rank
-    "local_search two_tier whole 40 88 brief": (61, 56, 56, "feasible", 40),
-    # improve_by_tabu_search
-    "local_search two_tier whole 90 2 small": (15, 15, 15, "optimal", 90),
+    # route_unsplit, from the LPT rule
+    "routing two_tier whole 15 21 brief": (1, 1, 1, "optimal", 15),
+    # route_unsplit
+    "routing two_tier whole 15 48 large": (8, 8, 8, "optimal", 15),
+    # route_unsplit
+    "routing two_tier whole 40 88 large": (61, 56, 56, "feasible", 40),
+    # route_unsplit, by tabu search
+    "routing two_tier whole 90 2 small": (15, 15, 15, "optimal", 90),
     # solve_by_milp
     "milp two_tier whole 30 30 small": (70, 69, 69.999991, "optimal", 30),
     # route_by_column_generation
@@ -130,16 +130,16 @@ PINNED = {
     "routing per_target whole 24 1 small": (4, 4, 4, "optimal", 24),
     # solve_flow_lp
     "routing pins whole 30 2 large": (3, 3, 3, "optimal", 30),
-    # try_unsplit
-    "splittable_lp two_tier free 12 7 large": (28, 28, 28, "optimal", 12),
-    # round_large_lp
-    "splittable_lp two_tier free 150 0 large": (56.666667, 56.666667, 56.666667, "optimal", 152),
-    # round_small_lp
-    "splittable_lp two_tier free 8 2 small": (6.6666667, 6.6666667, 6.6666667, "optimal", 10),
+    # route_unsplit
+    "routing two_tier free 12 7 large": (28, 28, 28, "optimal", 12),
+    # split_overloaded_flows
+    "routing two_tier free 150 0 large": (56.666667, 56.666667, 56.666667, "optimal", 152),
+    # split_overloaded_flows
+    "routing two_tier free 8 2 small": (6.6666667, 6.6666667, 6.6666667, "optimal", 10),
     # bisect_spines
-    "splittable_lp uniform free 12 6 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 16),
+    "halving uniform free 12 6 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 16),
     # split_by_lp_shares
-    "splittable_lp uniform free 30 12 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 43),
+    "halving uniform free 30 12 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 43),
 }
 
 

@@ -7,11 +7,11 @@ from planner.models.flow_splitting import check_certificate
 from planner.solvers.contract import Run, first_fit
 from planner.solvers.flow_splitting import METHODS as AUTO
 from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt
-from planner.solvers.flow_splitting.closed_form import colouring, equal_parts, rules, wrap_around
+from planner.solvers.flow_splitting.closed_form import equal_parts, matchings, rules
 from planner.solvers.flow_splitting.core.answer import unreachable_answer
-from planner.solvers.flow_splitting.unsplittable import local_search
+from planner.solvers.flow_splitting.linear import halving
 
-MODULES = [colouring, wrap_around, equal_parts, local_search, ecmp, ethereal, greedy_online, lpt]
+MODULES = [matchings, equal_parts, halving, ecmp, ethereal, greedy_online, lpt]
 METHODS = [(rules.refuses, rules.closed_form), *((m.refuses, m.solve) for m in MODULES)]
 
 

@@ -79,7 +79,7 @@ def test_refuses_fabrics_and_whole_flows(on_fabric):
     data = pair.data()
     data["workload"]["splitting"] = "whole"
     whole = Instance.model_validate(data, context={"normalised": True})
-    assert "splittable_lp" in refuses(fabric)
+    assert "routing" in refuses(fabric)
     assert "exact_paths" in refuses(whole)
     assert refuses(pair) is None
 

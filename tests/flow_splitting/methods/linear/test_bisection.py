@@ -6,9 +6,8 @@ import pytest
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.edges.euler_splits import take_fraction
 from planner.solvers.flow_splitting.linear.bisection import route_by_bisection
-from planner.solvers.flow_splitting.linear.items import Items
+from planner.solvers.flow_splitting.linear.items import Items, LinkCapacity
 from planner.solvers.flow_splitting.linear.load_lp import LoadProblem, highest_load, solve_load_lp
-from planner.solvers.flow_splitting.linear.unsplit_packing import LinkCapacity
 
 
 def draw(seed, leaves, spines, *, failures=0.1, mixed=False):

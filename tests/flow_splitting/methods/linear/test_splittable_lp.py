@@ -1,4 +1,4 @@
-"""The method `splittable_lp` as a whole."""
+"""Freely splittable flows on two tiers: by the method that `auto` takes, and by the flow LP."""
 
 import numpy as np
 import pytest
@@ -7,8 +7,8 @@ from repeats import repeated
 from planner.models.flow_splitting import Instance, samples
 from planner.models.flow_splitting.enumeration import optimum
 from planner.solvers.contract import Budget, Run
-from planner.solvers.flow_splitting.linear import flow_lp, residual_lp, rounding
-from planner.solvers.flow_splitting.linear.splittable_lp import refuses, solve
+from planner.solvers.flow_splitting.linear import flow_lp, rounding, splittable_lp
+from planner.solvers.flow_splitting.routed.replan import solve_from_scratch as solve
 
 
 def failed(*links):
@@ -113,7 +113,7 @@ def test_huge_all_to_all_is_aggregated(on_fabric, judge):
 
 @pytest.mark.exhaustive
 def test_irregular_flows_are_hardly_cut(between_leaves, judge):
-    """20,000 irregular flows on 8 x 8 with failures: fewer cuts than uplinks."""
+    """20,000 irregular flows on 8 x 8 with failures: fewer cuts than uplinks and downlinks."""
     rng = np.random.default_rng(2)
     source = rng.integers(0, 8, 20_000)
     target = (source + rng.integers(1, 8, 20_000)) % 8
@@ -123,7 +123,7 @@ def test_irregular_flows_are_hardly_cut(between_leaves, judge):
     )
     found, bound = judge(instance, solve(instance, Run()))
     assert found.objective.value == pytest.approx(bound.bounds["completion_time"], rel=1e-9)
-    assert found.metrics["parts"] <= 20_000 + 8 * 8
+    assert found.metrics["parts"] <= 20_000 + 2 * 8 * 8
 
 
 def test_balanced_goal_is_reached_or_the_lp_is_asked(on_fabric, judge, monkeypatch):
@@ -133,7 +133,7 @@ def test_balanced_goal_is_reached_or_the_lp_is_asked(on_fabric, judge, monkeypat
     for links in (failed((0, 0), (1, 1)), failed((0, 0), (0, 1), (1, 2), (2, 2))):
         matrix = rng.integers(1, 9, (5, 5)).astype(float).tolist()
         instance = on_fabric(leaves=5, spines=4, failed_links=links, demands={"matrix": matrix})
-        found, bound = judge(instance, solve(instance, Run()))
+        found, bound = judge(instance, splittable_lp.solve(instance, Run()))
         assert found.objective.value == pytest.approx(bound.bounds["completion_time"], rel=1e-6)
 
 
@@ -142,7 +142,7 @@ def test_without_any_room_for_search_the_plan_still_stands(on_fabric, judge, mon
     monkeypatch.setattr(rounding, "MAX_INITIAL_SHARES", 0)
     instance = on_fabric(leaves=5, spines=4, failed_links=failed((0, 0)), demands={"uniform": 2.0})
     run = Run(Budget(time_limit=10.0), elapsed=20.0)
-    found, _ = judge(instance, solve(instance, run))
+    found, _ = judge(instance, splittable_lp.solve(instance, run))
     assert found.objective.value == pytest.approx(8 / 3, rel=1e-9)
 
 
@@ -151,7 +151,7 @@ def test_stopped_run_keeps_the_first_plan(on_fabric, judge):
     instance = on_fabric(
         leaves=3, spines=3, failed_links=failed((0, 0), (1, 1)), demands={"uniform": 1.0}
     )
-    answer = solve(instance, Run(Budget(time_limit=10.0), elapsed=20.0))
+    answer = splittable_lp.solve(instance, Run(Budget(time_limit=10.0), elapsed=20.0))
     found, bound = judge(instance, answer)
     assert answer.stopped_by == "time"
     assert found.objective.value > bound.bounds["completion_time"] * 1.1
@@ -162,7 +162,7 @@ def test_incumbent_comes_first(on_fabric):
     reports = []
     instance = on_fabric(leaves=3, spines=2, demands={"uniform": 1.0})
     run = Run(listener=lambda progress, answer: reports.append((progress.phase, answer)))
-    solve(instance, run)
+    splittable_lp.solve(instance, run)
     assert reports[0][0] == "first plan"
     assert reports[0][1].plan is not None
 
@@ -175,13 +175,6 @@ def test_unreachable_pair_is_infeasible(on_fabric):
     answer = solve(instance, Run())
     assert answer.infeasible
     assert answer.certificate.kind == "unreachable"
-
-
-@pytest.mark.parametrize("splitting", ["whole", "equal"])
-def test_refuses_what_it_cannot_promise(on_fabric, splitting):
-    """Whole flows and equal parts are for other methods, which are named."""
-    instance = on_fabric(leaves=2, spines=2, demands={"uniform": 1.0}, splitting=splitting)
-    assert "exact" in refuses(instance)
 
 
 def test_same_plan_every_time(on_fabric):
@@ -201,7 +194,7 @@ def test_random_instances_reach_their_optimum(count, judge):
     for seed in range(count):
         data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
         instance = Instance.model_validate(data, context={"normalised": True})
-        if refuses(instance) is not None:
+        if instance.view.fabric is None or instance.view.splitting != "free":
             continue
         found, bound = judge(instance, solve(instance, Run()))
         value, best = found.objective.value, optimum(instance)
@@ -209,17 +202,6 @@ def test_random_instances_reach_their_optimum(count, judge):
         assert best is None or value == pytest.approx(best, rel=1e-6)
         taken += 1
     assert taken >= count // 5
-
-
-def test_leftovers_are_poured_where_the_lp_would_be_too_large(on_fabric, judge, monkeypatch):
-    """Without any LP for the rest, flows that do not fit whole are cut one by one."""
-    monkeypatch.setattr(residual_lp, "RESIDUAL_COLUMNS", 0)
-    instance = on_fabric(
-        leaves=16, spines=16, failed_links=failed((0, 0), (0, 2)), demands={"uniform": 1.0}
-    )
-    found, _ = judge(instance, solve(instance, Run()))
-    assert found.objective.value == pytest.approx(15 / 14, rel=1e-9)
-    assert found.metrics["split_flows"] == 2
 
 
 def test_whole_flows_are_preferred_where_they_are_as_fast(on_fabric, judge):
