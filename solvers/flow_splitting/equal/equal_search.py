@@ -1,16 +1,15 @@
 """Staged search for equal splits on any two-tier fabric: least time, then fewest subflows.
 
-A flow may be split into k equal subflows on k different paths. The search starts from the best of
-four constructions: the LPT rule, the closed form of `equal_parts`, the Ethereal baseline, and every
-flow over all its paths. Heuristics and, on small steps, CP-SAT then lower the time and raise the
-bound. The last stages reduce the subflows at the time reached.
+A flow may be split into k equal subflows on k different paths. The search starts from the closed
+form of `equal_parts`, the Ethereal baseline, every flow over all its paths, and the unsplit search
+of `routing` with its overflowing flows split. Heuristics and, on small steps, CP-SAT then lower
+the time and raise the bound. The last stages reduce the subflows at the time reached.
 """
 
 from dataclasses import replace
 
 import numpy as np
 
-from planner.models.flow_splitting.bounds import subflow_bound
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.baselines import ethereal
@@ -28,12 +27,13 @@ from planner.solvers.flow_splitting.equal.cpsat_model import (
 from planner.solvers.flow_splitting.equal.insertion import bisect_on_time
 from planner.solvers.flow_splitting.equal.reinsertion import reduce_subflows
 from planner.solvers.flow_splitting.linear.flow_lp import bound_by_flow_lp
-from planner.solvers.flow_splitting.routed.tabu import minimise_time
+from planner.solvers.flow_splitting.routed import search as routing
 from planner.solvers.flow_splitting.two_tier.leaf_pairs import group_by_pair, pair_rates
-from planner.solvers.flow_splitting.unsplittable.list_scheduling import longest_first
 
 MAX_CONSTRUCTED_SUBFLOWS = 5_000_000
 """Flows times paths up to which the constructions that split most flows are tried."""
+SUBFLOW_GAP = 1e-3
+"""Relative excess of the subflows over their bound that is not worth a search."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -57,9 +57,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the lexicographically best plan found, with its bounds."""
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
-    search = FabricState.start_search(instance.view, run)
-    for state in search.states:
-        state.submit_subflows(longest_first(state.fabric, state.flows))
+    search = routing.RoutingState.start_search(instance.view, run)
     search.report()
     # The constructions get a run of their own, so that their progress is not reported.
     if equal_parts.refuses(instance) is None:
@@ -69,6 +67,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
             submit_plan(search.states, ethereal.solve(instance, Run()).plan)
         for state in search.open_steps():
             _split_over_all_paths(state)
+
+    search.run_stages(START_STAGES, where=_may_improve)
     search.run_stages(INSERTION_STAGES)
     search.run_stages(UNSPLIT_STAGES, where=_may_gain_unsplit)
     search.run_stages(EXACT_STAGES)
@@ -93,38 +93,29 @@ def bisect_by_insertion(state: FabricState) -> None:
         state.submit_subflows(subflows)
 
 
-def search_unsplit(state: FabricState) -> None:
-    """Run tabu search on unsplit flows, starting from the LPT rule."""
-    start = longest_first(state.fabric, state.flows)
-    for subflows in minimise_time(state.routes, start, state.bound, state.run):
-        state.submit_subflows(subflows)
-
-
 def reduce_subflows_by_reinsertion(state: FabricState) -> None:
     """Remove and reinsert flows within the present time."""
     for subflows in reduce_subflows(state.fabric, state.flows, state.best, state.time, state.run):
         state.submit_subflows(subflows)
 
 
-def _min_subflows(state: FabricState) -> int:
-    """Return a lower bound on the subflows between leaves of any plan as fast as the incumbent."""
-    view = replace(state.view, steps=(replace(state.step, repeat=1),))
-    local_flows = len(state.flows) - len(state.flows.crosses)
-    return subflow_bound(view, state.time) - local_flows
+def _may_improve(state: routing.RoutingState) -> bool:
+    if not state.is_closed:
+        return True
 
-
-def _may_improve(state: FabricState) -> bool:
     subflows = len(state.best.flow)
     is_split = subflows > len(state.flows.crosses)
-    return not state.is_closed or (is_split and subflows > _min_subflows(state))
+    return is_split and subflows > routing.min_subflows(state) * (1 + SUBFLOW_GAP)
 
 
-def _may_gain_unsplit(state: FabricState) -> bool:
+def _may_gain_unsplit(state: routing.RoutingState) -> bool:
     flows = len(state.flows.crosses)
-    return not state.is_closed or (len(state.best.flow) > flows and _min_subflows(state) == flows)
+    is_split = len(state.best.flow) > flows
+    return not state.is_closed or (is_split and routing.min_subflows(state) == flows)
 
 
+START_STAGES = (routing.route_unsplit, routing.split_overflow_equally)
 INSERTION_STAGES = (bound_by_flow_lp, bisect_by_insertion)
-UNSPLIT_STAGES = (search_unsplit,)
+UNSPLIT_STAGES = (routing.minimise_unsplit_time,)
 EXACT_STAGES = (bound_by_enumeration, minimise_time_by_cpsat)
 SUBFLOW_STAGES = (reduce_subflows_by_reinsertion, minimise_subflows_by_cpsat)

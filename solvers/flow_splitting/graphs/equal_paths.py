@@ -2,7 +2,8 @@
 
 A flow may be split into k equal subflows on k different paths. The candidates are the paths of the
 multi-commodity flow LP, which also gives the bound. On small graphs they are all simple paths, so
-that the MILP finds the optimum. The stages modify one working solution, `state.equal_splits`.
+that the MILP finds the optimum. Every unsplit routing is an equal split, so the search starts with
+the heuristics of `exact_paths`. The other stages modify one working solution, `state.equal_splits`.
 """
 
 import math
@@ -15,12 +16,11 @@ from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.core.answer import precheck
 from planner.solvers.flow_splitting.core.search_state import bound_by_enumeration
-from planner.solvers.flow_splitting.graphs import equal_heuristics
+from planner.solvers.flow_splitting.graphs import equal_heuristics, exact_paths
 from planner.solvers.flow_splitting.graphs.equal_milp import MAX_VARIABLES, EqualSplitMilp
 from planner.solvers.flow_splitting.graphs.equal_routing import EqualSplitRouting
 from planner.solvers.flow_splitting.graphs.exact_paths import MAX_FLOWS
 from planner.solvers.flow_splitting.graphs.flow_lp import bound_by_column_generation
-from planner.solvers.flow_splitting.graphs.greedy_paths import route_quickly
 from planner.solvers.flow_splitting.graphs.latency import minimise_latency
 from planner.solvers.flow_splitting.graphs.multi_commodity import MAX_TABLE_ENTRIES, split_on_clos
 from planner.solvers.flow_splitting.graphs.path_set import PathSet
@@ -57,9 +57,13 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     return solve_steps(instance.view, run, lambda _: EQUAL_PATH_STAGES, SUBFLOW_STAGES)
 
 
-def split_over_lp_paths(state: GraphState) -> None:
-    """Solve the LP for its bound and its paths, and split the flows greedily over those."""
+def bound_by_lp(state: GraphState) -> None:
+    """Solve the flow LP for its bound and its paths."""
     bound_by_column_generation(state, LP_TIME_SHARE)
+
+
+def split_over_lp_paths(state: GraphState) -> None:
+    """Split the flows greedily over the paths of the LP."""
     paths = PathSet(state.network, state.flows)
     paths.complete()
     if not paths.is_complete:
@@ -78,6 +82,24 @@ def bisect_by_insertion(state: GraphState) -> None:
     equal_heuristics.bisect_on_utilisation(routing, state.bound, state.run)
     routing.relieve(target, state.run)
     state.submit_plan(routing.plan())
+
+
+def split_single_paths(state: GraphState) -> None:
+    """Continue from the unsplit routing if it is the better one, splitting its busiest flows."""
+    unsplit, routing = state.single_paths, state.equal_splits
+    assert routing is not None
+    if unsplit.utilisation() >= routing.utilisation():
+        return
+
+    chosen = routing.chosen.copy()
+    for flow in state.flows.crosses.tolist():
+        chosen[flow] = (routing.paths.include(flow, unsplit.paths[flow]),)
+
+    # The old routing has cached the candidate paths, to which these were added.
+    state.equal_splits = EqualSplitRouting(state.flows, routing.paths)
+    state.equal_splits.restore(chosen)
+    state.equal_splits.relieve(state.bound * (1 + COMBINATORIAL), state.run)
+    state.submit_plan(state.equal_splits.plan())
 
 
 def solve_milp_if_small(state: GraphState) -> None:
@@ -119,10 +141,16 @@ def merge_subflows(state: GraphState) -> None:
 
 EQUAL_PATH_STAGES = (
     split_on_clos,
-    route_quickly,
+    exact_paths.route_initially,
+    exact_paths.reroute_bottleneck,
+    bound_by_lp,
+    exact_paths.reroute_clos_at_bound,
+    exact_paths.round_flow_lp,
     split_over_lp_paths,
     bisect_by_insertion,
     bound_by_enumeration,
+    exact_paths.ruin_and_recreate,
+    split_single_paths,
     solve_milp_if_small,
     ruin_and_recreate,
 )

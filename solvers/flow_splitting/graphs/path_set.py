@@ -47,6 +47,13 @@ class PathSet:
             if len(known) < MAX_LP_PATHS and path not in known:
                 known.append(path)
 
+    def include(self, flow: int, path: Path) -> int:
+        """Return the number of a path among those of a flow, adding it if it is new."""
+        known = self.paths[self.pair[flow]]
+        if path not in known:
+            known.append(path)
+        return known.index(path)
+
     def add_master(self, master: PathMaster) -> None:
         """Add the paths of column generation, those that carry most first."""
         flow, paths = flow_paths(master, MAX_LP_PATHS)

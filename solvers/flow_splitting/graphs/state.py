@@ -45,7 +45,7 @@ class GraphState(StepState[StepPlan]):
     """The incumbent of the only step of `view`, and the working solutions that stages share."""
 
     single_paths: SinglePathRouting
-    """The working solution of `exact_paths`, set by its first stage."""
+    """The best unsplit routing, set by the first stage of `exact_paths`."""
 
     def __init__(self, view: View, run: Run) -> None:
         super().__init__(view, view.steps[0], simple_proofs(view)[0], run)

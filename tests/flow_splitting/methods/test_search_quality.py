@@ -48,7 +48,7 @@ PINNED = {
     "equal_paths clos equal 10 2 large": (8, 7.3333333, 7.3333333, "feasible", 17),
     # merge_subflows
     "equal_paths clos equal 10 3 large": (41.333333, 41.333333, 41.333333, "optimal", 41),
-    # route_quickly
+    # route_initially
     "equal_paths mesh equal 10 0 large": (2, 2, 2, "optimal", 13),
     # split_over_lp_paths
     "equal_paths mesh equal 3 0 small": (1, 1, 1, "optimal", 3),
@@ -64,7 +64,7 @@ PINNED = {
     "equal_search two_tier equal 5 20 one_round": (1.375, 1.375, 1.375, "optimal", 32),
     # minimise_time_by_cpsat
     "equal_search two_tier equal 5 25 one_round": (13.5, 13.166667, 13.5, "optimal", 15),
-    # search_unsplit
+    # minimise_unsplit_time
     "equal_search two_tier equal 60 24 large_one_round": (61, 59, 59, "feasible", 60),
     # reduce_subflows_by_reinsertion
     "equal_search two_tier equal 9 4 large": (8, 8, 8, "optimal", 22),
