@@ -11,6 +11,8 @@ from seeded_flows import Quality, search_quality, seeded_instance
 from planner.models.flow_splitting import changes
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import lpt
+from planner.solvers.flow_splitting.graphs import equal_paths, exact_paths
+from planner.solvers.flow_splitting.graphs.state import start_search
 from planner.solvers.flow_splitting.routed import replan
 
 SIZE_LIMITS = (
@@ -176,3 +178,16 @@ def test_replanning_is_no_worse(seed, milp_choices, changed, monkeypatch):
     answer = replan.solve(instance, Run(previous=previous))
     assert answer.objective == pytest.approx(answer.certificate.value)
     assert changes(previous, answer.plan) <= changed
+
+
+def test_equal_splits_continue_from_a_better_unsplit_routing():
+    """Splits that are worse than the single paths give way to those."""
+    (state,) = start_search(seeded_instance("mesh", "equal", 20, 0).view, Run()).states
+    exact_paths.route_initially(state)
+    equal_paths.bound_by_lp(state)
+    equal_paths.split_over_lp_paths(state)
+    state.equal_splits.restore([(0,)] * len(state.flows))
+    assert state.equal_splits.utilisation() > state.single_paths.utilisation()
+
+    equal_paths.split_single_paths(state)
+    assert state.equal_splits.utilisation() <= state.single_paths.utilisation()
