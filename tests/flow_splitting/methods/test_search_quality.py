@@ -11,6 +11,8 @@ from seeded_flows import Quality, search_quality, seeded_instance
 from planner.models.flow_splitting import changes
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import lpt
+from planner.solvers.flow_splitting.graphs import equal_paths, exact_paths
+from planner.solvers.flow_splitting.graphs.state import start_search
 from planner.solvers.flow_splitting.routed import replan
 
 SIZE_LIMITS = (
@@ -48,7 +50,7 @@ PINNED = {
     "equal_paths clos equal 10 2 large": (8, 7.3333333, 7.3333333, "feasible", 17),
     # merge_subflows
     "equal_paths clos equal 10 3 large": (41.333333, 41.333333, 41.333333, "optimal", 41),
-    # route_quickly
+    # route_initially
     "equal_paths mesh equal 10 0 large": (2, 2, 2, "optimal", 13),
     # split_over_lp_paths
     "equal_paths mesh equal 3 0 small": (1, 1, 1, "optimal", 3),
@@ -64,7 +66,7 @@ PINNED = {
     "equal_search two_tier equal 5 20 one_round": (1.375, 1.375, 1.375, "optimal", 32),
     # minimise_time_by_cpsat
     "equal_search two_tier equal 5 25 one_round": (13.5, 13.166667, 13.5, "optimal", 15),
-    # search_unsplit
+    # minimise_unsplit_time
     "equal_search two_tier equal 60 24 large_one_round": (61, 59, 59, "feasible", 60),
     # reduce_subflows_by_reinsertion
     "equal_search two_tier equal 9 4 large": (8, 8, 8, "optimal", 22),
@@ -96,14 +98,14 @@ PINNED = {
     "exact_paths mesh whole 7 14 large": (7, 7, 7, "optimal", 7),
     # bisect_at_rising_targets
     "halving uniform whole 200 4 small": (12, 12, 12, "optimal", 200),
-    # assign_longest_first
-    "local_search two_tier whole 15 21 brief": (1, 1, 1, "optimal", 15),
-    # assign_round_robin
-    "local_search two_tier whole 15 48 brief": (8, 8, 8, "optimal", 15),
-    # colour_by_rank
-    "local_search two_tier whole 40 88 brief": (61, 56, 56, "feasible", 40),
-    # improve_by_tabu_search
-    "local_search two_tier whole 90 2 small": (15, 15, 15, "optimal", 90),
+    # route_unsplit, from the LPT rule
+    "routing two_tier whole 15 21 brief": (1, 1, 1, "optimal", 15),
+    # route_unsplit
+    "routing two_tier whole 15 48 large": (8, 8, 8, "optimal", 15),
+    # route_unsplit
+    "routing two_tier whole 40 88 large": (61, 56, 56, "feasible", 40),
+    # route_unsplit, by tabu search
+    "routing two_tier whole 90 2 small": (15, 15, 15, "optimal", 90),
     # solve_by_milp
     "milp two_tier whole 30 30 small": (70, 69, 69.999991, "optimal", 30),
     # route_by_column_generation
@@ -130,16 +132,16 @@ PINNED = {
     "routing per_target whole 24 1 small": (4, 4, 4, "optimal", 24),
     # solve_flow_lp
     "routing pins whole 30 2 large": (3, 3, 3, "optimal", 30),
-    # try_unsplit
-    "splittable_lp two_tier free 12 7 large": (28, 28, 28, "optimal", 12),
-    # round_large_lp
-    "splittable_lp two_tier free 150 0 large": (56.666667, 56.666667, 56.666667, "optimal", 152),
-    # round_small_lp
-    "splittable_lp two_tier free 8 2 small": (6.6666667, 6.6666667, 6.6666667, "optimal", 10),
+    # route_unsplit
+    "routing two_tier free 12 7 large": (28, 28, 28, "optimal", 12),
+    # split_overloaded_flows
+    "routing two_tier free 150 0 large": (56.666667, 56.666667, 56.666667, "optimal", 152),
+    # split_overloaded_flows
+    "routing two_tier free 8 2 small": (6.6666667, 6.6666667, 6.6666667, "optimal", 10),
     # bisect_spines
-    "splittable_lp uniform free 12 6 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 16),
+    "halving uniform free 12 6 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 16),
     # split_by_lp_shares
-    "splittable_lp uniform free 30 12 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 43),
+    "halving uniform free 30 12 large": (1.6666667, 1.6666667, 1.6666667, "optimal", 43),
 }
 
 
@@ -176,3 +178,16 @@ def test_replanning_is_no_worse(seed, milp_choices, changed, monkeypatch):
     answer = replan.solve(instance, Run(previous=previous))
     assert answer.objective == pytest.approx(answer.certificate.value)
     assert changes(previous, answer.plan) <= changed
+
+
+def test_equal_splits_continue_from_a_better_unsplit_routing():
+    """Splits that are worse than the single paths give way to those."""
+    (state,) = start_search(seeded_instance("mesh", "equal", 20, 0).view, Run()).states
+    exact_paths.route_initially(state)
+    equal_paths.bound_by_lp(state)
+    equal_paths.split_over_lp_paths(state)
+    state.equal_splits.restore([(0,)] * len(state.flows))
+    assert state.equal_splits.utilisation() > state.single_paths.utilisation()
+
+    equal_paths.split_single_paths(state)
+    assert state.equal_splits.utilisation() <= state.single_paths.utilisation()
