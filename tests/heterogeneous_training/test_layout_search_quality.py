@@ -193,6 +193,6 @@ def test_climbs_end_early_only_if_they_cannot_catch_up(
         starts.append(start)
         return start._replace(time=start.time * (1 - gain))
 
-    monkeypatch.setattr(hill_climbing, "_climb", climb)
+    monkeypatch.setattr(hill_climbing, "climb", climb)
     hill_climbing.climb_placements(search)
     assert len(starts) == climbs

@@ -62,6 +62,18 @@ def test_sites_that_add_no_speed_are_dropped_with_a_smaller_micro_batch():
     assert (search.solution.clusters, search.solution.micro_batch) == ({"s0", "s1", "s2"}, 1)
 
 
+@pytest.mark.parametrize(("allowed", "data"), [([1, 2], 2), ([1], 1)])
+def test_a_long_pipeline_is_tried_with_twice_the_replicas(allowed, data):
+    """With 16 micro-batches, eight stages idle for 30 % of the step."""
+    question = sites(8, "100 Gbit/s", data=allowed, interleave=1)
+    fast = {"cluster.links": [], "cluster.pools[*].nics[0].profile": "NDR", "job.global_batch": 16}
+    search = started_on_every_site(pl.load(question, overrides=fast))
+
+    assert shrinking.double_replicas in method.ROUND_STAGES
+    shrinking.double_replicas(search)
+    assert search.solution.data == data
+
+
 def test_sites_that_add_speed_are_kept():
     search = started_on_every_site(sites(6, trunk="100 Gbit/s"))
     shrinking.eliminate_clusters(search)

@@ -36,9 +36,7 @@ def climb_placements(search: LayoutSearch) -> None:
     rounds = len(survivors).bit_length()
     for round_index in range(rounds):
         steps = search.budget.hill_climbing / rounds / len(survivors)
-        climbed = [
-            min(start, _climb(search, start, steps, rng), key=by_time) for start in survivors
-        ]
+        climbed = [min(start, climb(search, start, steps, rng), key=by_time) for start in survivors]
         # The best time if every climb repeated its gain.
         forecast = min(
             end.time**2 / start.time for start, end in zip(survivors, climbed, strict=True)
@@ -48,7 +46,7 @@ def climb_placements(search: LayoutSearch) -> None:
         survivors = sorted(climbed, key=by_time)[: max(len(climbed) // 2, 1)]
 
 
-def _climb(
+def climb(
     search: LayoutSearch, start: Candidate, effort: float, rng: "np.random.Generator"
 ) -> Candidate:
     """Climb from `start`, and return the best simulated plan of the configuration reached."""

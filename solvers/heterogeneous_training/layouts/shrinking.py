@@ -1,4 +1,4 @@
-"""Backward elimination of clusters, and the choice of fewer GPUs among nearly equal plans.
+"""Shorter pipelines: by doubling the replicas, by backward elimination of clusters, and in ties.
 
 Where slow links set the pace, further clusters add no speed. The lower bounds still favour long
 pipelines, so that the shortlist may hold no configuration with few stages.
@@ -6,14 +6,44 @@ pipelines, so that the shortlist may hold no configuration with few stages.
 
 from collections.abc import Iterator
 
+from planner.models.heterogeneous_training.layouts.checks import not_offered
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.placements import is_contiguous_placement
 from planner.solvers.heterogeneous_training.layouts import parameters
 from planner.solvers.heterogeneous_training.layouts.arrangement import (
     allows_stage_count,
     arrangement_of,
 )
+from planner.solvers.heterogeneous_training.layouts.hill_climbing import climb
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch, by_time
+
+
+def double_replicas(search: LayoutSearch) -> None:
+    """Try the best plan's configuration with twice the replicas and about half the stages."""
+    if search.cluster_count == 1 or search.is_closed or not search.simulated:
+        return
+
+    best = min(search.simulated.values(), key=by_time)
+    start = min(_with_twice_the_replicas(search, best.pipeline.degrees), key=by_time, default=None)
+    if start is None or start.time > parameters.PROMISING_RATIO * search.objective:
+        return
+
+    search.improve_and_submit(start, margin=parameters.CLIMB_MARGIN)
+    steps = parameters.DOUBLING_CLIMB_SHARE * search.budget.hill_climbing
+    climb(search, start, steps, search.run.rng("doubled replicas"))
+
+
+def _with_twice_the_replicas(search: LayoutSearch, degrees: Degrees) -> Iterator[Candidate]:
+    view = search.view
+    doubled = degrees._replace(data=2 * degrees.data)
+    if doubled.data not in view.datas or any(not_offered(view, doubled)):
+        return
+
+    for change in parameters.DOUBLING_STAGE_CHANGES:
+        stages = degrees.stages // 2 + change
+        if allows_stage_count(view, doubled, stages):
+            yield from search.candidates(doubled._replace(stages=stages), search.objective)
 
 
 def eliminate_clusters(search: LayoutSearch) -> None:

@@ -15,13 +15,17 @@ from planner.solvers.heterogeneous_training.layouts import best_first, parameter
 from planner.solvers.heterogeneous_training.layouts.certificates import certify_period_bound
 from planner.solvers.heterogeneous_training.layouts.hill_climbing import climb_placements
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch, by_time
-from planner.solvers.heterogeneous_training.layouts.shrinking import eliminate_clusters
+from planner.solvers.heterogeneous_training.layouts.shrinking import (
+    double_replicas,
+    eliminate_clusters,
+)
 
 _STAGES = (
     best_first.certify_work_bound,
     *best_first.HEURISTIC_STAGES,
     climb_placements,
     eliminate_clusters,
+    double_replicas,
 )
 
 
