@@ -131,7 +131,8 @@ def _size_that_fits(view: View) -> str:
         slots = math.ceil(view.experts / working) + min(spare_slots, most_slots // 2)
         if slots <= most_slots:
             gpus = working + failed_gpus
-            return f"use {counted(gpus, 'GPU')} with {_slots_setting(view, gpus, slots)}"
+            size = f"{counted(gpus, 'GPU')} in {counted(gpus // gpus_per_node, 'node')}"
+            return f"use {size} with {_slots_setting(view, gpus, slots)}"
     return "use GPUs with more memory"
 
 

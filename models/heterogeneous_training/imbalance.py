@@ -45,9 +45,11 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
     tolerated = tolerated_imbalance(iteration)
     is_tight = iteration.view.training.chooses_expert_load and 1 <= tolerated < USUAL_LOAD
     if is_tight:
+        recomputes_all = all(stage.recompute == "full" for stage in iteration.plan.stages)
+        more = "GPUs" if recomputes_all else "GPUs or recomputation"
         message = (
-            f"{_memory_words(tolerated)} Real routing often reaches {USUAL_LOAD:g}. Add GPUs or "
-            "recomputation, or state the load that you expect."
+            f"{_memory_words(tolerated)} Real routing often reaches {USUAL_LOAD:g}. Add {more}, "
+            "or state the load that you expect."
         )
         yield PlanWarning(code="expert-headroom-low", field="job.expert_load", message=message)
     if is_calibrated:

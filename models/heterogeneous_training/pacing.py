@@ -10,6 +10,8 @@ from planner.models.heterogeneous_training.view import View
 
 _LEAST_SHARE = 1 / 3
 """Of the step. A stage between two such links computes for at most as long as it waits for each."""
+_TIE = 0.02
+"""Share by which a link may be faster than the slowest, and still be named with it."""
 
 
 class PacingLink(NamedTuple):
@@ -58,8 +60,8 @@ def time_with_free_links(view: View, plan: PipelinePlan) -> float:
     return iteration.simulate()
 
 
-def pacing_link(iteration: Iteration, step_time: float) -> PacingLink | None:
-    """Return the slowest link between clusters whose sends outlast the work at both its ends."""
+def pacing_links(iteration: Iteration, step_time: float) -> list[PacingLink]:
+    """Return the slowest links between clusters whose sends outlast the work at both their ends."""
     view, stages = iteration.view, iteration.stages
     blocks_sends = view.blocks_sends(iteration.plan.interleave)
 
@@ -74,7 +76,7 @@ def pacing_link(iteration: Iteration, step_time: float) -> PacingLink | None:
             names = view.clusters[senders.cluster].name, view.clusters[receivers.cluster].name
             links.append(PacingLink(*names, seconds * iteration.batches))
 
-    slowest = max(links, key=lambda link: link.seconds, default=None)
-    if slowest is None or slowest.seconds < _LEAST_SHARE * step_time:
-        return None
-    return slowest
+    slowest = max((link.seconds for link in links), default=0.0)
+    if slowest < _LEAST_SHARE * step_time:
+        return []
+    return [link for link in links if link.seconds >= (1 - _TIE) * slowest]

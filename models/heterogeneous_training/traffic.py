@@ -40,10 +40,10 @@ def training_traffic(
     Raises `CapabilityError` for tensor groups that span nodes, or for a plan on several fabrics,
     unless it `is_moved` to a cluster with one.
     """
-    if iteration.plan.spread:
-        raise _refusal("stages spread over nodes", "solve with `--set search.spread_stages=false`")
     nodes = _stages_by_node(iteration)
     _check_network(iteration, len(nodes), is_moved)
+    if iteration.plan.spread:
+        raise _refusal("stages spread over nodes", "solve with `--set search.spread_stages=false`")
     _check_tensor_groups(iteration, nodes)
     traffic = _traffic_by_degrees(iteration, nodes, ports) or _traffic_as_flows(
         iteration, nodes, ports
@@ -189,9 +189,9 @@ def _stages_by_node(iteration: Iteration) -> list[Counter[int]]:
     """Return for each node, in rank order, how many of its GPUs each stage has."""
     nodes = defaultdict[tuple[int, int], Counter[int]](Counter)
     for stage, place in enumerate(iteration.places):
-        for index, first, replicas in place.parts:
-            for gpu in range(first, first + replicas * place.tensor):
-                nodes[index, gpu // iteration.view.clusters[index].gpus_per_node][stage] += 1
+        for part in place.parts:
+            for node in iteration.view.network.nodes(place, part):
+                nodes[part.cluster, node][stage] += 1
     return list(nodes.values())
 
 

@@ -11,7 +11,7 @@ from planner.models.heterogeneous_training.fields import Training
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import needs_fp16
-from planner.models.heterogeneous_training.pacing import border_nodes, pacing_link
+from planner.models.heterogeneous_training.pacing import border_nodes, pacing_links
 from planner.models.heterogeneous_training.placements import used_nodes
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
@@ -58,7 +58,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     iteration = Iteration(instance.view, plan, simulate=False)
     details = {
         "nodes": _spreading(iteration),
-        "limit": _slow_link(iteration, outcome.value),
+        "limit": _slow_links(iteration, outcome.value),
         "sockets": _sockets(iteration),
     }
     baselines, is_too_large = _baselines(instance, plan, outcome)
@@ -142,16 +142,22 @@ def _spreading(iteration: Iteration) -> str:
     return f"Stages are spread over {joined(pools)}, so that {senders} nodes send between pools."
 
 
-def _slow_link(iteration: Iteration, step_time: float) -> str:
-    """Return which link between pools sets the pace of the pipeline, if one does."""
-    link = pacing_link(iteration, step_time)
-    if link is None:
+def _slow_links(iteration: Iteration, step_time: float) -> str:
+    """Return which links between pools set the pace of the pipeline, if any do."""
+    links = pacing_links(iteration, step_time)
+    if not links:
         return ""
-    return (
-        f"The link between `{link.sender}` and `{link.receiver}` sets the pace: its sends take "
-        f"{100 * link.seconds / step_time:.0f} % of the step. To see what a faster link gains, "
-        "solve again with it."
-    )
+
+    share = f"{100 * max(link.seconds for link in links) / step_time:.0f} % of the step"
+    # An interleaved pipeline crosses a link in both directions.
+    pairs = dict.fromkeys(tuple(sorted((link.sender, link.receiver))) for link in links)
+    if len(pairs) == 1:
+        ((a, b),) = pairs
+        cause = f"The link between `{a}` and `{b}` sets the pace: its sends take {share}."
+    else:
+        names = joined([f"`{a}`-`{b}`" for a, b in pairs])
+        cause = f"The links {names} set the pace: the sends on each take {share}."
+    return f"{cause} To see what faster links gain, solve again with them."
 
 
 def _sockets(iteration: Iteration) -> str:

@@ -141,9 +141,11 @@ BACK = {"from": "host1", "to": "host0", "size": "2 GB"}
 
 def test_flows_are_matched_by_name_or_else_with_a_warning(caplog):
     out, back = OUT | {"name": "out"}, BACK | {"name": "back"}
-    found = pl.evaluate(routing(back, out), pl.solve(routing(out, back)))
-    assert (found.value, found.violations) == (2, ())
-    assert pl.recertify(routing(back, out), pl.solve(routing(out, back))).plan_holds
+    solved = pl.solve(routing(out, back))
+    assert solved.value == pytest.approx(2, rel=1e-14)
+    found = pl.evaluate(routing(back, out), solved)
+    assert (found.value, found.violations) == (solved.value, ())
+    assert pl.recertify(routing(back, out), solved).plan_holds
     shares = pd.DataFrame({"spine1": [1, 0.25], "spine0": [0, 0.75]}, index=["back", "out"])
     assert pl.evaluate(routing(out, back), shares).value == 3
     assert "another order" not in caplog.text

@@ -48,7 +48,7 @@ def test_options_of_flow_splitting_are_those_it_reads() -> None:
     assert declared == {
         "milp": {"backend"},
         "exact_paths": {"backend"},
-        "ecmp": {"draws", "subflows", "queue_pairs"},
+        "ecmp": {"draws", "subflows", "queue_pairs", "weighted"},
         "wcmp": {"table"},
     }
 

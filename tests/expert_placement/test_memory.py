@@ -33,7 +33,7 @@ def placed(make, gpus, slots, memory, bytes_per_weight=2):
 @pytest.mark.parametrize(
     ("slots", "memory", "fix"),
     [
-        (9, 20, "use 4 GPUs with `limits.slots_per_gpu: 5`"),  # 80 % hold five experts.
+        (9, 20, "use 4 GPUs in 2 nodes with `limits.slots_per_gpu: 5`"),  # 80 % hold five experts.
         (12, 32, "use `limits.slots_per_gpu: 8`"),
         (8, 3, "use GPUs with more memory"),
     ],
@@ -63,7 +63,9 @@ def test_such_a_plan_verifies_but_is_not_exported(make, tmp_path):
 def test_following_the_advice_makes_the_experts_fit(make, seed):
     draw = random.Random(seed)
     slots, memory = draw.randint(8, 11), draw.randint(4, 23)
-    advice = re.search(r"use (\d+) GPUs with \S+ (\d+)`", placed(make, 2, slots, memory).headline)
+    advice = re.search(
+        r"use (\d+) GPUs in \d+ nodes with \S+ (\d+)`", placed(make, 2, slots, memory).headline
+    )
     result = placed(make, int(advice[1]), int(advice[2]), memory)
     assert result.metrics["memory_per_gpu"] <= 0.8 * memory * GB
 
@@ -136,7 +138,7 @@ def test_a_narrower_published_precision_comes_first(make, name, gpus, width, fix
 
 
 def test_the_published_precision_is_not_advised_twice(make):
-    assert "GB: use 16 GPUs with" in verdict(served(make, "deepseek-v3", 8, 1))
+    assert "GB: use 16 GPUs in 2 nodes with" in verdict(served(make, "deepseek-v3", 8, 1))
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -176,8 +178,8 @@ def test_fp8_weights_are_stated_beside_the_name(tmp_path):
     (file := tmp_path / "fp8.yaml").write_text(yaml.safe_dump(data))
     result = pl.solve(file, "contiguous")
     assert result.metrics["memory_per_gpu"] == 16 * 8 * 3 * 2048 * 1024
-    assert result.instance.written["model"] == data["model"]
-    assert descriptions_in(result.instance.written, get("expert_placement")).cluster.gpus == 8
+    assert result.instance._written["model"] == data["model"]
+    assert descriptions_in(result.instance._written, get("expert_placement")).cluster.gpus == 8
     assert not any("explicitly" in note for note in result.provenance.notes)
 
     other = pl.load(result.instance, overrides={"model.base": "mixtral"}).model
@@ -194,3 +196,11 @@ def test_a_wrong_precision_is_reported_at_its_line(tmp_path):
     assert [(each.path, each.line) for each in raised.value.findings] == [
         ("model.bytes_per_weight", 5)
     ]
+
+
+def test_setting_the_width_of_a_weight_keeps_the_descriptions():
+    changes = {"cluster.nodes": 2, "model.bytes_per_weight": 1}
+    instance = pl.load(pl.new("expert_placement"), overrides=changes)
+    assert instance._written["model"] == {"base": "qwen3-30b", "bytes_per_weight": 1}
+    assert "topology" not in instance._written
+    assert instance.view.model.bytes_per_weight == 1

@@ -203,3 +203,10 @@ def test_the_default_loses_no_plan_and_is_optimal_at_its_load(seed):
     load = next((x for x in best if best[x]), 1)
     assert (chosen_load(result), result.value) == (load, pytest.approx(best[load]))
     assert result.verified
+
+
+def test_the_memory_that_a_stated_load_lacks_is_shown_as_needed():
+    answer = " ".join(str(pl.solve(tolerating(1.1, expert_load=2))).split())
+    needed = (even_memory() + ROUTED_BYTES) / 2**30
+    usable = (even_memory() + 0.1 * ROUTED_BYTES) / 2**30
+    assert f"{needed:.1f} GiB needed per GPU, {usable:.1f} usable" in answer

@@ -9,7 +9,7 @@ from narrow_search import NARROW
 import planner as pl
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.pacing import pacing_link
+from planner.models.heterogeneous_training.pacing import pacing_links
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts import best_first, method, shrinking
@@ -104,7 +104,7 @@ def test_fewer_gpus_win_within_half_a_percent_unless_a_proof_would_be_lost(slowd
 @pytest.mark.parametrize(("interleave", "crossings"), [(1, 1), (2, 4)])
 def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
     iteration = Iteration(sites(2, "100 Mbit/s").view, chain([16, 16], interleave=interleave))
-    link = pacing_link(iteration, iteration.time)
+    (link,) = pacing_links(iteration, iteration.time)
 
     # With two chunks, a micro-batch crosses twice, and shares the trunk with its way back.
     seconds = crossings * 64 * (4096 * 4096 * 2) / 12.5e6
@@ -116,13 +116,23 @@ def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
 def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace):
     instance = pl.load(sites(2, "100 Gbit/s"), overrides={"cluster.links[0].latency": "1 s"})
     iteration = Iteration(instance.view, chain([16, 16], interleave=interleave))
-    assert bool(pacing_link(iteration, iteration.time)) == sets_the_pace
+    assert bool(pacing_links(iteration, iteration.time)) == sets_the_pace
 
 
-@pytest.mark.parametrize(("trunk", "is_named"), [("100 Mbit/s", True), ("100 Gbit/s", False)])
-def test_the_answer_names_a_link_only_if_it_sets_the_pace(trunk, is_named):
-    answer = str(pl.evaluate(sites(4, trunk), chain([8, 8, 8, 8])))
-    assert ("The link between `s0` and `s1` sets the pace" in answer) == is_named
+@pytest.mark.parametrize(
+    ("trunks", "words"),
+    [
+        ((0.1, 0.1), "The links `s0`-`s1` and `s1`-`s2` set the pace"),
+        ((1, 0.1), "The link between `s1` and `s2` sets the pace"),
+        ((100, 100), None),
+    ],
+)
+def test_the_answer_names_all_links_that_set_the_pace(trunks, words):
+    rates = {
+        f"cluster.links[{at}].trunk": f"{x} Gbit/s" for at, x in zip((0, 2), trunks, strict=True)
+    }
+    answer = " ".join(str(pl.evaluate(sites(3), chain([11, 11, 10]), overrides=rates)).split())
+    assert words in answer if words else "the pace" not in answer
 
 
 def test_the_search_is_no_worse_than_one_pool_if_its_shortlist_misses_that():

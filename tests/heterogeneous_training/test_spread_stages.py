@@ -381,3 +381,9 @@ def test_a_rank_table_that_was_edited_into_nonsense_is_ignored(tmp_path):
     text = script.read_text()
     assert _exported_nodes(text)[0].ranks == (0, 3, 6, 8, 11, 15, 16, 19)
     assert _exported_nodes(text.replace("[0, 3, ", "[999, 3, "))[0].ranks == ()
+
+
+def test_an_export_for_one_fabric_first_names_the_second_fabric(tmp_path):
+    result = pl.evaluate(SLOW, pipeline("aaabbb", "ab"))
+    with pytest.raises(pl.CapabilityError, match="joined by another fabric"):
+        pl.export(result, "rank-placement", tmp_path / "ranks.yaml")

@@ -162,11 +162,13 @@ def _memory(result: Result, iteration: Iteration) -> KeyMetric:
 def _needed_memory(iteration: Iteration) -> KeyMetric:
     stage = max(iteration.stages, key=lambda stage: stage.memory - stage.memory_limit)
     details = [
-        f"needed per GPU, {stage.memory_limit / GIB:.1f} usable",
+        f"needed per GPU, {stage.whole_limit / GIB:.1f} usable",
         breakdown_words(iteration, stage),
         f"in the closest layout: {layout_words(iteration.view, iteration.plan)}",
     ]
-    return KeyMetric("memory", f"{stage.memory / GIB:.1f} GiB", details)
+    if stage.headroom:
+        details.append(f"{stage.headroom / GIB:.1f} GiB of that are for `job.expert_load`")
+    return KeyMetric("memory", f"{(stage.memory + stage.headroom) / GIB:.1f} GiB", details)
 
 
 def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> str:

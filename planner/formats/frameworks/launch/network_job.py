@@ -42,7 +42,6 @@ def job_fields(
     launch = Launch(result, instance, f"A `{problem}` instance")
     fields = _cluster_fields(result, launch, options)
     site = ClusterSource.model_validate(fields)
-    nodes = launch.nodes()
     pools = _pools(launch, site, options)
     nics = [_fastest_nic(pool) for pool, _ in pools.values()]
     ports = nics[0].count if nics[0] else 1  # Slurm's groups have no NICs.
@@ -52,6 +51,7 @@ def job_fields(
         other = traffic.other + tensor_rings(launch.costs, ports)
         traffic = traffic.model_copy(update={"other": other})
 
+    nodes = launch.nodes()
     unused = {name: iter(hosts) for name, (_, hosts) in pools.items()}
     hosts = [next(unused[node[0].cluster]) for node in nodes]
     has_list = any(name in options for name in HOST_OPTIONS)
@@ -124,7 +124,7 @@ def _pools(launch: Launch, site: Cluster, options: Options) -> dict[str, tuple[P
     pools = {pool.name: pool for pool in site.selected} | pools
     pool_of = {host: name for name, pool in pools.items() for host in pool.host_names}
     usable = listed = list(selected_hosts(options, pool_of))
-    nodes = [node[0] for node in launch.nodes()]
+    nodes = [node[0] for node in launch.nodes(may_renumber=True)]
     if not usable:
         selected = [host for pool in site.selected for host in pool.host_names]
         planned = [node.host for node in nodes if node.host in pool_of]
