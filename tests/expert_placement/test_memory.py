@@ -178,8 +178,8 @@ def test_fp8_weights_are_stated_beside_the_name(tmp_path):
     (file := tmp_path / "fp8.yaml").write_text(yaml.safe_dump(data))
     result = pl.solve(file, "contiguous")
     assert result.metrics["memory_per_gpu"] == 16 * 8 * 3 * 2048 * 1024
-    assert result.instance._written["model"] == data["model"]
-    assert descriptions_in(result.instance._written, get("expert_placement")).cluster.gpus == 8
+    assert result.instance.written["model"] == data["model"]
+    assert descriptions_in(result.instance.written, get("expert_placement")).cluster.gpus == 8
     assert not any("explicitly" in note for note in result.provenance.notes)
 
     other = pl.load(result.instance, overrides={"model.base": "mixtral"}).model
