@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from planner.models.base.limit_field import LimitField
 from planner.models.base.quantities import Dimension
 
 Unit = Dimension | str
@@ -42,6 +43,10 @@ class Measure:
     caveat: Callable[[Mapping[str, Any]], str] | None = None
     """From the metrics of a plan that has this one to a clause that studies put beside the figure,
     such as `3 of 7 demands rejected`; empty if there is nothing to say."""
+    limit_field: LimitField | None = None
+    """The field through which a study passes a limit on this metric to the solver."""
+    follows: tuple[str, ...] = ()
+    """The objectives whose best plan also has the best value of this metric."""
 
     def unit_in(self, instance: Any | None) -> Unit:
         """Return the unit on an instance; on an unknown one none is claimed that may be wrong."""

@@ -147,7 +147,7 @@ def _compile_demand(
     rates = instance.limits.rates
     credits_scheduled_rate = rates == "scheduled" or (rates is None and period < longest)
     bounds = [
-        limit for limit in (_global_jitter_limit(instance), entry.max_jitter) if limit is not None
+        limit for limit in (global_jitter_limit(instance), entry.max_jitter) if limit is not None
     ]
     return DemandSpec(
         name=entry.name or name,
@@ -171,7 +171,7 @@ def _jitter_slots(bounds: list[float], period: int, slot: float) -> int | None:
     return slots if slots < period else None
 
 
-def _global_jitter_limit(instance: Fields) -> float | None:
+def global_jitter_limit(instance: Fields) -> float | None:
     """Return the jitter limit that applies to every demand, in seconds."""
     jitter = instance.limits.jitter
     if isinstance(jitter, str):

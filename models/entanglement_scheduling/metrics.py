@@ -8,9 +8,11 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Metric
+from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted
+from planner.models.entanglement_scheduling.demands import global_jitter_limit
 from planner.models.entanglement_scheduling.evaluation.delivery import below_fidelity, confidences
 from planner.models.entanglement_scheduling.evaluation.rates import credited_rates, scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
@@ -24,6 +26,11 @@ Values = np.ndarray[tuple[int, ...], np.dtype[np.floating]]
 
 def _nodes(instance: EntanglementScheduling) -> Sequence[str]:
     return instance.view.network.names
+
+
+def _budget_if_given(instance: EntanglementScheduling, qubits: float) -> float | None:
+    """Return the qubits if there is a budget; a new one would add to those of the nodes."""
+    return qubits if instance.topology.qubit_budget else None
 
 
 def _rejected(metrics: Mapping[str, Any]) -> str:
@@ -97,7 +104,9 @@ METRICS = {
     ),
     "mean_jitter": Measure(meaning="That deviation, averaged over the demands.", unit=DURATION),
     "start_jitter": Measure(
-        meaning="Largest deviation from the period between consecutive starts.", unit=DURATION
+        meaning="Largest deviation from the period between consecutive starts.",
+        unit=DURATION,
+        limit_field=LimitField("limits.jitter", unit=DURATION, in_force=global_jitter_limit),
     ),
     "response_time": Measure(
         meaning="Longest time from the start of a period to a delivery.",
@@ -111,7 +120,11 @@ METRICS = {
         is_complete=True,
     ),
     "routers": Measure(meaning="The nodes, in the order of `allocation` and `full_allocation`."),
-    "qubits_needed": Measure(meaning="The sum of `allocation`.", is_main=True),
+    "qubits_needed": Measure(
+        meaning="The sum of `allocation`.",
+        is_main=True,
+        limit_field=LimitField("topology.qubit_budget", is_count=True, value_for=_budget_if_given),
+    ),
     "full_allocation": Measure(
         meaning="`allocation`, plus the rest of the budget in proportion to each node's use.",
         extends="allocation",

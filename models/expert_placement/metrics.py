@@ -8,6 +8,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric
+from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.expert_placement import costs
@@ -84,7 +85,10 @@ METRICS = {
         is_main=True,
     ),
     "peak_to_average_by_layer": Measure(meaning="Max / mean load in each layer."),
-    "peak_to_average_worst": Measure(meaning="Max / mean load in the worst layer."),
+    "peak_to_average_worst": Measure(
+        meaning="Max / mean load in the worst layer.",
+        limit_field=LimitField("limits.peak_to_average"),
+    ),
     "peak_to_average_weighted": Measure(meaning="Sum of max / sum of mean over layers."),
     "peak_to_average_nearest": Measure(
         meaning="Mean of max / mean if each rank spreads its tokens over all its nearest replicas "
@@ -140,9 +144,15 @@ METRICS = {
         meaning="Compute plus communication time of the slowest layer.", unit=DURATION
     ),
     "redundant_experts": Measure(meaning="Extra replicas per layer."),
-    "experts_per_gpu": Measure(meaning="Slots of the fullest GPU over all layers."),
+    "experts_per_gpu": Measure(
+        meaning="Slots of the fullest GPU over all layers.",
+        limit_field=LimitField("limits.experts_per_gpu", is_count=True),
+    ),
     "memory_per_gpu": Measure(
-        meaning="Memory for the experts of the fullest GPU.", label="memory per GPU", unit=SIZE
+        meaning="Memory for the experts of the fullest GPU.",
+        label="memory per GPU",
+        unit=SIZE,
+        limit_field=LimitField("limits.memory", unit=SIZE),
     ),
     "replica_memory": Measure(
         meaning="Memory for the extra replicas, mean over the GPUs.",
@@ -151,9 +161,15 @@ METRICS = {
         is_main=True,
     ),
     "moves": Measure(
-        meaning="Replicas that must be copied to a GPU.", label="replicas moved", is_main=True
+        meaning="Replicas that must be copied to a GPU.",
+        label="replicas moved",
+        is_main=True,
+        limit_field=LimitField("limits.moves", is_count=True),
     ),
-    "moves_per_gpu": Measure(meaning="Most replicas that one GPU receives in one layer."),
+    "moves_per_gpu": Measure(
+        meaning="Most replicas that one GPU receives in one layer.",
+        limit_field=LimitField("limits.moves_per_gpu", is_count=True),
+    ),
     "migration_size": Measure(meaning="Size of the moved replicas.", unit=SIZE),
     "migration_time": Measure(
         meaning="Time to copy them sequentially at the lower of the two bandwidths.", unit=DURATION

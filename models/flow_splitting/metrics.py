@@ -6,6 +6,7 @@ Times in a normalised instance are dimensionless, as is link utilisation under s
 from collections.abc import Sequence
 from dataclasses import replace
 
+from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure, Unit
 from planner.models.base.quantities import DURATION, LINK_RATE, SIZE
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -30,6 +31,11 @@ def _jobs(instance: FlowSplitting) -> Sequence[str]:
     return [job.name for job in instance.workload.jobs]
 
 
+def _parts_of_only_step(instance: FlowSplitting, parts: float) -> float | None:
+    """Return a limit on all subflows as one per step, which it is only with a single step."""
+    return parts if len(instance.view.steps) == 1 else None
+
+
 def _time(meaning: str, label: str | None = None, *, is_main: bool = False) -> Measure:
     return Measure(meaning=meaning, label=label, unit=DURATION, unit_on=_time_unit, is_main=is_main)
 
@@ -44,9 +50,16 @@ METRICS = {
     "parts": Measure(
         meaning="Subflows (queue pairs) in total; an unsplit or intra-rack flow counts as one.",
         label="subflows",
+        limit_field=LimitField(
+            "limits.parts_per_step", is_count=True, value_for=_parts_of_only_step
+        ),
     ),
     "split_flows": Measure(meaning="Number of flows that are split."),
-    "max_parts": Measure(meaning="Most subflows of one flow.", label="most subflows of a flow"),
+    "max_parts": Measure(
+        meaning="Most subflows of one flow.",
+        label="most subflows of a flow",
+        limit_field=LimitField("limits.parts_per_flow", is_count=True),
+    ),
     "theta": _time("Time that the busiest link needs, summed over steps.", "link time"),
     "nic_time": _time(
         "Time that the busiest NIC or intra-server link needs.",
@@ -72,6 +85,7 @@ METRICS = {
     "alpha_beta_time": replace(
         _time("Transfer time plus the start-up of every step.", "total time"),
         extends="completion_time",
+        follows=("completion_time",),
     ),
     "fluid_time": _time("Completion time if subflows share links max-min fairly.", is_main=True),
     "flow_times": _time(

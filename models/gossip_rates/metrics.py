@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from planner.models.base.measures import Measure
+from planner.models.gossip_rates import limit_fields
 from planner.models.gossip_rates.instance import GossipRates
 
 
@@ -54,13 +55,18 @@ METRICS = {
     "fmmc": Measure(
         meaning="Second largest eigenvalue modulus (SLEM) of the Markov chain.", label="SLEM"
     ),
-    "radius": Measure(meaning="Convergence factor per step."),
+    "radius": Measure(meaning="Convergence factor per step.", follows=("fdla", "fmmc")),
     "steps_per_e": Measure(meaning="Steps in which disagreement falls by a factor of e."),
     "rounds_to_1e-6": Measure(
         meaning="Rounds until the mean squared error is a millionth.",
         label="averaging rounds to 1e-6 MSE",
     ),
-    "smallest_eigenvalue": Measure(meaning="Of the mixing matrix.", sense="max", is_main=True),
+    "smallest_eigenvalue": Measure(
+        meaning="Of the mixing matrix.",
+        sense="max",
+        is_main=True,
+        limit_field=limit_fields.SMALLEST_EIGENVALUE,
+    ),
     "metropolis_radius": Measure(
         meaning="Convergence factor of the weights 1 / (1 + max(d_i, d_j)).",
         label="Metropolis convergence factor",
@@ -69,20 +75,31 @@ METRICS = {
     "metropolis_rounds": Measure(meaning="`rounds_to_1e-6` of these Metropolis weights."),
     "ring_all_reduce": _duration("Time of an exact average by a ring all-reduce."),
     "tree_all_reduce": _duration("Time of an exact average by a binomial-tree all-reduce."),
-    "lambda_2": _speed("Algebraic connectivity: smallest positive eigenvalue of the Laplacian."),
+    "lambda_2": replace(
+        _speed("Algebraic connectivity: smallest positive eigenvalue of the Laplacian."),
+        follows=("fastest_mixing", "edge_selection"),
+    ),
     "largest_resistance": _duration("Largest effective resistance of an edge."),
     "chi1": _duration("1 / lambda_2, as in A2CiD2."),
     "chi2": _duration("Half the largest effective resistance of an edge, as in A2CiD2."),
-    "messages": Measure(meaning="Cost of the exchanges per gradient round."),
-    "total_cost": _per_time("Total cost of all exchanges, weighted by edge costs."),
+    "messages": Measure(
+        meaning="Cost of the exchanges per gradient round.", follows=("fewest_messages",)
+    ),
+    "total_cost": replace(
+        _per_time("Total cost of all exchanges, weighted by edge costs."),
+        limit_field=limit_fields.TOTAL_COST,
+    ),
     "total_rate": _per_time("Total exchange rate of all edges.", is_main=True),
-    "edges_used": Measure(meaning="Edges with a positive rate.", is_main=True),
+    "edges_used": Measure(
+        meaning="Edges with a positive rate.", is_main=True, limit_field=limit_fields.EDGES_USED
+    ),
     "edges_dropped": Measure(meaning="Edges that the plan removes from the network."),
     "busiest_worker": Measure(
         meaning="Worker that takes part in most exchanges.", names=_workers, is_main=True
     ),
     "busiest_worker_load": Measure(
-        meaning="Mean number of concurrent exchanges of the busiest worker."
+        meaning="Mean number of concurrent exchanges of the busiest worker.",
+        limit_field=limit_fields.WORKER_LOAD,
     ),
     "consensus_time": _duration(
         "Time until the expected squared error has fallen to a millionth; at the rate that A2CiD2 "

@@ -23,6 +23,7 @@ RUN_METRICS = {
         unit=DURATION,
         is_main=True,
         is_predicted=True,
+        follows=("iteration_time",),
     ),
     "gpu_hours": Measure(
         meaning="`duration` times all GPUs of the nodes in use.",

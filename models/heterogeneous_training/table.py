@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import COMPUTE, DURATION, MEMORY, PERCENT
 from planner.models.base.readable import counted
@@ -17,6 +18,12 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan
 from planner.models.heterogeneous_training.run_cost import RUN_METRICS
+
+
+def _memory_share(instance: HeterogeneousTraining, size: float) -> float | None:
+    """Return a size as a share of the GPU memory, if all clusters have the same."""
+    capacities = {cluster.gpu.memory for cluster in instance.clusters if cluster.nodes}
+    return size / capacities.pop() if len(capacities) == 1 else None
 
 
 def _idle(metrics: Mapping[str, Any]) -> str:
@@ -59,10 +66,16 @@ METRICS = {
     "parameters": Measure(meaning="Model parameters, without multi-token prediction layers."),
     "active_parameters": Measure(meaning="Parameters active per token."),
     "samples_per_second": Measure(
-        meaning="Training throughput in samples.", sense="max", is_predicted=True
+        meaning="Training throughput in samples.",
+        sense="max",
+        is_predicted=True,
+        follows=("iteration_time",),
     ),
     "tokens_per_second": Measure(
-        meaning="Training throughput in tokens.", sense="max", is_predicted=True
+        meaning="Training throughput in tokens.",
+        sense="max",
+        is_predicted=True,
+        follows=("iteration_time",),
     ),
     "mfu": Measure(
         meaning="Model FLOPs utilisation, relative to the 16-bit peak of the GPUs in use; counts "
@@ -88,7 +101,11 @@ METRICS = {
     "stage_layers": Measure(meaning="Layers of each stage."),
     "stage_clusters": Measure(meaning="Clusters of each stage."),
     "stage_memory": Measure(meaning="Memory per GPU in each stage.", unit=MEMORY),
-    "peak_memory": Measure(meaning="Peak allocated memory over all stages.", unit=MEMORY),
+    "peak_memory": Measure(
+        meaning="Peak allocated memory over all stages.",
+        unit=MEMORY,
+        limit_field=LimitField("limits.memory_share", value_for=_memory_share),
+    ),
     "expected_error": Measure(
         meaning="Mean relative error of the predicted time on similar runs held out of the "
         "calibration."

@@ -10,6 +10,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
+from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, MEMORY, SIZE
 from planner.models.costs.uncertainty import RANGE_METRICS, SLOWEST_UNTUNED, TimeRange
@@ -228,9 +229,18 @@ METRICS = {
     "expected_error": Measure(meaning="That of `training.batch`, for the step time."),
     **RANGE_METRICS,
     "samples_per_second": Measure(
-        meaning="Training throughput in sequences, with padding.", sense="max", is_predicted=True
+        meaning="Training throughput in sequences, with padding.",
+        sense="max",
+        is_predicted=True,
+        follows=("step_time",),
     ),
-    "memory": _memory("Total memory per device."),
+    "memory": Measure(
+        meaning="Total memory per device.",
+        unit=MEMORY,
+        limit_field=LimitField(
+            "limits.memory", unit=MEMORY, in_force=lambda instance: instance.view.memory
+        ),
+    ),
     "memory_parameters": _memory("Parameters."),
     "memory_secondary": _memory("Secondary parameter copy for the backward pass (hpZ)."),
     "memory_gradients": _memory("Gradients."),
@@ -247,7 +257,10 @@ METRICS = {
     "microbatches": Measure(meaning="Micro-batches per step.", is_main=True),
     "schedule": Measure(meaning="The chosen micro-batch and recomputation schedule of `training`."),
     "devices": Measure(meaning="Number of devices."),
-    "communicators": Measure(meaning="Distinct process groups of more than one device."),
+    "communicators": Measure(
+        meaning="Distinct process groups of more than one device.",
+        limit_field=LimitField("limits.communicators", is_count=True),
+    ),
     "padded_parameters": Measure(
         meaning="Padding parameters added so that every state shards evenly."
     ),

@@ -208,9 +208,10 @@ def case(studied: Studied, number: int) -> Adopted | None:
     given = fields.instance[own.variant.base]
     if isinstance(given, str) and is_file_name(given):
         given = decode(Sent(body.files).content(given))
+    _, changes = found[number]._base.limited(own.variant.changes)
     again = SolveBody(
         instance=given if isinstance(given, str) else instance_text(given),
-        changes=[f"{format_path(path)}={text_of(value)}" for path, value in own.variant.changes],
+        changes=[f"{format_path(path)}={text_of(value)}" for path, value in changes],
         files=body.files if result.instance.sidecars or body.form else {},
         form=form_of_case(body.form, number) if body.form and not body.sizing else None,
         method=own.method,

@@ -64,6 +64,7 @@ class StudyRun:
         bases: Sequence[Base],
         tally: Tally | None,
         outdated: Collection[int] = (),
+        unlimited: Collection[int] = (),
     ) -> None:
         # A bound for other figures says nothing, so outdated rows share within their version only.
         variants = [
@@ -71,6 +72,7 @@ class StudyRun:
                 case.variant,
                 study._changing_scheme(case),
                 row.version if row and case.number in outdated else None,
+                case.number in unlimited,
             )
             for case, row in zip(study.cases, rows, strict=True)
         ]
@@ -87,6 +89,7 @@ class StudyRun:
                 case.variant,
                 study.problem.shortfalls,
                 is_outdated=case.number in outdated,
+                lacks_limits=case.number in unlimited,
                 _store=store,
                 _base=bases[case.variant.base],
             )
@@ -131,7 +134,7 @@ class StudyRun:
 
     @property
     def notes(self) -> list[str]:
-        """Sentences on the effect of each axis, in a decision or with three or more axes."""
+        """Sentences on the effect of each axis, in a decision or with several axes."""
         return layout.notes(self.answer)
 
     @property

@@ -43,11 +43,23 @@ def check(*, file: Path, is_tried: bool, as_json: bool) -> None:
     seconds = study.estimate() if is_tried else None
     if not is_tried:
         study.check()
+    invalid = [case for case in study.cases if case.variant in study._loaded().invalid]
     if as_json:
         axes = {name: len(labels) for name, labels in study.axes.items()}
-        show.document({"name": study.name, "cases": len(study), "axes": axes, "seconds": seconds})
+        show.document(
+            {
+                "name": study.name,
+                "cases": len(study),
+                "axes": axes,
+                "seconds": seconds,
+                "invalid": [case.number for case in invalid],
+            }
+        )
         return
-    show.wrapped(f"{study.name}: {counted(len(study), 'case')}, no errors")
+    verdict = "no errors"
+    if invalid:
+        verdict = f"{len(invalid):,} invalid; `run` reports why, and `skip` leaves cases out"
+    show.wrapped(f"{study.name}: {counted(len(study), 'case')}, {verdict}")
     show.facts(
         (show.plain(name), f"{len(labels):,}: {choices(labels, 6)}")
         for name, labels in study.axes.items()

@@ -53,6 +53,8 @@ class Level:
     place: Path
     builds_on_earlier: bool = False
     """Whether a scenario made the changes from what the axes before it had set."""
+    obstacle: InputError | None = None
+    """Why a scenario has only this level: the axes before it give an invalid instance."""
 
 
 @dataclass(frozen=True, slots=True)

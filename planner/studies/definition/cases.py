@@ -5,7 +5,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from pydantic import ValidationError
 from pydantic_core import PydanticCustomError
@@ -14,14 +14,15 @@ from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.loading.changes.overrides import Override
 from planner.loading.documents.document import Document
-from planner.loading.documents.paths import Path, format_path
+from planner.loading.documents.paths import Path, format_path, parse_path
 from planner.loading.load import build_instance
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.instance import Instance, Origin, digest
 from planner.models.base.sidecar import SidecarContent, SidecarReader
 from planner.models.descriptions.tables import reading
-from planner.studies.definition.axes import Axis, Level
+from planner.results.shown import measures_of
+from planner.studies.definition.axes import UNCHANGED, Axis, Level
 from planner.studies.definition.values import label_of, meaning
 
 INPUT_ERRORS = {
@@ -58,9 +59,11 @@ class Base:
     sidecars: dict[str, SidecarContent] = field(default_factory=dict)
     about: Mapping[str, str | None] = field(default_factory=dict)
     """The fields of `ABOUT`, which are no part of the identity of a case."""
+    limits: Mapping[str, float] = field(default_factory=dict)
+    """The limits of `choose` on metrics that have a `limit_field`, in base units."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Base, (self.data, self.source, None, self.sidecars)
+        return Base, (self.data, self.source, None, self.sidecars, {}, self.limits)
 
     def read(self, file: str) -> SidecarContent:
         """Return a side-car, and keep it; a `SidecarReader`."""
@@ -69,7 +72,27 @@ class Base:
         return self.sidecars[file]
 
     def changed(self, changes: Sequence[Override]) -> Instance:
-        """Return the instance with other values; raises `InputError`."""
+        """Return the instance with other values, within `limits`; raises `InputError`."""
+        instance, _ = self.limited(changes)
+        return instance
+
+    def limited(self, changes: Sequence[Override]) -> tuple[Instance, Sequence[Override]]:
+        """Return that instance, and the changes with those that tighten its own limits."""
+        instance = self._built(changes)
+        for metric, limit in self.limits.items():
+            limit_field = measures_of(instance.problem)[metric].limit_field
+            assert limit_field is not None
+            if (value := limit_field.tightened(instance, limit)) is None:
+                continue
+            path, _ = parse_path(limit_field.path)
+            tighter = (*changes, (path, value))
+            # If this instance cannot have the field or the value, the limit is only checked.
+            with suppress(InputError):
+                instance = self._built(tighter)
+                changes = tighter
+        return instance, changes
+
+    def _built(self, changes: Sequence[Override]) -> Instance:
         known = {format_path(path): value for path, value in changes}
         origin = Origin(source=self.source, overrides=known)
         return build_instance(Document(data=self.data), changes, self.read, origin, "study")
@@ -114,11 +137,10 @@ def variants(base: Base, start: Variant, axes: Sequence[Axis]) -> Iterator[Varia
     if axis.scenario is not None:
         try:
             instance = base.changed(start.changes)
-        except InputError:
-            # It may be skipped; if it is not, it is refused with the other faulty variants.
-            yield start
-            return
-        levels = axis.scenario(instance)
+        except InputError as error:
+            levels = iter([Level(UNCHANGED, (), ("axes", axis.name), obstacle=error)])
+        else:
+            levels = axis.scenario(instance)
     for level in levels:
         yield from variants(base, Variant(start.base, {**start.levels, axis.name: level}), axes[1:])
 
@@ -181,42 +203,81 @@ def resolved(
     return found
 
 
+class Identified(NamedTuple):
+    """What loading every variant has shown."""
+
+    identities: list[tuple[str, str | None]]
+    """For each case its identity, and a key that cases share which are equal up to names."""
+    invalid: Mapping[Variant, InputError]
+    """The invalid combinations of values that are valid in other combinations."""
+
+
 def identify(
     document: Document,
     bases: Sequence[Base],
     cases: Sequence[Case],
     setting: Callable[[Case], object],
     load: Callable[[Variant], Instance],
-) -> list[tuple[str, str | None]]:
-    """Return for each case its identity, and a key that cases share which are equal up to names.
+) -> Identified:
+    """Load every variant, and identify the cases.
 
     The identity is the SHA-256 of the instance without its name, description and source, and of
-    `setting`. Raises `InputError` with the errors of all variants, each at the value it comes from.
+    `setting`. Raises `InputError` for values that are valid in no combination, and for axes in
+    conflict; each error stands at the value it comes from.
     """
     found: list[tuple[str, str | None]] = []
-    faulty: dict[Finding, list[Variant]] = {}
+    invalid: dict[Variant, InputError] = {}
     for variant, own in itertools.groupby(cases, lambda case: case.variant):
         try:
-            _check_effect(variant)
             instance = load(variant)
         except InputError as error:
-            for finding in error.findings:
-                faulty.setdefault(finding, []).append(variant)
-            continue
-        data = _identifying_data(instance, bases[variant.base])
-        data = {key: value for key, value in data.items() if key not in ABOUT}
-        for section, name in instance._outside_identity():
-            if isinstance(data.get(section), dict):
-                data[section].pop(name, None)
-        what = digest([data, instance.sidecar_digests()])
-        key, _ = canonical(instance)
+            # Its worker meets the same error, and stores the case as `refused`.
+            invalid[variant] = error
+            what = digest([repr(variant.changes), str(error)])
+            key = None
+        else:
+            what = _content_digest(instance, bases[variant.base])
+            key, _ = canonical(instance)
         found += [(digest([what, setting(case)]), key) for case in own]
-    if faulty:
+
+    if faulty := _mistakes(cases, invalid):
         axes = labels_by_axis(cases)
         varied = [name for name in axes if len(axes[name]) > 1]
         placed = (_placed(document, *each, varied) for each in faulty.items())
         raise InputError(document.report(placed))
+    return Identified(found, invalid)
+
+
+def _mistakes(
+    cases: Sequence[Case], invalid: Mapping[Variant, InputError]
+) -> dict[Finding, list[Variant]]:
+    """Return the errors that stop a study, each with the variants that have it."""
+
+    def values(variant: Variant) -> set[tuple[str, str]]:
+        return {(name, level.label) for name, level in variant.levels.items()}
+
+    every = dict.fromkeys(case.variant for case in cases)
+    valid_values = {pair for variant in every if variant not in invalid for pair in values(variant)}
+    found: dict[Finding, list[Variant]] = {}
+    for variant in every:
+        error = invalid.get(variant)
+        if error is None:
+            error = _conflict(variant)
+        elif values(variant) <= valid_values:
+            continue
+        if error is not None:
+            for finding in error.findings:
+                found.setdefault(finding, []).append(variant)
     return found
+
+
+def _content_digest(instance: Instance, base: Base) -> str:
+    data = _identifying_data(instance, base)
+    data = {key: value for key, value in data.items() if key not in ABOUT}
+    for section, name in instance._outside_identity():
+        if isinstance(data.get(section), dict):
+            data[section].pop(name, None)
+    return digest([data, instance.sidecar_digests()])
 
 
 def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
@@ -240,15 +301,18 @@ def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
     return expanded
 
 
-def _check_effect(variant: Variant) -> None:
-    """Refuse a variant that would stand in the table under a value which it does not have."""
+def _conflict(variant: Variant) -> InputError | None:
+    """Return an error if a variant would stand in the table under a value that it does not have."""
     later: dict[Path, str] = {}
     for name, level in reversed(list(variant.levels.items())):
+        # Later axes have made the instance valid, but the cases of the scenario are missing.
+        if level.obstacle is not None:
+            return level.obstacle
         # A scenario's values were computed for the cluster as it was, and they win over it.
         resizes = next((axis for path, axis in later.items() if path[0] == "cluster"), None)
         if level.builds_on_earlier and level.changes and resizes is not None:
             message = f"the axis {quote(resizes)} changes the cluster after {quote(name)} read it"
-            raise refuse(
+            return refuse(
                 "axis-overwritten", message, "Put the scenario after that axis.", "cluster"
             )
         covers = [
@@ -257,9 +321,10 @@ def _check_effect(variant: Variant) -> None:
         if covers and all(covers):
             message = f"the axis {quote(later[covers[0]])} overwrites what {quote(name)} has set"
             fix = "Set the field on one axis only, or `skip` the combination."
-            raise refuse("axis-overwritten", message, fix, format_path(covers[0]))
+            return refuse("axis-overwritten", message, fix, format_path(covers[0]))
         if not level.builds_on_earlier:
             later |= {path: name for path, _ in level.changes}
+    return None
 
 
 def canonical(instance: Instance) -> tuple[str | None, Any]:

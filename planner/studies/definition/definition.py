@@ -28,6 +28,7 @@ from planner.studies.definition.cases import (
     ABOUT,
     Base,
     Case,
+    Identified,
     Variant,
     all_cases,
     identify,
@@ -78,7 +79,7 @@ class Definition:
         self._bases: dict[str, Base] = {}
         self._findings: list[Finding] = []
         self._inputs = Inputs(path)
-        self._identities: list[tuple[str, str | None]] | None = None
+        self._identified: Identified | None = None
         self._instances: dict[Variant, Instance] = {}
         self._changing_schemes: dict[Variant, set[str]] = {}
         self.instance = self._read_instances(sidecars)
@@ -96,6 +97,10 @@ class Definition:
         """The limits of `choose` on metrics and axes, by `at_most` or `at_least` and name."""
         if self.fields.choose is not None:
             self._read_choose(self.fields.choose)
+        self.solver_limits = self._limits_with_fields()
+        """Those that a field can pass to the solver, by metric."""
+        for base in self._bases.values():
+            base.limits = self.solver_limits
         if self._findings:
             with self._noting():
                 self._identify()
@@ -113,13 +118,16 @@ class Definition:
         return found
 
     def _identify(self) -> list[tuple[str, str | None]]:
-        if self._identities is None:
+        return self._loaded().identities
+
+    def _loaded(self) -> Identified:
+        if self._identified is None:
             bases = list(self._bases.values())
             with without_notes():
-                self._identities = identify(
+                self._identified = identify(
                     self._document, bases, self.cases, self._setting, self._load
                 )
-        return self._identities
+        return self._identified
 
     def _load(self, variant: Variant) -> Instance:
         """Load a variant, and keep what the answer will need of it; raises `InputError`."""
@@ -304,6 +312,13 @@ class Definition:
                 elif key in ("at_most", "at_least"):
                     with self._noting():
                         self.thresholds[key, name] = self.threshold(key, name, units.get(name, "1"))
+
+    def _limits_with_fields(self) -> dict[str, float]:
+        found = {}
+        for name, measure in measures_of(self.problem.name).items():
+            if measure.limit_field and (key := (measure.limit_field.side, name)) in self.thresholds:
+                found[name] = self.thresholds[key]
+        return found
 
     def threshold(self, key: str, name: str, unit: Unit) -> float:
         """Return a limit under `at_most` or `at_least` in base units; raises `InputError`."""

@@ -114,7 +114,8 @@ class Fields(Record):
     limits: Limits = Limits()
     """Limits per case and for the whole study."""
     choose: Choose | None = None
-    """The decision to make among the cases; changing it solves nothing again."""
+    """The decision to make among the cases. Changing it solves cases again only if it changes a
+    limit that is passed to the solver."""
     show: Show = Show()
     """The default view."""
     store: Annotated[str, Field(pattern=r"^[^/\\\x00]+\.db$")] | None = None

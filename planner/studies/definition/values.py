@@ -56,6 +56,14 @@ def magnitude(label: str) -> tuple[float, Dimension | None] | None:
         return None
 
 
+def is_integer(label: str) -> bool:
+    """Return whether a label is that of an integer: `16` or `1.5e9`, but not `1.0` or `16 GB`."""
+    found = magnitude(label)
+    if found is None or not re.fullmatch(r"-?(\d+|[\d.]+e\d+)", label):
+        return False
+    return found[0].is_integer() and abs(found[0]) <= 2**53
+
+
 def threshold(written: Any, unit: Unit) -> float:
     """Return a limit on values of a unit, in base units; raises `PydanticCustomError`."""
     dimension = shown.dimension_of(unit)

@@ -6,6 +6,7 @@ from typing import Any
 
 from planner.results import shown
 from planner.studies.definition.figures import BASELINE, GAIN, RUNNING
+from planner.studies.definition.values import is_integer
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.levels import named
 from planner.studies.presentation.series import Series
@@ -244,6 +245,8 @@ def everything(table: CaseTable) -> Sheet:
             numbers = table.axis_series(name)
             is_numeric = None not in numbers.values
             columns += [] if is_numeric and numbers.unit == "1" else [axis_column(table, name)]
+            if is_numeric and all(map(is_integer, table.study.axes[name])):
+                numbers = replace(numbers, values=list(map(int, numbers.values)))
             columns += [numbers.column()] if is_numeric else []
     columns += [of_rows(table, "seed"), replace(of_rows(table, "method"), name="solved_by")]
     columns += [Column("status", [entry.status for entry in table]), of_rows(table, "stopped_by")]

@@ -1,4 +1,4 @@
-"""The conclusion of a study without `choose`: its table in words, along the first axis.
+"""The conclusion of a study without `choose`: its values along an axis, or its extremes.
 
 Only the user knows whether an axis is a purchase, a workload or a risk. So no case is recommended,
 and a case without a plan keeps its place among the others.
@@ -15,6 +15,7 @@ from planner.studies.definition.figures import RUNNING
 from planner.studies.definition.labels import capitalised
 from planner.studies.presentation import views
 from planner.studies.presentation.columns import rounded
+from planner.studies.presentation.effects import leading_axes
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.levels import (
     NEAR,
@@ -22,6 +23,7 @@ from planner.studies.presentation.levels import (
     Point,
     abridged,
     clauses,
+    extremes,
     levels_of,
     named,
     respectively,
@@ -35,7 +37,7 @@ MOST_SENTENCES = 3
 MOST_LEVELS = {1: 5, 2: 3, 3: 3}
 """By the number of sentences: the levels beyond which each is abridged."""
 FEW_LEVELS = 3
-"""The same for a second series, and for ranked failures or combinations."""
+"""The same for a second series, and for ranked failures."""
 
 
 class Sweep(NamedTuple):
@@ -59,13 +61,16 @@ class Conclusion:
         self._free = [name for name in self.axes if name not in table.intact]
         failures = [name for name in self.axes if name in table.intact]
         self._worst_over = failures if self._free else []
+        incomparable = table.performances.incomparable
         if not self._free:
             self._along = failures
-        elif len(self.axes) > 2:  # A few sweeps would show only corners, so all cases are ranked.
-            self._along = self._free
-        else:
-            incomparable = table.performances.incomparable
+        elif len(self.axes) == 2 and incomparable.keys() & set(self._free):
+            # Cases that differ in such an axis must not be ranked, so each value gets a sentence.
             self._along = [min(self._free, key=lambda axis: axis in incomparable)]
+        else:
+            self._along = self._free
+        self.is_summary = len(self._along) > 1 and bool(self._free)
+        """Whether sentences give only the best and the worst combination of several axes."""
         self.is_sweep = len(self._along) == 1 and bool(self._free)
         """Whether sentences follow one axis, instead of ranking failures or combinations."""
         self._is_numeric = len(self._along) == 1 and table.is_numeric(self._along[0])
@@ -73,11 +78,14 @@ class Conclusion:
         self._settings = self._all_sweeps()
         self._sweeps = self._stated_sweeps()
         self._points = [self._points_of(series, sweep) for sweep in self._sweeps]
-        self.levels = [self._levels(points) for points in self._points]
+        self.levels = [self._levels(series, points) for points in self._points]
         """For each sentence, the levels that it states."""
         pairs = zip(self._sweeps, self.levels, strict=True)
         sentences = [self._sentence(series, sweep, levels) for sweep, levels in pairs]
-        self.text = " ".join([*sentences, *self._without_replanning(), *self._omissions()])
+        sentences += self._without_replanning()
+        if self.is_summary:
+            sentences += leading_axes(table, series, self._along, self._points[0])
+        self.text = " ".join([*sentences, *self._omissions()])
 
     def contrast(self, other: Series) -> str:
         """Return a sentence on a series that moves where this one is level, or against it."""
@@ -91,7 +99,8 @@ class Conclusion:
                 if own is not None and value is not None
             ]
             if _diverge(costs):
-                levels = self._levels([point._replace(note="") for point in theirs], FEW_LEVELS)
+                plain = [point._replace(note="") for point in theirs]
+                levels = self._levels(other, plain, FEW_LEVELS)
                 return self._sentence(other, sweep, levels)
         return ""
 
@@ -105,9 +114,9 @@ class Conclusion:
             return
         points = self._points_of(self.running, self._sweeps[-1])
         reference = next((point.value for point in points if point.is_intact), None)
-        levels = [x for x in self._levels(points) if not (x and x[0].is_intact)]
+        levels = [x for x in self._levels(self.running, points) if not (x and x[0].is_intact)]
         values = self._in_parallel(self.running, levels) or clauses(
-            self._table, self.running, self._along, levels, reference
+            self._table, self.running, self._along, levels, reference, are_extremes=self.is_summary
         )
         setting = " after the worst failure" if self._worst_over else ""
         yield f"With the running routes{setting}: {values}."
@@ -198,7 +207,11 @@ class Conclusion:
         mean = fmean(series.values[case] for case in known)
         return Point(known[0], mean, ", ".join(filter(None, notes)), is_intact)
 
-    def _levels(self, points: Sequence[Point], most: int | None = None) -> list[Level | None]:
+    def _levels(
+        self, series: Series, points: Sequence[Point], most: int | None = None
+    ) -> list[Level | None]:
+        if self.is_summary:
+            return extremes(levels_of(points), series)
         if most is None:
             most = MOST_LEVELS[len(self._sweeps)] if self.is_sweep else FEW_LEVELS
         return abridged(levels_of(points), most, is_ranked=not self._is_numeric)
@@ -215,7 +228,14 @@ class Conclusion:
 
     def _sentence(self, series: Series, sweep: Sweep, levels: Sequence[Level | None]) -> str:
         is_first = series is self.series and sweep is self._sweeps[0]
-        values = clauses(self._table, series, self._along, levels, is_titled=is_first)
+        values = clauses(
+            self._table,
+            series,
+            self._along,
+            levels,
+            is_titled=is_first,
+            are_extremes=self.is_summary,
+        )
         if not is_first:
             values = self._in_parallel(series, levels) or values
         if series is self.series and not is_first:

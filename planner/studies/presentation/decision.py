@@ -48,6 +48,7 @@ class Decision:
         self._members = {x[0].number: x for x in grouped(table, self.axes).values()}
         self.goal = self._pooled(choose.goal)
         self.limits = list(self._limits(choose))
+        self._only_checked = [limit for limit in self.limits if limit.is_only_checked(table)]
         self._requirement = joined([limit.text for limit in self.limits])
         if self._adverse:
             titles = joined([table.titles[name] for name in self._adverse])
@@ -153,13 +154,39 @@ class Decision:
             return f"Nothing can be chosen: the cases have no comparable value of {names}.{meaning}"
         usual = self._under_practice()
         if self.chosen is None and usual:
-            return f"Use {usual}. No plan tried can {self._requirement}."
+            return f"Use {usual}. {self._none_meets('plan')}"
         if self.chosen is None:
-            closest = self._described(self.closest)
-            return f"No {self.noun} tried can {self._requirement}. The closest is {closest}."
+            return f"{self._none_meets(self.noun)} The closest is {self._described(self.closest)}."
         risk = f" It may fail to {self._requirement}." if self.chosen not in self.safe else ""
         cheaper = f" Current practice meets the limits with less: {usual}." if usual else ""
         return f"Use {self._described(self.chosen)}.{risk}{cheaper}"
+
+    def _none_meets(self, noun: str) -> str:
+        if self._only_checked:
+            return f"None of the plans found would {self._requirement}."
+        return f"No {noun} tried can {self._requirement}."
+
+    def without_plan(self) -> str:
+        """Return the limits that cases without a plan may have failed by, as a relative clause."""
+        passed = self.cases.study.solver_limits
+        texts = [x.text for x in self.limits if x.series.name in passed and not x.is_relative]
+        return f" that would {joined(texts)}" if texts else ""
+
+    def _on_checked_limits(self) -> Iterator[str]:
+        """Yield what the plans were optimised for, if the solver did not know of a limit."""
+        table = self.cases
+        if self._only_checked and self.known:
+            objectives = joined([table.series(each.name).label for each in table.objectives])
+            labels = list(dict.fromkeys(limit.series.label for limit in self._only_checked))
+            subject = f"limit on the {labels[0]} was"
+            if len(labels) > 1:
+                subject = f"limits on the {joined(labels)} were"
+            yield f"The plans were optimised for the {objectives}; the {subject} only checked."
+        if count := sum(entry.lacks_limits for entry in table):
+            yield (
+                f"Stored without the limits of `choose`: {counted(count, 'case')}; "
+                "run the study again to pass them to the solver."
+            )
 
     def _under_practice(self) -> str | None:
         """Return the best choice ahead of the chosen one in which a baseline meets the limits."""
@@ -226,6 +253,7 @@ class Decision:
             yield from advice(
                 self.cases, self._deciding(self.chosen), self.limits, self._adverse, self.noun
             )
+        yield from self._on_checked_limits()
         yield from views.passed_over({self.name(x): self._shortfalls[x] for x in self._passed_over})
         unknown = sum(all(x.holds for x in each) for each in self._members.values())
         unknown -= len(self.known)

@@ -1,15 +1,36 @@
 """Main effects: how each axis changes a metric, over pairs of cases that differ only in it."""
 
-from collections.abc import Iterator
+import math
+from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean
+from typing import NamedTuple
 
+from planner.solvers.headline import joined
 from planner.studies.definition.labels import case_name, readable_label
 from planner.studies.presentation.entries import grouped
+from planner.studies.presentation.levels import NEAR, Point, named
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
 MOST_VALUES = 5
 """Of a longer axis, only the ends are compared, and only if it is numeric."""
+EQUAL_EFFECT = 0.1
+"""Axes whose mean effects differ by at most this share matter equally."""
+NEGLIGIBLE = 0.1
+"""A change within `NEAR` counts as none if it is also at most this share of the largest."""
+
+
+class Pair(NamedTuple):
+    """The values of two cases that differ in one axis, and the number of the second."""
+
+    old: float
+    new: float
+    case: int
+
+    @property
+    def change(self) -> float:
+        """The difference as a share of the larger magnitude."""
+        return _spread([self.old, self.new])
 
 
 def effects(table: CaseTable, series: Series) -> Iterator[str]:
@@ -22,15 +43,16 @@ def effects(table: CaseTable, series: Series) -> Iterator[str]:
     error = max((series.error(entry.number) for entry in known), default=0.0)
     for axis in (name for name in axes if name not in unranked):
         others = [name for name in axes if name != axis]
-        means: dict[str, dict[tuple[str, ...], float]] = {}
+        means: dict[str, dict[tuple[str, ...], tuple[float, int]]] = {}
         for key, seeds in grouped(known, [axis, *others]).items():
-            means.setdefault(key[0], {})[key[1:]] = fmean(series.values[x.number] for x in seeds)
+            mean = fmean(series.values[x.number] for x in seeds)
+            means.setdefault(key[0], {})[key[1:]] = mean, seeds[0].number
         labels = [label for label in table.study.axes[axis] if label in means]
         if len(labels) > MOST_VALUES:
             labels = [] if None in table.axis_series(axis).values else [labels[0], labels[-1]]
         for label in labels[1:]:
-            first = means[labels[0]]
-            pairs = [(first[at], value) for at, value in means[label].items() if at in first]
+            first = {at: mean for at, (mean, _) in means[labels[0]].items()}
+            pairs = [Pair(first[at], *new) for at, new in means[label].items() if at in first]
             if pairs:
                 old, new = (
                     readable_label(x, is_failure=axis in table.intact) for x in (labels[0], label)
@@ -39,16 +61,92 @@ def effects(table: CaseTable, series: Series) -> Iterator[str]:
                 where = (
                     ", where both have a plan" if len(pairs) < max(map(len, means.values())) else ""
                 )
-                yield f"{name} instead of {old}: {_effect(pairs, series, error)}{where}"
+                pairs, condition = _interaction(table, others, pairs)
+                yield f"{name} instead of {old}: {_effect(pairs, series, error)}{condition}{where}"
 
 
-def _effect(pairs: list[tuple[float, float]], series: Series, error: float) -> str:
+def _interaction(
+    table: CaseTable, others: Sequence[str], pairs: Sequence[Pair]
+) -> tuple[Sequence[Pair], str]:
+    """Return the pairs at the values of other axes that an effect needs, and a clause on them."""
+    largest = max(pair.change for pair in pairs)
+    if largest <= NEAR:
+        return pairs, ""
+    changed = [pair.case for pair in pairs if pair.change > min(NEAR, NEGLIGIBLE * largest)]
+
+    conditions = []
+    is_joint = True
+    for axis in others:
+        needed = {table[case].labels[axis]: case for case in changed}
+        kept = [pair for pair in pairs if table[pair.case].labels[axis] in needed]
+        if len(kept) < len(pairs):
+            conditions.append(named(table, sorted(needed.values()), [axis]))
+            # Effects start from the first value of each axis, so any other is a second change.
+            is_joint &= table.study.axes[axis][0] not in needed
+            pairs = kept
+    if not conditions:
+        return pairs, ""
+    return pairs, f", but only {'together ' if is_joint else ''}with {' and '.join(conditions)}"
+
+
+def leading_axes(
+    table: CaseTable, series: Series, axes: Sequence[str], points: Sequence[Point]
+) -> Iterator[str]:
+    """Yield sentences on the axis with the largest mean effect, and on axes that need each other.
+
+    The effect of an axis is the relative range of the values in a sweep along it.
+    """
+    values = {point.case: point.value for point in points if point.value is not None}
+    ranked = [axis for axis in axes if axis not in table.performances.incomparable]
+    spreads = {axis: _spreads(table, values, axes, [axis]) for axis in ranked}
+    notable = [axis for axis in ranked if max(spreads[axis].values(), default=0.0) > NEAR]
+    # An axis that was never varied alone may matter more than any other.
+    if len(ranked) < 2 or not notable or not all(spreads.values()):
+        return
+
+    means = {axis: fmean(spreads[axis].values()) for axis in notable}
+    leading = [x for x in notable if means[x] >= (1 - EQUAL_EFFECT) * max(means.values())]
+    titles = joined([table.titles[axis] for axis in leading])
+    if len(leading) == 1:
+        sentence = f"The axis that matters most is {titles}"
+    else:
+        sentence = f"The axes that matter most are {titles}"
+
+    worst = max(values.values(), key=lambda value: series.sign * value)
+    for case in (x for x in values if _spread([values[x], worst]) <= NEAR):
+        stuck = [axis for axis in notable if spreads[axis].get(case, math.inf) <= NEAR]
+        if len(stuck) > 1 and _spreads(table, values, axes, stuck)[case] > NEAR / NEGLIGIBLE:
+            subject = "they" if stuck == leading else joined([table.titles[x] for x in stuck])
+            sentence += f"; in the worst case, {subject} help only together"
+            break
+    yield f"{sentence}."
+
+
+def _spreads(
+    table: CaseTable, values: Mapping[int, float], axes: Sequence[str], varied: Sequence[str]
+) -> dict[int, float]:
+    """Return for each case the spread of those that differ from it only in the `varied` axes."""
+    found: dict[int, float] = {}
+    fixed = [axis for axis in axes if axis not in varied]
+    for entries in grouped((table[case] for case in values), fixed).values():
+        cases = [entry.number for entry in entries]
+        if len(cases) > 1:
+            found |= dict.fromkeys(cases, _spread([values[case] for case in cases]))
+    return found
+
+
+def _spread(values: Sequence[float]) -> float:
+    """Return the range of some values as a share of their largest magnitude."""
+    return (max(values) - min(values)) / (max(map(abs, values)) or 1)
+
+
+def _effect(pairs: Sequence[Pair], series: Series, error: float) -> str:
     """Return the changes from old to new values: in per cent, unless one starts from zero."""
-    if any(old <= 0 and new != old for old, new in pairs):
-        steps = [new - old for old, new in pairs]
+    if any(old <= 0 and new != old for old, new, _ in pairs):
+        steps = [new - old for old, new, _ in pairs]
         ends = dict.fromkeys([min(steps), max(steps)])
         return " to ".join(("+" if step > 0 else "") + series.text(step) for step in ends)
-    changes = [new / old - 1 for old, new in pairs if old > 0] or [0.0]
+    changes = [new / old - 1 for old, new, _ in pairs if old > 0] or [0.0]
     span = _span(100 * min(changes), 100 * max(changes))
     is_small = span != "no change" and max(map(abs, changes)) < error
     return f"{span} (within the error)" if is_small else span

@@ -22,6 +22,8 @@ class Entry:
     _shortfalls: Mapping[str, str] = field(repr=False)
     is_outdated: bool = False
     """Whether it was solved with named figures or costs that have changed since."""
+    lacks_limits: bool = False
+    """Whether it was solved without the limits of `choose` that are now passed to the solver."""
 
     @property
     def warnings(self) -> tuple[PlanWarning, ...]:

@@ -38,7 +38,8 @@ def lead(answer: Answer) -> str:
     if {"not run", "unfinished"} & table.statuses.keys():
         sentences.append("The study is incomplete, so this may change.")
     if not any(entry.holds for entry in table):
-        sentences.append("No case has a feasible plan.")
+        limited = answer.decision.without_plan() if answer.decision else ""
+        sentences.append(f"No case has a feasible plan{limited}.")
     elif answer.decision:
         sentences.append(answer.decision.answer())
     elif answer.conclusion:
@@ -116,8 +117,11 @@ def _on_decision(decision: Decision) -> Iterator[str]:
             labels = joined([each.label for each in metrics])
             yield f"The values tried for `{axis}` all give the same {labels}."
     infeasible = [entry.number for entry in table if entry.status == "infeasible"]
-    if table.intact and infeasible and any(entry.holds for entry in table):
-        yield f"No plan with {named(table, infeasible, axes)}."
+    if infeasible and any(entry.holds for entry in table):
+        if limited := decision.without_plan():
+            yield f"With {named(table, infeasible, axes or ['method'])}, there is no plan{limited}."
+        elif table.intact:
+            yield f"No plan with {named(table, infeasible, axes)}."
     yield _counts(table)
 
 
@@ -178,12 +182,14 @@ def _precision(table: CaseTable, conclusion: Conclusion) -> Iterator[str]:
 
 def _counts(table: CaseTable) -> str:
     """Return how many cases are infeasible, failed or unfinished."""
-    kinds = Counter(_kind(entry) for entry in table if not entry.holds)
+    kinds = Counter(_kind(table, entry) for entry in table if not entry.holds)
     parts = [f"{count:,} {kind}" for kind, count in kinds.most_common()]
     return f"Of {counted(len(table), 'case')}: {joined(parts)}." if parts and table.rows else ""
 
 
-def _kind(entry: Entry) -> str:
+def _kind(table: CaseTable, entry: Entry) -> str:
+    if entry.status == "refused" and len(table.axes) > 1:
+        return "refused"  # An invalid combination is a finding rather than a failure.
     if entry.row is not None and entry.row.has_failed:
         return "failed"
     return "violating constraints" if entry.status == "violates_limits" else entry.status

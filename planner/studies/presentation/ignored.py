@@ -16,7 +16,10 @@ def why_ignored(study: Definition, axis: str, groups: Sequence[Sequence[Entry]])
         reason = _why_unused(study, axis, cases)
         if reason is None and not is_same:
             return None
-        reason = reason or "all its values give the same instance"
+        same = "all its values give the same instance"
+        reason = reason or (
+            f"within the limits of `choose`, {same}" if study.solver_limits else same
+        )
     return reason
 
 

@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from planner.models.base.errors import CapabilityError, InputError
@@ -15,7 +15,7 @@ from planner.studies.presentation import views
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.columns import proof
 from planner.studies.presentation.effects import effects
-from planner.studies.presentation.entries import grouped
+from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.headline import headline
 from planner.studies.presentation.levels import NEAR, named
 from planner.studies.presentation.sheet import Sheet
@@ -60,17 +60,36 @@ def question(answer: Answer) -> Question:
 def facts(table: CaseTable, sheet: Sheet) -> list[Row]:
     """Return the labelled lines below a table: what its rows share, and what is proved."""
     rows = list(sheet.for_people().facts)
-    reasons: dict[str, list[int]] = {}
-    for entry in table:
-        if entry.status == "infeasible" and entry.row and entry.row.message:
-            reasons.setdefault(entry.row.message, []).append(entry.number)
-    for reason, cases in list(reasons.items())[:MOST_REASONS]:
-        rows.append(("no plan", f"{named(table, cases, table.axes or ['method'])}: {reason}"))
+    rows += _reasons(table, "infeasible")
+    rows += _reasons(table, "refused")
     if _has_helpful_failure(table):
         rows.append(("note", "removing a part can help here; the intact plan does not try that"))
     if any(entry.holds for entry in table):
         rows.append(("proof", _proof(table)))
     return rows
+
+
+def _reasons(table: CaseTable, status: str) -> Iterator[Row]:
+    """Yield the first few messages of the cases that have a status, each with its cases."""
+    reasons: dict[str, list[int]] = {}
+    for entry in table:
+        if entry.status == status and entry.row and entry.row.message:
+            reasons.setdefault(entry.row.message, []).append(entry.number)
+    for reason, cases in list(reasons.items())[:MOST_REASONS]:
+        first = table[cases[0]]
+        text = _why_refused(table, first, reason) if status == "refused" else reason
+        yield first.status_words, f"{named(table, cases, table.axes or ['method'])}: {text}"
+
+
+def _why_refused(table: CaseTable, entry: Entry, message: str) -> str:
+    """Return the first error of an invalid combination, or else the message of its method."""
+    try:
+        table.study._load(entry.variant)
+    except InputError as error:
+        found = error.findings[0]
+        where = f"`{found.path}`: " if found.path else ""
+        return f"{where}{found.message}. {found.fix} `skip` leaves a case out."
+    return views.error_line(message)
 
 
 def _has_helpful_failure(table: CaseTable) -> bool:
@@ -117,7 +136,8 @@ def _proof(table: CaseTable) -> str:
 def findings(answer: Answer) -> dict[str, list[str]]:
     """Return the effect of each axis by metric, unless the headline and a grid show it."""
     table = answer.table
-    if answer.decision is None and len(set(table.axes) - {"seed"}) <= 2:
+    is_ranked = answer.conclusion is not None and answer.conclusion.is_summary
+    if not (answer.decision or is_ranked) and len(set(table.axes) - {"seed"}) <= 2:
         return {}
     found = {f"Effect on {each.label}": list(effects(table, each)) for each in answer.compared}
     return {topic: lines for topic, lines in found.items() if lines}

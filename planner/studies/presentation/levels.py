@@ -83,6 +83,19 @@ def abridged(levels: Sequence[Level], most: int, *, is_ranked: bool) -> list[Lev
     return [level for level, _ in groupby(marked)]
 
 
+def extremes(levels: Sequence[Level], series: Series) -> list[Level | None]:
+    """Return the first of some ranked levels, and the one with the worst value."""
+
+    def cost(level: Level) -> float:
+        return max(series.sign * (point.value or 0.0) for point in level)
+
+    if not levels:
+        return []
+    best = levels[0]
+    worst = max((x for x in levels if x[0].value is not None), key=cost, default=best)
+    return [best] if worst is best else [best, worst]
+
+
 def _lies_between(value: float | None, others: Sequence[float]) -> bool:
     """Return whether some others are clearly below a value, and some clearly above."""
     if value is None:
@@ -98,11 +111,12 @@ def clauses(
     reference: float | None = None,
     *,
     is_titled: bool = True,
+    are_extremes: bool = False,
 ) -> str:
     """Return for example `167 GB/s with 4 spines; 311 GB/s (+86 %) with 8 or 16 spines`.
 
     Changes are relative to `reference`, or else to the first value. Unless `is_titled`, an earlier
-    sentence has named the axis.
+    sentence has named the axis. Two levels that `are_extremes` are marked as such.
     """
     texts: list[str] = []
     for level in levels:
@@ -125,6 +139,8 @@ def clauses(
         texts.append(text)
     if levels and levels[-1] is None:
         texts[-1] = "other failures are milder"
+    if are_extremes and len(texts) == 2:
+        return f"at best {texts[0]}; at worst {texts[1]}"
     return "; ".join(texts)
 
 

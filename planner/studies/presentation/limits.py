@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from planner.models.costs.uncertainty import RANGE_COVERAGE
+from planner.studies.definition.figures import BASELINE, FIGURE, GAIN
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
@@ -29,6 +30,24 @@ class Limit:
         """Return by which share of the limit a value misses it; it is not positive otherwise."""
         return self.series.sign * (value - self.value) / (abs(self.value) or 1)
 
+    def is_only_checked(self, table: CaseTable) -> bool:
+        """Return whether the solver ignored the limit, so that another plan may meet it."""
+        name = self.series.name
+        natural = table.series(name)
+        if name in (BASELINE, "seconds") or (
+            name in table.study.axes and name not in table.metrics
+        ):
+            return False  # No plan changes these.
+        if natural.sense == self.series.sense and _is_optimised(table, name):
+            return False
+        side = "at_most" if self.series.sense == "min" else "at_least"
+        field = table.measures[name].limit_field if name in table.measures else None
+        if field is None or field.side != side or self.is_relative:
+            return True
+        # A feasible plan beyond the limit shows that its case could not have the field.
+        values = [natural.values[entry.number] for entry in table if entry.holds]
+        return any(round(self.violation(x), 9) > 0 for x in values if x is not None)
+
     def under_practice(self, table: CaseTable, case: int) -> float | None:
         """Return the limited value of a case under current practice, where that has one."""
         table.performances.compare([case] if table.performances.has_baseline(self.series) else ())
@@ -47,3 +66,13 @@ class Limit:
         # A case that an earlier release stored keeps the rule of that release.
         uses_range = RANGE_COVERAGE in metrics or is_one_sided
         return uses_range and self.excess(case, with_error=True) > 0
+
+
+def _is_optimised(table: CaseTable, name: str) -> bool:
+    """Return whether the best plan of every case also has the best value of a series."""
+    if name in (FIGURE, GAIN):
+        name = table.performances.figure_name or name
+        if name not in table.measures:
+            return True  # It is the objective in the field's unit, such as a bus bandwidth.
+    follows = table.measures[name].follows if name in table.measures else ()
+    return all(each.name in (name, *follows) for each in table.objectives)

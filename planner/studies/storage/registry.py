@@ -33,6 +33,8 @@ class Registry:
         """Return a name that changes with the identity of any case, side-cars apart."""
         found = hashlib.sha256(version.encode())
         found.update(to_json([base.data for base in self.bases]))
+        if limits := self.bases[0].limits:
+            found.update(to_json(limits))
         for case in self.cases:
             found.update(to_json([case.variant.base, case.variant.changes, self.setting(case)]))
         return found.hexdigest()
