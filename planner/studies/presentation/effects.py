@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import combinations
 from statistics import fmean
 from typing import NamedTuple
 
@@ -18,6 +19,10 @@ EQUAL_EFFECT = 0.1
 """Axes whose mean effects differ by at most this share matter equally."""
 NEGLIGIBLE = 0.1
 """A change within `NEAR` counts as none if it is also at most this share of the largest."""
+JOINT_GAIN = 0.1
+"""The spread from which axes without an effect of their own are said to help together."""
+MOST_PARTNERS = 3
+"""The headline looks for groups of up to this many such axes."""
 
 
 class Pair(NamedTuple):
@@ -112,14 +117,35 @@ def leading_axes(
     else:
         sentence = f"The axes that matter most are {titles}"
 
-    worst = max(values.values(), key=lambda value: series.sign * value)
-    for case in (x for x in values if _spread([values[x], worst]) <= NEAR):
-        stuck = [axis for axis in notable if spreads[axis].get(case, math.inf) <= NEAR]
-        if len(stuck) > 1 and _spreads(table, values, axes, stuck)[case] > NEAR / NEGLIGIBLE:
-            subject = "they" if stuck == leading else joined([table.titles[x] for x in stuck])
-            sentence += f"; in the worst case, {subject} help only together"
-            break
+    if partners := _partners(table, series, values, axes, {x: spreads[x] for x in notable}):
+        subject = "they" if partners == leading else joined([table.titles[x] for x in partners])
+        sentence += f"; in the worst case, {subject} help only together"
     yield f"{sentence}."
+
+
+def _partners(
+    table: CaseTable,
+    series: Series,
+    values: Mapping[int, float],
+    axes: Sequence[str],
+    spreads: Mapping[str, Mapping[int, float]],
+) -> list[str]:
+    """Return the fewest axes that improve a worst case together, while none of them does alone."""
+    worst = max(values.values(), key=lambda value: series.sign * value)
+    worst_cases = [case for case, value in values.items() if _spread([value, worst]) <= NEAR]
+    flat_cases = {
+        axis: {case for case in worst_cases if own.get(case, math.inf) <= NEAR}
+        for axis, own in spreads.items()
+    }
+    for size in range(2, MOST_PARTNERS + 1):
+        gains = {}
+        for group in combinations(flat_cases, size):
+            if cases := set.intersection(*(flat_cases[axis] for axis in group)):
+                joint = _spreads(table, values, axes, group)
+                gains[group] = max(joint[case] for case in cases)
+        if gains and max(gains.values()) > JOINT_GAIN:
+            return list(max(gains, key=gains.__getitem__))
+    return []
 
 
 def _spreads(

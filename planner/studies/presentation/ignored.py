@@ -12,14 +12,12 @@ def why_ignored(study: Definition, axis: str, groups: Sequence[Sequence[Entry]])
     reason = None
     for cases in groups:
         identities = {entry.row and entry.row.id for entry in cases}
-        is_same = len(identities) == 1 and None not in identities
+        # A limit of `choose` makes the cases equal whose own limit is looser, which is no error.
+        is_same = len(identities) == 1 and None not in identities and not study.solver_limits
         reason = _why_unused(study, axis, cases)
         if reason is None and not is_same:
             return None
-        same = "all its values give the same instance"
-        reason = reason or (
-            f"within the limits of `choose`, {same}" if study.solver_limits else same
-        )
+        reason = reason or "all its values give the same instance"
     return reason
 
 

@@ -170,8 +170,9 @@ def test_a_choice_takes_the_mean_over_seeds(write):
 
 def test_effects_compare_cases_that_differ_in_one_axis(write):
     path = write([10, 25], axes={"choose": [1, 2]})  # Totals: 10, 60; 25, 75.
-    assert pl.study(path).run(1).notes == []
-    assert pl.study(path, choose={}).results().notes == [
+    notes = pl.study(path).run(1).notes
+    assert notes == pl.study(path, choose={}).results().notes
+    assert notes == [
         "Effect on total: numbers[0] 25 instead of 10: 25 to 150 % higher; "
         "choose 2 instead of 1: 200 to 500 % higher."
     ]

@@ -1,5 +1,6 @@
 """Laws of the headline, over generated tables for which nothing is solved."""
 
+import itertools
 import math
 import random
 import re
@@ -15,7 +16,7 @@ from planner.models.base.performance import Figure, Performance, Practice
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.headline import headline
-from planner.studies.presentation.layout import facts
+from planner.studies.presentation.layout import facts, findings, notes
 from planner.studies.presentation.table import CaseTable
 from planner.studies.storage.rows import Row
 
@@ -41,7 +42,7 @@ def row_of(value, usual=None, planned=None, **fields):
     return replace(EMPTY, **solved | fields)
 
 
-def answer_of(axes, rows):
+def answer_of(axes, rows, incomparable=()):
     """Return the answer for the labels of some axes; an axis `loss` lists failures."""
     changes = {
         name: {str(x): {f"activities[{at}].duration": step} for step, x in enumerate(labels)}
@@ -54,6 +55,7 @@ def answer_of(axes, rows):
     ]
     table = CaseTable(study, entries, None, SimpleNamespace(was_stopped=False))
     table.intact = {"loss": "none"} if "loss" in axes else {}
+    table.performances.incomparable = dict.fromkeys(incomparable, "")
     return Answer(table)
 
 
@@ -112,7 +114,7 @@ def test_bad_news_is_never_dropped_and_the_length_is_bounded(seed):
     )
     assert text.count(": ") <= 3
     assert ("replanning" in text) == ("loss" in answer.table.axes)
-    assert not re.search("best|use |gained|beyond|highest", text)
+    assert not re.search("(?<!at )best|use |gained|beyond|highest", text)
 
 
 @SEEDS
@@ -147,7 +149,8 @@ def test_values_without_names_follow_the_order_of_the_first_sentence(seed):
     first = rng.choices([100, 200, 300, 400], k=3)
     second = [x + rng.choice([10, 10, 150]) for x in first]
     rows = [row_of(x) for pair in zip(first, second, strict=True) for x in pair]
-    one, other = answer_of({"kind": "ABC", "racks": [2, 3]}, rows).conclusion.text.split(". ")
+    answer = answer_of({"kind": "ABC", "racks": [2, 3]}, rows, ["racks"])
+    one, other = answer.conclusion.text.split(". ")
     groups = [re.findall(r"\b[ABC]\b", clause) for clause in one.split("; ")]
     values = [{second["ABC".index(kind)] for kind in kinds} for kinds in groups]
     is_parallel = len(groups) > 1 and values == [{x} for x in sorted(set(second), reverse=True)]
@@ -158,7 +161,7 @@ def test_values_without_names_follow_the_order_of_the_first_sentence(seed):
 @pytest.mark.parametrize("row", [row_of(None), row_of(400, warnings=(LATE,))])
 def test_bad_news_keeps_the_name_of_its_case(row):
     answer = answer_of({"racks": [2, 3], "kind": "AB"}, [*map(row_of, [100, 200, 300]), row])
-    assert headline(answer).endswith("with 3 racks.")
+    assert headline(answer).endswith("with 3 racks, B.")
 
 
 def test_the_two_worst_failures_are_named_and_equal_ones_share_a_row():
@@ -187,7 +190,7 @@ def test_equal_failures_share_a_row_of_a_grid():
 
 def test_an_ellipsis_never_stands_for_the_only_value_left_out():
     values = [100, 110, 200, 210, 500, 510, 400, 410]
-    answer = answer_of({"racks": [2, 3, 4, 5], "kind": "AB"}, map(row_of, values))
+    answer = answer_of({"racks": [2, 3, 4, 5], "kind": "AB"}, map(row_of, values), ["kind"])
     assert sorted(scores_in(headline(answer))) == sorted(values)
 
 
@@ -231,21 +234,91 @@ def test_names_are_ranked_with_their_ties():
     assert answer.case == 1
 
 
-def test_the_first_axis_is_compared_for_each_value_of_the_second():
-    answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 400, 200, 300]))
-    assert headline(answer) == (
+def test_cases_are_not_ranked_across_an_incomparable_axis():
+    rows = map(row_of, [100, 400, 200, 300])
+    answer = answer_of({"kind": "AB", "racks": [2, 3]}, rows, ["racks"])
+    assert answer.conclusion.text == (
         "Score with 2 racks: 200 with B; 100 (-50 %) with A. "
         "With 3 racks: 400 with A; 300 (-25 %) with B."
     )
 
 
-def test_three_axes_rank_the_cases():
+def test_three_axes_give_the_best_and_the_worst_case():
     axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
     answer = answer_of(axes, map(row_of, [100, 200, 800, 800, 300, 400, 500, 600]))
     assert headline(answer) == (
-        "Score: 800 with A, 3 racks, any site tried; 600 (-25 %) with B, 3 racks, Y; ...; "
-        "100 (-88 %) with A, 2 racks, X."
+        "Score: at best 800 with A, 3 racks, any site tried; "
+        "at worst 100 (-88 %) with A, 2 racks, X. The axis that matters most is racks."
     )
+
+
+@SEEDS
+def test_several_axes_give_the_extremes_and_the_axis_of_the_largest_factor(seed):
+    rng = random.Random(seed)
+    axes = dict(
+        rng.sample([("kind", "ABC"), ("racks", [2, 3]), ("site", "WXYZ")], rng.randint(2, 3))
+    )
+    spans = rng.sample([1.1, 1.5, 2.5], len(axes))
+    factors = [
+        rng.sample([span ** (at / (len(labels) - 1)) for at in range(len(labels))], len(labels))
+        for span, labels in zip(spans, axes.values(), strict=True)
+    ]
+    values = [200 * math.prod(own) for own in itertools.product(*factors)]
+    answer = answer_of(axes, map(row_of, values))
+    extremes, leading = headline(answer).split(". ")
+    assert scores_in(extremes)[0] == pytest.approx(max(values), abs=0.5)
+    assert scores_in(extremes)[-1] == 200
+    assert "..." not in extremes
+    assert leading == f"The axis that matters most is {list(axes)[spans.index(max(spans))]}."
+    assert "only" not in notes(answer)[0]
+
+
+def test_axes_that_help_only_together_are_named_so():
+    axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
+    answer = answer_of(axes, map(row_of, [100, 100, 100, 100, 101, 101, 200, 200]))
+    assert answer.conclusion.text.endswith(
+        "The axes that matter most are kind and racks; in the worst case, they help only together."
+    )
+    assert findings(answer)["Effect on score"] == [
+        "B instead of A: 100 % higher, but only together with 3 racks",
+        "3 racks instead of 2: 98 % higher, but only together with B",
+        "Y instead of X: no change",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("values", "names"),
+    [
+        ([100, 100, 100, 200, 100, 130, 100, 200], "racks and site"),
+        ([100, 100, 100, 100, 100, 100, 100, 200], "they"),
+    ],
+)
+def test_the_fewest_axes_that_help_together_are_named(values, names):
+    answer = answer_of({"kind": "AB", "racks": [2, 3], "site": "XY"}, map(row_of, values))
+    assert headline(answer).endswith(f"in the worst case, {names} help only together.")
+
+
+def test_axes_that_replace_each_other_do_not_help_together():
+    answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 200, 200, 200]))
+    assert "together" not in headline(answer)
+    assert findings(answer)["Effect on score"][0].endswith("100 % higher, but only with 2 racks")
+
+
+def test_axes_that_each_need_a_third_do_not_help_together():
+    axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
+    answer = answer_of(axes, map(row_of, [100, 200, 100, 300, 100, 300, 100, 400]))
+    assert headline(answer).endswith("The axis that matters most is site.")
+
+
+def test_no_axis_leads_where_one_was_never_varied_alone():
+    rows = map(row_of, [100, None, 200, None])
+    assert "matter" not in headline(answer_of({"kind": "AB", "racks": [2, 3]}, rows))
+
+
+def test_an_incomparable_axis_does_not_matter_most():
+    axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
+    rows = map(row_of, [100, 500, 100, 500, 120, 600, 120, 600])
+    assert answer_of(axes, rows, ["site"]).conclusion.text.endswith("matters most is kind.")
 
 
 def test_each_design_is_stated_with_its_own_worst_failure():
@@ -337,7 +410,9 @@ def test_a_range_of_an_axis_spans_only_cases_of_which_it_is_true():
 
 def test_a_long_second_axis_gives_its_ends_and_its_extreme():
     values = [100, 200, 900, 300, 110, 220, 990, 330]
-    text = headline(answer_of({"kind": "AB", "racks": [2, 3, 4, 5]}, map(row_of, values)))
+    text = headline(
+        answer_of({"kind": "AB", "racks": [2, 3, 4, 5]}, map(row_of, values), ["racks"])
+    )
     assert scores_in(text) == [110, 100, 990, 900, 330, 300]
     assert "1 more value of racks" in text
 
