@@ -184,6 +184,18 @@ def test_long_arrays_stand_in_the_one_file_or_beside_it(client, tmp_path, monkey
     assert pl.verify(tmp_path / "result.json")
 
 
+@pytest.mark.exhaustive
+def test_the_request_of_a_case_has_the_limit_of_its_study(client):
+    flows = (INSTANCES / "flow_splitting" / "two_flows_three_spines.yaml").read_text()
+    axes = {"topology.spines": [3, 4]}
+    choose = {"minimise": "topology.spines", "at_most": {"max_parts": 1}}
+    job = client.start("studies", study=1, instance=flows, axes=axes, choose=choose)
+    assert client.ended(job)["headline"].startswith("Use 3 spines")
+    case = client.post(f"{job}/cases/0").headers["Location"]
+    changes = client.get(f"{case}/request").json()["changes"]
+    assert changes == ["topology.spines=3", "limits.parts_per_flow=1"]
+
+
 def test_a_study_and_its_cases(client):
     body = {
         "study": 1,

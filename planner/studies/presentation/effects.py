@@ -133,16 +133,14 @@ def _partners(
     """Return the fewest axes that improve a worst case together, while none of them does alone."""
     worst = max(values.values(), key=lambda value: series.sign * value)
     worst_cases = [case for case, value in values.items() if _spread([value, worst]) <= NEAR]
-    flat_cases = {
-        axis: {case for case in worst_cases if own.get(case, math.inf) <= NEAR}
-        for axis, own in spreads.items()
-    }
+
+    def flat_axes(case: int) -> list[str]:
+        return [axis for axis, own in spreads.items() if own.get(case, math.inf) <= NEAR]
+
+    start = max(worst_cases, key=lambda case: len(flat_axes(case)))
     for size in range(2, MOST_PARTNERS + 1):
-        gains = {}
-        for group in combinations(flat_cases, size):
-            if cases := set.intersection(*(flat_cases[axis] for axis in group)):
-                joint = _spreads(table, values, axes, group)
-                gains[group] = max(joint[case] for case in cases)
+        groups = combinations(flat_axes(start), size)
+        gains = {group: _spreads(table, values, axes, group)[start] for group in groups}
         if gains and max(gains.values()) > JOINT_GAIN:
             return list(max(gains, key=gains.__getitem__))
     return []

@@ -114,6 +114,7 @@ def loaded(data, choose, axes=None):
     return [study._load(case.variant) for case in study.cases]
 
 
+@pytest.mark.exhaustive
 def test_every_declared_pair_has_an_example():
     declared = [
         metric
@@ -200,7 +201,6 @@ def test_the_choice_agrees_with_solving_every_case_by_hand(question, preloaded_w
                 continue
         meeting.append(case)
 
-    print("RESULT", meeting, run.decision.chosen, run.headline)
     assert run.decision.chosen == meeting[0]
     assert ("only checked" in run.headline) == (not pair.by_hand)
 
@@ -247,6 +247,20 @@ def test_the_memory_of_a_named_cluster_is_not_raised():
     assert loaded(data, {"at_most": {"memory": "1 TB"}}) == loaded(data, {})
 
 
+@pytest.mark.parametrize(("data", "metric"), [(SHARDING, "memory"), (TRAINING, "peak_memory")])
+def test_a_limit_tightens_the_memory_share_of_a_job(data, metric):
+    axes = {"job.memory_share": [0.2, 0.8]}
+    own = loaded(data, {}, axes)
+    tight, loose = loaded(data, {"at_most": {metric: "30 GiB"}}, axes)
+    assert tight == own[0]
+    assert loose.limits != own[1].limits
+
+
+def test_a_budget_per_step_does_not_limit_the_subflows_of_several_steps():
+    data = example("flow_splitting", "ethereal_fabric")
+    assert loaded(data, {"at_most": {"parts": 9999}}) == loaded(data, {})
+
+
 def test_forced_edges_count_towards_a_limit():
     axes = {"topology.edges[2].min_rate": [1]}
     (limited,) = loaded(TREE, {"at_most": {"edges_used": 5}}, axes)
@@ -287,13 +301,16 @@ class TestAnswers:
         assert headline.startswith("No case tried can keep the transfer time within 0.1.")
         assert "only checked" not in headline
 
+    @pytest.mark.exhaustive
     def test_a_limit_against_the_objective_is_only_checked(self):
         run = pl.study(FLOWS, choose={"at_least": {"completion_time": 9}}).run(1)
         assert "only checked" in run.headline
 
+    @pytest.mark.exhaustive
     def test_a_value_that_the_field_refuses_is_only_checked(self):
         assert "the limit on the subflows was only checked" in spines(parts=1).run(1).headline
 
+    @pytest.mark.exhaustive
     def test_cases_stored_without_the_limit_keep_their_choice_until_the_next_run(
         self, tmp_path, monkeypatch
     ):

@@ -240,7 +240,7 @@ def test_a_rise_from_zero_is_an_effect():
     axes = {"activities[a].duration": [0, 3], "activities[b].duration": [0, 5]}
     run = pl.study(project, axes=axes).run()
     first, _ = effects(run.table, run.series())
-    assert "to +3" in first
+    assert first.endswith(": +3 periods, but only with activity b duration 0")
 
 
 def test_a_position_after_a_dot_names_the_brackets():
