@@ -167,7 +167,7 @@ def test_pictures_of_a_study_hold_its_figures(run):
     )
     assert axes["pareto"].lines[0].get_xydata().tolist() == [[2, 6], [4, 3]]
     assert "$x^$" in found["lines"].svg()
-    assert "Makespan with <b>: no plan with resource capacity 1;" in run.headline
+    assert "(resource capacity 4 or 5), <b>; at worst 12 periods" in run.headline
     changes = [row["change of makespan"] for row in found["difference"].table]
     assert changes == ["infeasible", "0 %", "-41.7 %", "-50 %"]
     assert all("2 infeasible" in each.caption for each in found.values())

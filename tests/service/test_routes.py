@@ -194,6 +194,7 @@ def test_the_request_of_a_case_has_the_limit_of_its_study(client):
     case = client.post(f"{job}/cases/0").headers["Location"]
     changes = client.get(f"{case}/request").json()["changes"]
     assert changes == ["topology.spines=3", "limits.parts_per_flow=1"]
+    assert client.delete(job).status_code == 204
 
 
 def test_a_study_and_its_cases(client):

@@ -260,12 +260,13 @@ def _mistakes(
     valid_values = {pair for variant in every if variant not in invalid for pair in values(variant)}
     found: dict[Finding, list[Variant]] = {}
     for variant in every:
-        error = invalid.get(variant)
-        if error is None:
-            error = _conflict(variant)
-        elif values(variant) <= valid_values:
-            continue
-        if error is not None:
+        error = None
+        if variant not in invalid:
+            # Later axes may have made the instance valid, and the cases of a scenario are missing.
+            error = next((x.obstacle for x in variant.levels.values() if x.obstacle), None)
+        elif not values(variant) <= valid_values:
+            error = invalid[variant]
+        if error := _conflict(variant) or error:
             for finding in error.findings:
                 found.setdefault(finding, []).append(variant)
     return found
@@ -305,9 +306,6 @@ def _conflict(variant: Variant) -> InputError | None:
     """Return an error if a variant would stand in the table under a value that it does not have."""
     later: dict[Path, str] = {}
     for name, level in reversed(list(variant.levels.items())):
-        # Later axes have made the instance valid, but the cases of the scenario are missing.
-        if level.obstacle is not None:
-            return level.obstacle
         # A scenario's values were computed for the cluster as it was, and they win over it.
         resizes = next((axis for path, axis in later.items() if path[0] == "cluster"), None)
         if level.builds_on_earlier and level.changes and resizes is not None:
