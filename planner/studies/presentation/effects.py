@@ -71,8 +71,8 @@ def effects(table: CaseTable, series: Series) -> Iterator[str]:
 
 
 def _interaction(
-    table: CaseTable, others: Sequence[str], pairs: Sequence[Pair]
-) -> tuple[Sequence[Pair], str]:
+    table: CaseTable, others: Sequence[str], pairs: list[Pair]
+) -> tuple[list[Pair], str]:
     """Return the pairs at the values of other axes that an effect needs, and a clause on them."""
     largest = max(pair.change for pair in pairs)
     if largest <= NEAR:
@@ -97,9 +97,9 @@ def _interaction(
 def leading_axes(
     table: CaseTable, series: Series, axes: Sequence[str], points: Sequence[Point]
 ) -> Iterator[str]:
-    """Yield sentences on the axis with the largest mean effect, and on axes that need each other.
+    """Yield a sentence on the axis with the largest mean effect, and on axes that need each other.
 
-    The effect of an axis is the relative range of the values in a sweep along it.
+    The effect of an axis is the log ratio of the extremes in a sweep along it.
     """
     values = {point.case: point.value for point in points if point.value is not None}
     ranked = [axis for axis in axes if axis not in table.performances.incomparable]
@@ -109,7 +109,7 @@ def leading_axes(
     if len(ranked) < 2 or not notable or not all(spreads.values()):
         return
 
-    means = {axis: fmean(spreads[axis].values()) for axis in notable}
+    means = {axis: fmean(map(_log_ratio, spreads[axis].values())) for axis in notable}
     leading = [x for x in notable if means[x] >= (1 - EQUAL_EFFECT) * max(means.values())]
     titles = joined([table.titles[axis] for axis in leading])
     if len(leading) == 1:
@@ -162,6 +162,11 @@ def _spreads(
 def _spread(values: Sequence[float]) -> float:
     """Return the range of some values as a share of their largest magnitude."""
     return (max(values) - min(values)) / (max(map(abs, values)) or 1)
+
+
+def _log_ratio(spread: float) -> float:
+    """Return the log ratio of two values with this spread; it is capped, as one may be zero."""
+    return -math.log(max(1 - spread, 1e-6))
 
 
 def _effect(pairs: Sequence[Pair], series: Series, error: float) -> str:

@@ -34,15 +34,17 @@ class Limit:
         """Return whether the solver ignored the limit, so that another plan may meet it."""
         name = self.series.name
         natural = table.series(name)
-        if name in (BASELINE, "seconds") or (
-            name in table.study.axes and name not in table.metrics
-        ):
+        is_axis = name in table.study.axes and name not in table.metrics
+        if is_axis or name in (BASELINE, "seconds"):
             return False  # No plan changes these.
+        if self.is_relative:
+            return False  # It only ranks the plans that were found.
         if natural.sense == self.series.sense and _is_optimised(table, name):
             return False
+
         side = "at_most" if self.series.sense == "min" else "at_least"
         field = table.measures[name].limit_field if name in table.measures else None
-        if field is None or field.side != side or self.is_relative:
+        if field is None or field.side != side:
             return True
         # A feasible plan beyond the limit shows that its case could not have the field.
         values = [natural.values[entry.number] for entry in table if entry.holds]

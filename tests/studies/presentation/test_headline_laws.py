@@ -310,6 +310,11 @@ def test_axes_that_each_need_a_third_do_not_help_together():
     assert headline(answer).endswith("The axis that matters most is site.")
 
 
+def test_large_factors_are_told_apart():
+    answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [1, 100, 20, 2000]))
+    assert headline(answer).endswith("The axis that matters most is racks.")
+
+
 def test_no_axis_leads_where_one_was_never_varied_alone():
     rows = map(row_of, [100, None, 200, None])
     assert "matter" not in headline(answer_of({"kind": "AB", "racks": [2, 3]}, rows))
