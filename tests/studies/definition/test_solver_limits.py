@@ -49,7 +49,7 @@ DISTANCE = instance(
     limits={"slots_per_gpu": 4},
     workload={"loads": [[6, 5, 4, 3], [9, 8, 2, 1]]},
 )
-RING = instance(
+PATH = instance(
     "gossip_rates",
     topology={"kind": "family", "family": "path", "size": 5},
     objective="fastest_mixing",
@@ -96,8 +96,8 @@ PAIRS = {
         Pair(AFFINITY, "peak_to_average_worst", 1.2, 1.2, {"limits.peak_to_average": 1.2}),
         Pair(DISTANCE, "experts_per_gpu", 5, 5, {"limits.experts_per_gpu": 5}),
         Pair(DISTANCE, "memory_per_gpu", "32 MB", 32e6, {"limits.memory": "32 MB"}),
-        Pair(RING, "total_cost", 1.5, 1.5, {"budget.total": 1.5}),
-        Pair(RING, "busiest_worker_load", "50 %", 0.5, {"budget.node": 0.5}),
+        Pair(PATH, "total_cost", 1.5, 1.5, {"budget.total": 1.5}),
+        Pair(PATH, "busiest_worker_load", "50 %", 0.5, {"budget.node": 0.5}),
         Pair(TREE, "edges_used", 5, 5, {"budget.edges": 5}),
         Pair(TRACKING, "smallest_eigenvalue", 0.1, 0.1, {"min_eigenvalue": 0.1}, "at_least"),
         Pair(TASKS, "start_jitter", "20 ms", 0.02, {"limits.jitter": "20 ms"}),
@@ -218,9 +218,9 @@ def test_the_tighter_limit_holds_in_each_case():
     [
         pytest.param(SHARDING, {"at_most": {"memory": "1 TB"}}, id="memory of the GPU"),
         pytest.param(TRAINING, {"at_most": {"peak_memory": "84 GB"}}, id="default share"),
-        pytest.param(RING | {"budget": {}}, {"at_most": {"total_cost": 3}}, id="default total"),
+        pytest.param(PATH | {"budget": {}}, {"at_most": {"total_cost": 3}}, id="default total"),
         pytest.param(
-            RING | {"budget": {}}, {"at_most": {"busiest_worker_load": 3}}, id="lifts the total"
+            PATH | {"budget": {}}, {"at_most": {"busiest_worker_load": 3}}, id="lifts the total"
         ),
         pytest.param(TRACKING, {"at_least": {"smallest_eigenvalue": -0.99}}, id="Metropolis"),
         pytest.param(
@@ -300,6 +300,15 @@ class TestAnswers:
         headline = spines(completion_time=0.1).run(1).headline
         assert headline.startswith("No case tried can keep the transfer time within 0.1.")
         assert "only checked" not in headline
+
+    @pytest.mark.exhaustive
+    @pytest.mark.parametrize(
+        "choose", [{"at_least": {"lambda_2": 9}}, {"near_best": {"total_rate": "5 %"}}]
+    )
+    def test_a_metric_that_follows_the_objective_or_a_relative_limit_needs_no_remark(self, choose):
+        run = pl.study(PATH, choose=choose).run(1)
+        assert run.decision.known == [0]
+        assert "only checked" not in run.headline
 
     @pytest.mark.exhaustive
     def test_a_limit_against_the_objective_is_only_checked(self):

@@ -310,6 +310,11 @@ def test_axes_that_each_need_a_third_do_not_help_together():
     assert headline(answer).endswith("The axis that matters most is site.")
 
 
+def test_a_slightly_smaller_effect_is_not_called_none():
+    answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 200, 101.5, 206]))
+    assert findings(answer)["Effect on score"][0] == "B instead of A: 1.5 to 3 % higher"
+
+
 def test_large_factors_are_told_apart():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [1, 100, 20, 2000]))
     assert headline(answer).endswith("The axis that matters most is racks.")
