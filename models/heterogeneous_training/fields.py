@@ -169,6 +169,9 @@ class Training(RunLength, Recipe):
     shared_nics: bool | None = None
     """Whether the sends of a pipeline share NICs and uplinks with their gradients, and
     `embedding_exchange` applies within a cluster too (cost model 2). Unset in older results."""
+    shared_ring_nics: bool | None = None
+    """Whether the gradient rings of stages on the same node share its NICs, with each other and
+    with `embedding_exchange` (cost model 2). Unset in older results."""
     uneven_domains: bool | None = None
     """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece.
     Unset in older results."""

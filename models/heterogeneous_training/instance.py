@@ -109,6 +109,8 @@ class HeterogeneousTraining(Fields):
             yield "family_activations"
         elif has_several_nodes or self.model.tied or self.model.prediction_layers:
             yield "shared_nics"
+        if has_several_nodes and not training.uses_trainer:
+            yield "shared_ring_nics"
         if training.effective_framework == "megatron":
             yield "reduction_queue"
         if training.overlap_experts and self.model.experts:

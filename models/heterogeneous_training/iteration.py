@@ -15,7 +15,7 @@ from statistics import median
 from typing import NamedTuple
 
 from planner.models.costs.parts import Memory, Moment
-from planner.models.heterogeneous_training.costs.network import Place, Ring, sharing_stages
+from planner.models.heterogeneous_training.costs.network import Place, Ring
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
@@ -100,8 +100,8 @@ class Iteration:
         self.layouts = [
             degrees.layout(training, stage.tensor, stage.recompute) for stage in plan.stages
         ]
-        self.sharing = sharing_stages(self.places)
-        """How many stages share the trunks that the gradients of each stage cross."""
+        self.sharing = view.shared_rings.sharing(self.places)
+        """How many stages share the trunks and NICs that the gradients of each stage cross."""
         self.stages = [view.costs.stage(self, index) for index in range(len(plan.stages))]
         for stage, place in zip(self.stages, self.places, strict=True):
             limit = min(stage.memory_limit, view.corrections.memory_limit(degrees, place))
@@ -109,7 +109,7 @@ class Iteration:
                 limit = max(limit, view.corrections.known_fit(trials, place))
             stage.whole_limit, stage.memory_limit = limit, limit - stage.headroom
         self.exchange = view.costs.embedding_exchange(self.places)
-        for index in view.network.waiting_for_exchange(self.places):
+        for index in view.shared_rings.waiting_for_exchange(self.places):
             self.stages[index].sync += self.exchange
         self.boundaries = [] if view.sailor_fits else self._boundaries()
         self.ratio, measured = self.scaling.factor(degrees), []

@@ -1,7 +1,10 @@
 """A lower bound on the iteration time: the bytes on the busiest NICs or trunk at the line rate."""
 
+from collections.abc import Iterator
+from statistics import fmean
+
 from planner.models.costs.traffic import Sent
-from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.costs.network import INSIDE, Sharing
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 
@@ -18,7 +21,7 @@ def line_rate_seconds(iteration: Iteration) -> float:
     stages = range(len(ideal.stages))
     sends = (_send_seconds(ideal, index) for index in stages)
     collectives = (_collective_seconds(ideal, index) for index in stages)
-    return max(*sends, *collectives)
+    return max(*sends, *collectives, *_shared_node_seconds(ideal))
 
 
 def _at_line_rate(view: View) -> View:
@@ -36,9 +39,24 @@ def _send_seconds(ideal: Iteration, index: int) -> float:
     return ideal.batches * sum(x.busy for x in boundaries if x.fabric != INSIDE)
 
 
-def _state_seconds(ideal: Iteration, index: int, groups: dict[str, Sent]) -> float:
+def _groups(ideal: Iteration, index: int) -> dict[str, Sent]:
+    """Return what a GPU of a stage sends in each of its groups."""
+    cluster = ideal.view.clusters[ideal.places[index].parts[0].cluster]
+    return ideal.view.costs.traffic(ideal, index, cluster.gpus_per_domain).groups
+
+
+def _shared_node_seconds(ideal: Iteration) -> Iterator[float]:
+    """Yield the time of all rings through each node that several stages share."""
+    for stages in ideal.view.shared_rings.shared_ports(ideal.places).values():
+        # Each stage is timed at an equal share of the NICs, so all together need the mean.
+        yield fmean(_state_seconds(ideal, x, _groups(ideal, x), ideal.sharing[x]) for x in stages)
+
+
+def _state_seconds(
+    ideal: Iteration, index: int, groups: dict[str, Sent], sharing: Sharing
+) -> float:
     """Return the time of the rings that carry weights and gradients between nodes."""
-    rings = ideal.view.prices.rings(ideal.layouts[index], ideal.places[index], ideal.sharing[index])
+    rings = ideal.view.prices.rings(ideal.layouts[index], ideal.places[index], sharing)
     assert rings is not None
     ring_of = {
         "data": rings.shard,
@@ -73,6 +91,7 @@ def _token_seconds(ideal: Iteration, index: int, groups: dict[str, Sent]) -> flo
 
 def _collective_seconds(ideal: Iteration, index: int) -> float:
     """Return the time of all collectives of a stage, but those of its tensor groups."""
-    cluster = ideal.view.clusters[ideal.places[index].parts[0].cluster]
-    groups = ideal.view.costs.traffic(ideal, index, cluster.gpus_per_domain).groups
-    return _state_seconds(ideal, index, groups) + _token_seconds(ideal, index, groups)
+    groups = _groups(ideal, index)
+    # Once the other stages on its nodes have finished, a stage has their NICs to itself.
+    sharing = Sharing(trunks=ideal.sharing[index].trunks)
+    return _state_seconds(ideal, index, groups, sharing) + _token_seconds(ideal, index, groups)

@@ -1,13 +1,14 @@
 """The plans of `measurements`: what was predicted for them, and which of them are feasible."""
 
 from collections.abc import Iterator, Mapping
-from typing import cast
+from typing import Any, cast
 
 from planner.models.base.errors import Issue
 from planner.models.base.evaluation import Evaluation
 from planner.models.heterogeneous_training.accuracy import conditions_of
 from planner.models.heterogeneous_training.corrections import at_speeds, system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.fields import Training
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.measurement_fields import MeasuredOn
@@ -19,6 +20,8 @@ from planner.models.heterogeneous_training.warnings import mfu_at_peak
 HIGHEST_RATIO = 100
 """Measured over predicted time above which a step time must have the wrong unit."""
 _CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
+_CORRECTIONS = ("shared_nics", "shared_ring_nics")
+"""The fields of `training` that `MeasuredOn` records."""
 
 
 def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
@@ -32,8 +35,16 @@ def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
         conditions=conditions_of(iteration),
         predicted_time=float(iteration.time),
         predicted_memory=max(float(stage.memory) / view.capacity(place) for stage, place in stages),
-        shared_nics=view.training.shared_nics,
+        **_corrections(view.training),
     )
+
+
+def _corrections(record: Training | MeasuredOn) -> dict[str, Any]:
+    return {name: getattr(record, name) for name in _CORRECTIONS}
+
+
+def _has_corrections_of(training: Training, on: MeasuredOn) -> bool:
+    return all(bool(getattr(on, name)) == bool(getattr(training, name)) for name in _CORRECTIONS)
 
 
 def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, list[Issue]]:
@@ -42,7 +53,7 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
     unmeasured = instance.model_copy(update={"measurements": ()})
     for index, run in enumerate(runs):
         on = run.measured_on
-        if on and bool(on.shared_nics) == bool(unmeasured.view.training.shared_nics):
+        if on and _has_corrections_of(unmeasured.view.training, on):
             continue
         probe = next(unmeasured._preparations_for(run.plan))
         evaluation = evaluate(probe, run.plan)
@@ -64,12 +75,12 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
 
 
 def _converted(view: View, plan: PipelinePlan, on: MeasuredOn) -> MeasuredOn:
-    """Return a record whose predictions follow the instance's `shared_nics`.
+    """Return a record whose predictions follow the corrections of the instance.
 
     They are scaled rather than replaced, because the instance may have changed since the run.
     """
     present = view.uncorrected
-    former_training = present.training.model_copy(update={"shared_nics": on.shared_nics})
+    former_training = present.training.model_copy(update=_corrections(on))
 
     def growth(speeds: Mapping[str, float]) -> float:
         new = present.with_fields(clusters=at_speeds(present.clusters, speeds))
@@ -77,7 +88,7 @@ def _converted(view: View, plan: PipelinePlan, on: MeasuredOn) -> MeasuredOn:
         return float(Iteration(new, plan).time / Iteration(old, plan).time)
 
     changes = {
-        "shared_nics": present.training.shared_nics,
+        **_corrections(present.training),
         "predicted_time": on.predicted_time * growth({}),
         "fitted_time": on.fitted_time and on.fitted_time * growth(on.speeds),
     }

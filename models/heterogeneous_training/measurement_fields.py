@@ -41,6 +41,8 @@ class MeasuredOn(Record):
     shared_nics: bool | None = None
     """`training.shared_nics` of these predictions. If the instance differs, loading converts them,
     so that the run's ratio does not count the NICs a second time."""
+    shared_ring_nics: bool | None = None
+    """The same for `training.shared_ring_nics`."""
 
 
 class Measurement(Record):

@@ -21,6 +21,7 @@ from planner.models.heterogeneous_training.corrections import Corrections, at_sp
 from planner.models.heterogeneous_training.costs.network import Network, Part, Place, Send
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
+from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.layouts.part_costs import PartCostModel, block_gpus
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Ranges
@@ -298,6 +299,12 @@ class View:
         """
         is_plain = interleave == 1 and not self.search.extra_warmup and not self.sailor_fits
         return is_plain and self.costs.has_blocking_sends
+
+    @functools.cached_property
+    def shared_rings(self) -> SharedRings:
+        """The contention between the gradient rings of different stages."""
+        counts_nics = self.training.shared_ring_nics and self.model and self.given.cost_model == 2
+        return SharedRings(self.network, self.clusters, counts_nics=bool(counts_nics))
 
     @functools.cached_property
     def _shared_nics(self) -> SharedNics:

@@ -480,6 +480,7 @@ else:
             global_batch: int,
             embedding_exchange: bool | None = ...,
             shared_nics: bool | None = ...,
+            shared_ring_nics: bool | None = ...,
             uneven_domains: bool | None = ...,
             attention_by_gpu: bool | None = ...,
             tokens: float | str | None = ...,
@@ -621,6 +622,7 @@ else:
             unknown: _abc.Sequence[str | int] | _input.Array = ...,
             fitted_time: _input.Quantity | None = ...,
             shared_nics: bool | None = ...,
+            shared_ring_nics: bool | None = ...,
         ) -> None: ...
 
     class BandwidthFit(_BandwidthFit):

@@ -34,7 +34,8 @@ class RunSurrogate:
         self._iteration = iteration
         self._fit = view.constants[0]
         self._layout = iteration.layouts[0]
-        self._rings = view.prices.rings(self._layout, iteration.places[0]) or NO_RINGS
+        rings = view.prices.rings(self._layout, iteration.places[0], iteration.sharing[0])
+        self._rings = rings or NO_RINGS
         kinds = view.prices.kinds
         # [stage, part]: how often a stage has each kind of layer, the embedding and the output.
         self._counts = np.zeros((stages, kinds.max() + 3))

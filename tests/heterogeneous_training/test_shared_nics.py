@@ -1,6 +1,7 @@
-"""Pipeline sends and a tied embedding at the NICs: their times, bounds and stored measurements."""
+"""Sends, gradient rings and a tied embedding at the NICs: times, bounds and stored measurements."""
 
 import math
+from itertools import combinations, pairwise
 from random import Random
 
 import pytest
@@ -13,6 +14,7 @@ from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.bounds.table import table_of
 from planner.models.heterogeneous_training.layouts.exhaustion import faster_layout
+from planner.models.heterogeneous_training.line_rate import line_rate_seconds
 from planner.models.heterogeneous_training.placements import SCOPE
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
@@ -92,9 +94,144 @@ def test_a_tied_embedding_is_exchanged_within_a_pool():
     assert Iteration(pl.load(job(tied=True)).view, pipeline([0], data=8)).exchange == 0
 
 
+SLOW_POOL = POOL | {"nics": [NIC | {"bandwidth": "1 MB/s"}]}
+FAST_NIC = NIC | {"fabric": "own", "bandwidth": "2 MB/s"}
+
+
+def ring_slowdowns(data, plan):
+    """Return the factor by which the other stages slow the gradient ring of each stage."""
+    views = (
+        pl.load(data, overrides={"training.shared_ring_nics": is_on}).view
+        for is_on in (True, False)
+    )
+    shared, alone = (Iteration(view, plan, simulate=False).stages for view in views)
+    return [a.ring.per_byte / b.ring.per_byte for a, b in zip(shared, alone, strict=True)]
+
+
+def across_pools(*stages, data=6):
+    """Return a plan on the next free GPUs, from the replicas of each stage in each pool."""
+    hosts = [[{"cluster": name, "replicas": n} for name, n in stage.items()] for stage in stages]
+    layers = 24 // len(stages)
+    return PipelinePlan(
+        data=data, sharding="optimizer", stages=[{"hosts": x, "layers": layers} for x in hosts]
+    )
+
+
+SECOND_POOL = SLOW_POOL | {"name": "b"}
+TWO_FABRICS = SLOW_POOL | {"nics": [*SLOW_POOL["nics"], FAST_NIC]}
+INTO_SECOND_POOL = across_pools({"a": 6}, {"a": 5, "b": 1})
+
+
+@pytest.mark.parametrize(
+    ("data", "plan", "expected"),
+    [
+        (job(SLOW_POOL), pipeline([0, 6], data=6), [2, 2]),
+        (job(SLOW_POOL), pipeline([0, 8], data=6), [1, 1]),
+        (job(SLOW_POOL), pipeline([0, 8], data=8), [1, 1]),
+        # The rings of the outer stages stay inside their nodes.
+        (job(SLOW_POOL), pipeline([0, 3, 6, 9], data=3), [1, 2, 2, 1]),
+        # A stage that shares both its end nodes still has half of each.
+        (job(SLOW_POOL), pipeline([0, 5, 10], data=5), [2, 2, 2]),
+        # The first ring leaves its rack through two nodes, of which it shares one.
+        (
+            job(SLOW_POOL | {"nodes": 8, "nodes_per_domain": 2}, uneven_domains=False),
+            pipeline([0, 14], data=14),
+            [2 / 1.5, 2 / 1.5],
+        ),
+        # With `uneven_domains`, the smallest piece of a rack has one node.
+        (job(SLOW_POOL | {"nodes": 8, "nodes_per_domain": 2}), pipeline([0, 14], data=14), [2, 2]),
+        (job(SLOW_POOL, SECOND_POOL), INTO_SECOND_POOL, [2, 2]),
+        # A flat ring through both pools leaves the faster fabric to the first stage.
+        (job(TWO_FABRICS, SECOND_POOL), INTO_SECOND_POOL, [1, 1]),
+        # Two mixed stages and a pure one have GPUs on the second node.
+        (
+            job(SLOW_POOL, SECOND_POOL),
+            across_pools({"a": 5}, {"a": 1, "b": 4}, {"a": 5}, data=5),
+            [3, 3, 3],
+        ),
+    ],
+)
+def test_rings_share_the_nics_of_their_node(data, plan, expected):
+    assert ring_slowdowns(data, plan) == pytest.approx(expected)
+
+
+def test_a_hierarchical_reduction_shares_the_fabric_of_its_pool():
+    data = job(TWO_FABRICS, SECOND_POOL, collectives="best")
+    assert ring_slowdowns(data, INTO_SECOND_POOL)[0] == pytest.approx(2)
+
+
+def on_three_nodes(**training):
+    """Return a job of two stages with 12 replicas, on three nodes of eight GPUs."""
+    data = job(SLOW_POOL | {"nodes": 3, "gpus_per_node": 8}, global_batch=12, **training)
+    data["model"] |= {"feed_forward": 4096, "gated": False, "sequence": 16}
+    data["search"] |= {"data": 12, "pipeline": 2}
+    return data
+
+
+@pytest.mark.parametrize("layers", [(12, 12), (20, 4)])
+def test_a_shared_node_carries_the_gradients_of_the_whole_model(layers):
+    stages = [{"hosts": [{"cluster": "a"}], "layers": count} for count in layers]
+    plan = PipelinePlan(data=12, sharding="optimizer", stages=stages)
+    weights = 24 * 12 * 1024**2 + 2 * 32_000 * 1024
+    # A ring passes all shards but one, first of the 32-bit gradients and then of the weights.
+    seconds = weights * (4 + 2) * 11 / 12 / 1e6
+
+    result = pl.evaluate(on_three_nodes(), plan)
+    assert result.value >= seconds
+    assert result.value * result.metrics["time_ratio_low"] >= seconds * (1 - 1e-9)
+    assert line_rate_seconds(Iteration(pl.load(on_three_nodes()).view, plan)) == pytest.approx(
+        seconds, rel=0.005
+    )
+    if layers == (12, 12):
+        assert result.value == pytest.approx(seconds, rel=0.005)
+        former = pl.evaluate(on_three_nodes(shared_ring_nics=False), plan)
+        assert former.value == pytest.approx(seconds / 2, rel=0.005)
+
+
+@pytest.mark.parametrize(
+    ("data", "plan", "expected"),
+    [
+        (job(), pipeline([0, 8, 16], data=8), [0, 2]),
+        (job(shared_ring_nics=False), pipeline([0, 8, 16], data=8), [0]),
+        # Only the second and the third ring leave their nodes, one of which has the first stage.
+        (job(), pipeline([0, 3, 6, 9], data=3), [0, 1, 2]),
+        (job(), pipeline([0, 3, 6, 12], data=3), [0, 1]),
+        (job(TWO_FABRICS | {"name": "b"}, SLOW_POOL), across_pools({"a": 6}, {"b": 6}), [0]),
+    ],
+)
+def test_an_exchange_waits_for_the_rings_on_its_nics(data, plan, expected):
+    view = pl.load(data).view
+    assert view.shared_rings.waiting_for_exchange(view.places(plan)) == expected
+
+
+@repeated("seed", range(60), quick=0, in_ci=8)
+def test_the_certified_optimum_is_that_of_all_partitions_on_shared_nodes(seed):
+    rng = Random(seed)
+    replicas, stages = rng.choice([(6, 2), (5, 3), (3, 4), (7, 3)])
+    nic = NIC | {"bandwidth": rng.choice(["50 MB/s", "2 GB/s"])}
+    pool = POOL | {"nodes": math.ceil(replicas * stages / 4), "nics": [nic]}
+    data = job(pool, tied=rng.random() < 0.5, global_batch=replicas * rng.choice([1, 4, 12]))
+    data["model"] |= {"layers": 7, "sequence": rng.choice([128, 4096])}
+    data["search"] |= {"data": replicas, "pipeline": stages}
+    instance = pl.load(data)
+
+    times = []
+    for cuts in combinations(range(1, 7), stages - 1):
+        sizes = [end - start for start, end in pairwise([0, *cuts, 7])]
+        given = [{"hosts": [{"cluster": "a"}], "layers": size} for size in sizes]
+        plan = PipelinePlan(data=replicas, sharding="optimizer", stages=given)
+        times.append(evaluate(instance, plan).objective.value)
+
+    result = pl.solve(instance, gap=1e-6, time_limit=600)
+    assert result.is_optimal
+    assert result.value == pytest.approx(min(times), rel=1e-9)
+    assert result.bound <= min(times) * (1 + 1e-9)
+
+
 def test_the_correction_is_set_only_where_it_can_matter():
     assert pl.load(job(POOL | {"nodes": 1})).training.shared_nics is None
     assert pl.load(job(POOL | {"nodes": 1}, tied=True)).training.shared_nics
+    assert pl.load(job(POOL | {"nodes": 1}, tied=True)).training.shared_ring_nics is None
 
 
 @repeated("seed", range(600), quick=3, in_ci=60)
@@ -173,6 +310,19 @@ def test_a_stored_run_keeps_its_time_and_gets_a_new_ratio():
     ratio = 2.0 / pl.evaluate(job(), THREE_NODES).value
     assert result.metrics["time_ratio"] == pytest.approx(ratio)
     assert pl.load(instance.data()).measurements == instance.measurements
+
+
+def test_a_run_from_before_rings_shared_nics_is_converted():
+    plan = pipeline([0, 12], data=12)
+    run = {"plan": plan.model_dump(), "step_time": "2000 s"}
+    former = pl.load(on_three_nodes(shared_ring_nics=False) | {"measurements": [run]})
+    [stored] = former.data()["measurements"]
+    del stored["measured_on"]["shared_ring_nics"]
+
+    [converted] = pl.load(on_three_nodes() | {"measurements": [stored]}).measurements
+    predicted = pl.evaluate(on_three_nodes(), plan).value
+    assert converted.measured_on.predicted_time == pytest.approx(predicted)
+    assert converted.measured_on.shared_ring_nics
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Laws for random plans with spread stages, checked on the ranks that they export.
+"""Laws for random plans whose stages share nodes, checked on the ranks that they export.
 
 No step is shorter than the time in which the busiest NICs of a node move their bytes. These bytes
 are counted here from GPU to GPU, without the evaluator's formulas.
@@ -119,7 +119,33 @@ def random_question(draw):
     return instance, plan
 
 
-def valid_question(seed):
+def straddling_question(draw):
+    """Return a question whose consecutive stages begin and end inside nodes, in two pools."""
+    instance, plan = random_question(draw)
+    plan["spread"] = []
+    gpus_per_node = instance["clusters"][0]["gpus_per_node"]
+    nics = [random_nics(draw, CAMPUS, "tcp", [1, 4])]
+
+    # The first pool ends within some stage, which then continues in the second.
+    replica_gpus = plan["stages"][0]["tensor"] * plan["context"]
+    replicas = plan["data"] * len(plan["stages"])
+    in_first = draw.choice([replicas, draw.randint(1, replicas)])
+    for index, stage in enumerate(plan["stages"]):
+        own = min(max(in_first - index * plan["data"], 0), plan["data"])
+        shares = {"a": own, "b": plan["data"] - own}
+        stage["hosts"] = [{"cluster": name, "replicas": n} for name, n in shares.items() if n]
+
+    nodes = math.ceil(replicas * replica_gpus / gpus_per_node)
+    instance["clusters"] = [
+        pool
+        | {"nodes": nodes, "gpus_per_node": gpus_per_node, "nics": nics}
+        | {"hosts": [f"{pool['name']}{node:03}" for node in range(nodes)]}
+        for pool in instance["clusters"][:2]
+    ]
+    return instance, plan
+
+
+def valid_question(seed, random_question=random_question):
     """Return an instance, a plan without violations and its result."""
     draw = Random(seed)
     for _ in range(100):
@@ -230,11 +256,17 @@ def test_no_spread_plan_beats_its_nics(seed, tmp_path):
     sends = list(pipeline_transfers(instance, plan, ranks))
     assert result.value >= max(nic_seconds(instance, sends).values())
 
-    # Reductions count only in spread pools. Consecutive stages that share a node are priced as if
-    # the rings of each had its NICs to themselves.
-    spread_hosts = {rank["host"] for rank in ranks if rank["cluster"] in plan["spread"]}
     seconds = nic_seconds(instance, [*sends, *gradient_transfers(instance, plan, ranks)])
-    assert result.value >= max(x for (host, _, _), x in seconds.items() if host in spread_hosts)
+    assert result.value >= max(seconds.values())
+
+
+@SEEDS
+def test_no_plan_that_straddles_nodes_beats_its_nics(seed, tmp_path):
+    instance, plan, result = valid_question(seed, straddling_question)
+    ranks = exported_ranks(result, tmp_path)
+    sends = pipeline_transfers(instance, plan, ranks)
+    seconds = nic_seconds(instance, [*sends, *gradient_transfers(instance, plan, ranks)])
+    assert result.value >= max(seconds.values(), default=0)
 
 
 # In these seeds, rings and the exchange of a tied embedding compete for the same NICs.

@@ -10,7 +10,8 @@ runs at its slowest hop. One pass (reduce-scatter or all-gather) of S bytes roun
 Oversubscribed uplinks slow only what crosses them. Groups within a stage are priced as if equal
 groups filled the cluster and waited for the slowest. Their cost is then the same wherever the stage
 lies, so the bounds have it exactly. Pipeline sends are counted on the plan's own GPUs;
-`shared_nics` adds the contention between their two directions.
+`shared_nics` adds the contention between their two directions, and `shared_rings` finds the stages
+whose rings share a node.
 
 Spread stages (see `spreading`) share their nodes with other stages, whose rings run at the same
 time. Each GPU of such a ring has its share of the node's NICs.
@@ -82,6 +83,22 @@ class Ring(NamedTuple):
     per_byte: float
     fabric: str
     is_hierarchical: bool = False
+
+
+class Sharing(NamedTuple):
+    """How many stages, itself included, use the trunks and NICs that the rings of a stage use."""
+
+    trunks: int = 1
+    """The stages that cross between the same clusters."""
+    nics: tuple[tuple[int, str, int], ...] = ()
+    """Cluster, fabric and number of stages, for each node that the stage shares."""
+
+    def on_a_node(self, cluster: int, fabric: str) -> int:
+        """Return the most stages that use the same NICs in a cluster."""
+        return max((n for at, on, n in self.nics if (at, on) == (cluster, fabric)), default=1)
+
+
+ALONE = Sharing()
 
 
 class Send(NamedTuple):
@@ -311,28 +328,48 @@ class Network:
         )
         return self.inside[cluster] * float(link_share(node, size, size * tensor))
 
+    def ring_fabrics(self, place: Place, part: Part) -> set[str]:
+        """Return the fabrics on which the rings of a consecutive stage may leave a part's nodes."""
+        cluster, first, replicas = part
+        is_mixed = len(place.parts) > 1
+        hops = [self.hop(tuple(x.cluster for x in place.parts))] if is_mixed else []
+
+        # A flat ring through several clusters uses their common fabric within each of them too.
+        leaves_node = not self._in_node(cluster, first, first + replicas * place.tensor)
+        if replicas > 1 and leaves_node and not (is_mixed and self._is_flat):
+            hops.append(self.hop((cluster,)))
+        return {hop.fabric for hop in hops if hop}
+
     def _in_node(self, cluster: int, first: int, end: int) -> bool:
         return first // self.width[cluster] == (end - 1) // self.width[cluster]
 
     def _inter_node_rate(
-        self, tensor: int, parts: tuple[Part, ...], hop: Hop, stages: int
+        self, tensor: int, parts: tuple[Part, ...], hop: Hop, sharing: Sharing
     ) -> float:
         """Return the B/s that each of the rings of a tensor group gets between nodes."""
+        stages = sharing.trunks
         rates = [hop.trunk / tensor / stages]
         for (cluster, _, replicas), nic_rate in zip(parts, hop.cards, strict=True):
             on_node = min(stages, math.ceil(self.width[cluster] / (replicas * tensor)))
             nodes = math.ceil(min(replicas * tensor, self.width[cluster]) / self._per_node[cluster])
-            rates.append(nic_rate * nodes / min(tensor, self.width[cluster]) / on_node)
+            rings = min(tensor, self.width[cluster])
+            rates.append(nic_rate * nodes / rings / on_node)
+
+            # The other stages on a node take equal shares of its NICs.
+            taken = 1 - 1 / sharing.on_a_node(cluster, hop.fabric)
+            rates.append(nic_rate * (nodes - taken) / rings)
             if self._is_uneven and len(parts) == 1 and nodes > 1:
                 # A ring passes through its smallest piece of a domain, which has the fewest NICs.
                 piece = smallest_piece(replicas * tensor, self.width[cluster], self._gpus[cluster])
                 nodes = math.ceil(piece / self._per_node[cluster])
-                rates.append(nic_rate * nodes / min(tensor, piece))
+                rates.append(nic_rate * (nodes - taken) / min(tensor, piece))
         if uplinks := self._ring_uplinks(tensor, parts, hop, stages):
             rates.append(1 / uplinks)
         return min(rates)
 
-    def _flat_ring(self, tensor: int, parts: tuple[Part, ...], stages: int = 1) -> Ring | None:
+    def _flat_ring(
+        self, tensor: int, parts: tuple[Part, ...], sharing: Sharing = ALONE
+    ) -> Ring | None:
         """Return a single ring through all replicas; `None` without a common fabric."""
         size, (cluster, first, _) = sum(part.replicas for part in parts), parts[0]
         if size == 1 or (len(parts) == 1 and self._in_node(cluster, first, first + size * tensor)):
@@ -345,7 +382,7 @@ class Network:
             for cluster in members
             if tensor < self.width[cluster]
         ]
-        rate = min([self._inter_node_rate(tensor, parts, hop, stages), *inner])
+        rate = min([self._inter_node_rate(tensor, parts, hop, sharing), *inner])
         return Ring((size - 1) * hop.latency, (1 - 1 / size) / rate, hop.fabric)
 
     def _spread_ring(self, place: Place) -> Ring | None:
@@ -378,16 +415,16 @@ class Network:
         groups = np.sort([self._numbers(stage, stage.parts[0]) for stage in stages])
         return self._uplinks[fabric].rings(groups.reshape(len(stages), size, place.tensor))
 
-    def rings(self, place: Place, stages: int = 1) -> tuple[Ring, ...]:
+    def rings(self, place: Place, sharing: Sharing = ALONE) -> tuple[Ring, ...]:
         """Return the ways to reduce the gradients of a stage; none without a common fabric.
 
         If the path between clusters is slower than one inside, a hierarchical reduction follows the
-        flat ring. `stages` stages cross between the same clusters, and share trunks and nodes.
+        flat ring.
         """
         if place.spread:
             flat = self._spread_ring(place)
         else:
-            flat = self._flat_ring(place.tensor, place.parts, stages)
+            flat = self._flat_ring(place.tensor, place.parts, sharing)
         members = tuple(part.cluster for part in place.parts)
         if flat is None or self._is_flat or len(members) == 1 or (hop := self.hop(members)) is None:
             return (flat,) if flat else ()
@@ -398,7 +435,9 @@ class Network:
         ):
             return (flat,)
         inner = [
-            ring for part in place.parts if (ring := self._flat_ring(place.tensor, (part,), stages))
+            ring
+            for part in place.parts
+            if (ring := self._flat_ring(place.tensor, (part,), sharing))
         ]
         # Every node of a cluster carries its share of the scattered gradients across.
         nodes = [
@@ -407,7 +446,7 @@ class Network:
         ]
         wide = hop._replace(cards=tuple(x * y for x, y in zip(hop.cards, nodes, strict=True)))
         across = (1 - 1 / len(members)) / self._inter_node_rate(
-            place.tensor, place.parts, wide, stages
+            place.tensor, place.parts, wide, sharing
         )
         latency = max(ring.latency for ring in inner) + (len(members) - 1) * hop.latency
         return flat, Ring(latency, max(ring.per_byte for ring in inner) + across, hop.fabric, True)
@@ -466,22 +505,6 @@ class Network:
         outside = self._sharing_gpus(senders, a.cluster, hop.fabric) / (tensor * hop.cards[0])
         return Send(max(inside, outside), hop.latency, handling, hop.fabric)
 
-    def waiting_for_exchange(self, places: Sequence[Place]) -> list[int]:
-        """Return the stages whose gradient reduction precedes the exchange of a tied embedding.
-
-        The first stage is the last to have its gradient. The ring of a spread stage delays the
-        exchange too if it uses the same fabric, since it passes through the same nodes.
-        """
-        exchange = self.hop((places[0].parts[0].cluster, places[-1].parts[0].cluster))
-        waiting = [0]
-        for index, place in enumerate(places[1:], start=1):
-            if not place.spread:
-                continue
-            own = self.hop((place.parts[0].cluster,))
-            if own and exchange and own.fabric == exchange.fabric:
-                waiting.append(index)
-        return waiting
-
     def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
         """Return the boundary after each stage; with interleaving the last leads to the first."""
         pairs = list(pairwise([*places, places[0]] if chunks > 1 else places))
@@ -506,13 +529,6 @@ def _trunks(sender: Place, receiver: Place) -> Mapping[frozenset[int], int]:
         if a.cluster != b.cluster:
             crossed[frozenset((a.cluster, b.cluster))] += a.replicas
     return crossed
-
-
-def sharing_stages(places: Sequence[Place]) -> list[int]:
-    """Return for each stage how many have rings between two of its clusters; at least 1."""
-    members = [{part.cluster for part in place.parts} for place in places]
-    mixed = [clusters for clusters in members if len(clusters) > 1]
-    return [max(1, sum(len(own & other) > 1 for other in mixed)) for own in members]
 
 
 def exposed_sync(

@@ -16,7 +16,7 @@ from planner.models.costs.layout import Layout, Values
 from planner.models.costs.parts import Links, ModelCosts, PartCosts, Ring
 from planner.models.costs.pricing import layer_kinds, model_costs
 from planner.models.heterogeneous_training.costs import network
-from planner.models.heterogeneous_training.costs.network import INSIDE, Part, Place
+from planner.models.heterogeneous_training.costs.network import ALONE, INSIDE, Part, Place, Sharing
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training.view import View
@@ -102,23 +102,20 @@ class PartCostModel:
             return domain % layout.tensor == 0
         return domain % block_gpus(layout) == 0
 
-    def gradient_ring(self, place: Place, stages: int = 1) -> network.Ring | None:
+    def gradient_ring(self, place: Place, sharing: Sharing = ALONE) -> network.Ring | None:
         """Return the fastest ring over the replicas of a stage, or `None` without a fabric."""
-        rings = self.view.network.rings(place, stages)
+        rings = self.view.network.rings(place, sharing)
         return min(rings, key=lambda ring: (ring.per_byte, ring.latency), default=None)
 
-    def rings(self, layout: Layout, place: Place, stages: int = 1) -> Rings | None:
-        """Return the rings of a stage that consists of complete blocks; `None` without a fabric.
-
-        `stages` is the number of stages that span the same clusters, and so share their trunks.
-        """
+    def rings(self, layout: Layout, place: Place, sharing: Sharing = ALONE) -> Rings | None:
+        """Return the rings of a stage that consists of complete blocks; `None` without a fabric."""
 
         def strided_ring(stride: int, group: Place = place) -> Ring | None:
             """Return the ring of every `stride`-th GPU."""
             members = (
                 x._replace(replicas=x.replicas * place.tensor // stride) for x in group.parts
             )
-            ring = self.gradient_ring(Place(stride, tuple(members), group.spread), stages)
+            ring = self.gradient_ring(Place(stride, tuple(members), group.spread), sharing)
             return ring and Ring(ring.latency, ring.per_byte, ring.fabric != INSIDE)
 
         strides = layout.tensor, layout.expert_gpus

@@ -20,7 +20,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.network import Place, sharing_stages
+from planner.models.heterogeneous_training.costs.network import ALONE, Place, Sharing
 from planner.models.heterogeneous_training.costs.recurrence import finish_times, usual_depth
 from planner.models.heterogeneous_training.layouts.bounds.best_case import EMBEDDING, OUTPUT
 from planner.models.heterogeneous_training.layouts.checks import misplaced, unsupported
@@ -109,7 +109,7 @@ class PipelineFactory:
             return None
         degrees = degrees._replace(stages=len(places))
         family, coefficients = _family(degrees), []
-        for place, sharing in zip(places, sharing_stages(places), strict=True):
+        for place, sharing in zip(places, self.view.shared_rings.sharing(places), strict=True):
             if (stage := self._stage(family, place, sharing)) is None:
                 return None
             coefficients.append(stage)
@@ -122,15 +122,15 @@ class PipelineFactory:
         return PlacedPipeline(self, degrees, places, extra_warmup, coefficients, boundaries)
 
     def stage(self, degrees: Degrees, place: Place) -> StageCoefficients | None:
-        """Return the costs of a stage that shares no trunk, or `None` if it is impossible."""
-        return self._stage(_family(degrees), place, 1)
+        """Return the costs of a stage that shares no link, or `None` if it is impossible."""
+        return self._stage(_family(degrees), place, ALONE)
 
     def _supported_recomputes(self, family: Degrees, tensor: int) -> tuple[bool, ...]:
         layouts = (family.layout(self.view.training, tensor, x) for x in family.recomputes)
         return tuple(not any(unsupported(self.view, [layout])) for layout in layouts)
 
     def _stage_coefficients(
-        self, family: Degrees, place: Place, sharing: int
+        self, family: Degrees, place: Place, sharing: Sharing
     ) -> StageCoefficients | None:
         view = self.view
         layout = family.layout(view.training, place.tensor, family.recomputes[0])
@@ -203,7 +203,7 @@ class PlacedPipeline:
         self.part_costs = np.array([stage.parts for stage in coefficients]).transpose(1, 2, 0, 3, 4)
         """`[recomputation, cluster, stage, part, metric]`."""
         if exchange := self.view.prices.embedding_exchange(places):
-            waiting = self.view.network.waiting_for_exchange(places)
+            waiting = self.view.shared_rings.waiting_for_exchange(places)
             self.part_costs[:, :, waiting, OVERHEAD, SYNC] += exchange
         self.handoff = np.array([stage.handoff for stage in coefficients]).transpose(1, 2, 0)
         self.memory_limit = np.array([stage.memory_limit for stage in coefficients])

@@ -111,7 +111,13 @@ def identity(result: Result, plan: Any) -> str:
     """Return a digest of a plan and of what it runs on, which no measurement changes."""
     data = result.instance.data
     # These corrections change only a prediction, and the logs of earlier releases must still match.
-    corrections = "reduction_queue", "shared_nics", "chosen_expert_load", "paired_passes"
+    corrections = (
+        "reduction_queue",
+        "shared_nics",
+        "shared_ring_nics",
+        "chosen_expert_load",
+        "paired_passes",
+    )
     training = {name: x for name, x in data["training"].items() if name not in corrections}
     job = [data.get("clusters"), data.get("model"), training]
     text = json.dumps([job, plan and plan.model_dump(mode="json")], sort_keys=True)

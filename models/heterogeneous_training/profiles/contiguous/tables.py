@@ -13,7 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
-from planner.models.heterogeneous_training.costs.network import exposed_sync
+from planner.models.heterogeneous_training.costs.network import Sharing, exposed_sync
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
 from planner.models.heterogeneous_training.placements import Placements, PlacementState
 from planner.models.heterogeneous_training.profiles import sailor
@@ -62,7 +62,7 @@ class PlacementGraph:
             if self.view.sailor_fits
             else [
                 (ring.latency, ring.per_byte)
-                for ring in self.view.network.rings(state.place, state.stripes or 1)
+                for ring in self.view.network.rings(state.place, Sharing(state.stripes or 1))
             ]
         )
         if not rings:
