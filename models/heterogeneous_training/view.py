@@ -18,10 +18,11 @@ from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import Corrections, at_speeds
-from planner.models.heterogeneous_training.costs.network import Network, Part, Place, Send
+from planner.models.heterogeneous_training.costs.network import Part, Place, Send
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
+from planner.models.heterogeneous_training.costs.spreading import SpreadNetwork
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.layouts.part_costs import PartCostModel, block_gpus
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Ranges
@@ -106,7 +107,7 @@ class View:
             min(self.memory_limits(index).values()) for index in range(len(self.clusters))
         ]
         """The bytes that a plan may allocate on a GPU of each cluster."""
-        self.network = Network(given, self.constants)
+        self.network = SpreadNetwork(given, self.constants)
         self.sailor_fits = {
             (
                 self.index[fit.sender],

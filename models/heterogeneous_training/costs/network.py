@@ -11,10 +11,7 @@ Oversubscribed uplinks slow only what crosses them. Groups within a stage are pr
 groups filled the cluster and waited for the slowest. Their cost is then the same wherever the stage
 lies, so the bounds have it exactly. Pipeline sends are counted on the plan's own GPUs;
 `shared_nics` adds the contention between their two directions, and `shared_rings` finds the stages
-whose rings share a node.
-
-Spread stages (see `spreading`) share their nodes with other stages, whose rings run at the same
-time. Each GPU of such a ring has its share of the node's NICs.
+whose rings share a node. `spreading` extends the model to stages that are not on consecutive GPUs.
 """
 
 import functools
@@ -31,11 +28,6 @@ from planner.models.costs.groups import link_share, smallest_piece
 from planner.models.costs.parts import Links, Pattern
 from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.descriptions.hardware import LATENCY
-from planner.models.heterogeneous_training.costs.spreading import (
-    fewest_on_a_node,
-    most_on_a_node,
-    spread_gpus,
-)
 from planner.models.heterogeneous_training.fields import Fields, Training
 from planner.models.heterogeneous_training.machines import Calibration
 
@@ -166,15 +158,7 @@ class Network:
 
     def gpus(self, place: Place, part: Part) -> IntArray:
         """Return the GPUs of some replicas of a stage in rank order, counted node by node."""
-        count = part.replicas * place.tensor
-        if not place.spread:
-            return part.first + np.arange(count)
-
-        cluster, first, replicas = place.parts[0]
-        nodes, node_gpus = self._nodes[cluster], self._per_node[cluster]
-        stage = spread_gpus(first, replicas * place.tensor, place.spread, nodes, node_gpus)
-        skipped = part.first - first
-        return stage[skipped : skipped + count]
+        return part.first + np.arange(part.replicas * place.tensor)
 
     def nodes(self, place: Place, part: Part) -> list[int]:
         """Return the node of each GPU of some replicas of a stage, in rank order."""
@@ -385,46 +369,13 @@ class Network:
         rate = min([self._inter_node_rate(tensor, parts, hop, sharing), *inner])
         return Ring((size - 1) * hop.latency, (1 - 1 / size) / rate, hop.fabric)
 
-    def _spread_ring(self, place: Place) -> Ring | None:
-        """Return the ring through the replicas of a spread stage; `None` without a fabric."""
-        cluster, _, size = place.parts[0]
-        # It is never faster than on consecutive GPUs, so the lower bounds hold for it too.
-        consecutive = self._flat_ring(place.tensor, (Part(cluster, 0, size),))
-        gpus = self.gpus(place, place.parts[0])
-        if self._in_node(cluster, int(gpus.min()), int(gpus.max()) + 1):
-            return consecutive
-        hop = self.hop((cluster,))
-        if hop is None or consecutive is None:
-            return None
-
-        # The node with the fewest members gives the ring the smallest share of its NICs.
-        members = fewest_on_a_node(len(gpus), place.spread, self._nodes[cluster]) // place.tensor
-        per_byte = self._per_node[cluster] / (members * hop.cards[0])
-        if hop.fabric in self._uplinks:
-            per_byte = max(per_byte, self._spread_ring_uplinks(place, hop.fabric))
-        per_byte = max((1 - 1 / size) * per_byte, consecutive.per_byte)
-        return Ring((size - 1) * hop.latency, per_byte, hop.fabric)
-
-    def _spread_ring_uplinks(self, place: Place, fabric: str) -> float:
-        """Return the s/B that the uplinks take for the rings of such stages that fill a cluster."""
-        cluster, _, size = place.parts[0]
-        count = size * place.tensor
-        firsts = range(0, max(self._gpus[cluster] // count, 1) * count, count)
-        stages = [place._replace(parts=(Part(cluster, first, size),)) for first in firsts]
-        # NCCL orders a ring by node, whatever the order of the ranks.
-        groups = np.sort([self._numbers(stage, stage.parts[0]) for stage in stages])
-        return self._uplinks[fabric].rings(groups.reshape(len(stages), size, place.tensor))
-
     def rings(self, place: Place, sharing: Sharing = ALONE) -> tuple[Ring, ...]:
         """Return the ways to reduce the gradients of a stage; none without a common fabric.
 
         If the path between clusters is slower than one inside, a hierarchical reduction follows the
         flat ring.
         """
-        if place.spread:
-            flat = self._spread_ring(place)
-        else:
-            flat = self._flat_ring(place.tensor, place.parts, sharing)
+        flat = self._flat_ring(place.tensor, place.parts, sharing)
         members = tuple(part.cluster for part in place.parts)
         if flat is None or self._is_flat or len(members) == 1 or (hop := self.hop(members)) is None:
             return (flat,) if flat else ()
@@ -457,10 +408,6 @@ class Network:
         Each tensor rank sends its slice. The GPUs of a stage share the NICs of their node, and
         `crossings` transfers share a trunk. Uplinks are left out, so bounds may use any GPUs.
         """
-        is_in_one_cluster = sender.parts[0].cluster == receiver.parts[0].cluster
-        if sender.spread and receiver.spread and is_in_one_cluster:
-            return self._send_within_spread(sender, receiver)
-
         ranks = min(sender.tensor, receiver.tensor)
         rates, latency, handling = [], 0.0, 0.0
         for a, b in facing(sender, receiver):
@@ -481,29 +428,7 @@ class Network:
     def sharing_replicas(self, place: Place, cluster: int, fabric: str) -> float:
         """Return among how many replicas of a stage the NICs of its fullest node are divided."""
         replicas = sum(part.replicas for part in place.parts)
-        if not place.spread:
-            return min(replicas, self._per_node[cluster] / place.tensor)
-        gpus = most_on_a_node(replicas * place.tensor, place.spread, self._nodes[cluster])
-        return self._sharing_gpus(gpus, cluster, fabric) / place.tensor
-
-    def _sharing_gpus(self, senders: int, cluster: int, fabric: str) -> int:
-        """Return the divisor of a node's NIC rate: a GPU cannot use the NICs of idle neighbours."""
-        return max(senders, min(self.nics[cluster][fabric].count, self._per_node[cluster]))
-
-    def _send_within_spread(self, sender: Place, receiver: Place) -> Send | None:
-        """Return the boundary between two stages of one spread cluster."""
-        a, b, tensor = sender.parts[0], receiver.parts[0], sender.tensor
-        handling = self._handling[a.cluster] / tensor
-        inside = 1 / (self.inside[a.cluster] * tensor)
-        sources, _ = self.remote_replicas(sender, a, receiver, b)
-        if not sources.size:
-            return Send(inside, 0.0, handling, INSIDE)
-        if (hop := self.hop((a.cluster,))) is None:
-            return None
-
-        senders = int(np.bincount(sources.ravel() // self._per_node[a.cluster]).max())
-        outside = self._sharing_gpus(senders, a.cluster, hop.fabric) / (tensor * hop.cards[0])
-        return Send(max(inside, outside), hop.latency, handling, hop.fabric)
+        return min(replicas, self._per_node[cluster] / place.tensor)
 
     def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
         """Return the boundary after each stage; with interleaving the last leads to the first."""
