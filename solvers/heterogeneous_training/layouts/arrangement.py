@@ -63,12 +63,13 @@ class Arranger:
         factory: PipelineFactory,
         degrees: Degrees,
         fastest_first: Sequence[int],
-        spreadable: frozenset[int] = frozenset(),
+        *,
+        may_spread: bool = False,
     ) -> None:
         self.factory, self.view, self.degrees = factory, factory.view, degrees
         self.clusters = list(fastest_first)
-        self.spreadable = spreadable
-        """The clusters whose stages are spread over their nodes if that relieves their NICs."""
+        self.may_spread = may_spread
+        """Whether stages are spread over their cluster's nodes if that relieves its NICs."""
         self.replicas = degrees.data * degrees.context
         layouts = (degrees.layout(self.view.training, x, "none") for x in degrees.tensors)
         self._block = {layout.tensor: int(block_gpus(layout)) for layout in layouts}
@@ -89,7 +90,7 @@ class Arranger:
             places.append(Place(tensor, tuple(parts)))
         if self.view.search.every_cluster and not all(next_gpu[i] for i in self.clusters):
             return None
-        return self._spread(places) if self.spreadable else places
+        return self._spread(places) if self.may_spread else places
 
     def _spread(self, places: list[Place]) -> list[Place]:
         """Return the stages, spread in each cluster where that gives a border stage more NICs."""
@@ -99,7 +100,7 @@ class Arranger:
         for pair in pairwise(route):
             for own, other in (pair, pair[::-1]):
                 cluster, neighbour = own.parts[0].cluster, other.parts[-1].cluster
-                if cluster == neighbour or cluster not in self.spreadable:
+                if cluster == neighbour:
                     continue
                 block = self._block[own.tensor]
                 hop = network.hop((cluster, neighbour))

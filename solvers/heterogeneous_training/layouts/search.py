@@ -193,8 +193,7 @@ class LayoutSearch(PipelineSearch):
     def arranger(self, degrees: Degrees) -> Arranger:
         """Return the generator of stage placements for a configuration."""
         clusters = self.table.best_case.clusters
-        spreadable = frozenset(clusters if self.may_spread else ())
-        return Arranger(self.factory, degrees, clusters, spreadable)
+        return Arranger(self.factory, degrees, clusters, may_spread=self.may_spread)
 
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
