@@ -92,10 +92,15 @@ def prefer_fewer_gpus(search: LayoutSearch) -> None:
     if not close:
         return
 
-    cheapest = min(close, key=lambda candidate: candidate.time * candidate.plan().gpus)
-    plan = cheapest.plan()
-    if cheapest.time * plan.gpus < search.objective * search.solution.gpus:
-        search.solution, search.objective = plan, cheapest.time
+    cheapest = min(close, key=_gpu_seconds)
+    if _gpu_seconds(cheapest) < search.objective * search.solution.gpus:
+        search.solution, search.objective = cheapest.plan(), cheapest.time
+
+
+def _gpu_seconds(candidate: Candidate) -> float:
+    places = candidate.pipeline.places
+    gpus = sum(part.replicas * place.tensor for place in places for part in place.parts)
+    return candidate.time * gpus
 
 
 def _clusters(candidate: Candidate) -> set[int]:
