@@ -16,7 +16,7 @@ from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeR
 from planner.models.descriptions.shipped import SHIPPED, lacks_bf16, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import system_of
-from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.costs.network import INSIDE, clusters_of
 from planner.models.heterogeneous_training.imbalance import routing_warnings
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
@@ -92,7 +92,7 @@ def _gpus(iteration: Iteration) -> int:
 
 
 def _used_clusters(iteration: Iteration) -> list[int]:
-    return sorted({part.cluster for place in iteration.places for part in place.parts})
+    return sorted(clusters_of(iteration.places))
 
 
 def _unfitted_options(view: View) -> list[str]:

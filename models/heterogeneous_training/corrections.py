@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from planner.models.base.instance import digest
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
-from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.costs.network import Place, clusters_of
 from planner.models.heterogeneous_training.fields import Limits
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
 from planner.models.heterogeneous_training.machines import Cluster
@@ -251,7 +251,7 @@ class Corrections:
 
     def scaling(self, places: Sequence[Place]) -> Scaling:
         """Return the factors for the plans on a stage placement."""
-        used = {part.cluster for place in places for part in place.parts}
+        used = set(clusters_of(places))
         return self._alone[used.pop()] if len(used) == 1 else self._across
 
     def factor_bound(self, degrees: Degrees) -> float:

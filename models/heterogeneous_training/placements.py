@@ -13,7 +13,7 @@ from itertools import combinations, groupby, permutations
 from typing import NamedTuple
 
 from planner.models.descriptions.vendors import mixes_vendors
-from planner.models.heterogeneous_training.costs.network import Network, Part, Place
+from planner.models.heterogeneous_training.costs.network import Network, Part, Place, clusters_of
 from planner.models.heterogeneous_training.fields import Fields
 from planner.models.heterogeneous_training.machines import Calibration
 from planner.models.heterogeneous_training.view import View
@@ -117,7 +117,7 @@ class Placements:
 
 def is_contiguous_placement(view: View, places: Sequence[Place]) -> bool:
     """Return whether the stages of a plan have a contiguous placement."""
-    order = list(dict.fromkeys(part.cluster for place in places for part in place.parts))
+    order = clusters_of(places)
     data = sum(part.replicas for part in places[0].parts)
     rules = Placements(view, tuple({place.tensor for place in places}), data, order)
     states = [state for state in rules.first(len(places)) if state.place == places[0]]

@@ -14,6 +14,7 @@ import numpy as np
 from planner.models.base.errors import CapabilityError
 from planner.models.costs.groups import smallest_piece
 from planner.models.costs.traffic import Sent
+from planner.models.heterogeneous_training.costs.network import clusters_of
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.topologies.training_traffic import (
     Exchange,
@@ -197,7 +198,7 @@ def _stages_by_node(iteration: Iteration) -> list[Counter[int]]:
 
 def _check_network(iteration: Iteration, nodes: int, is_moved: bool) -> None:
     view = iteration.view
-    members = tuple(sorted({part.cluster for place in iteration.places for part in place.parts}))
+    members = tuple(sorted(clusters_of(iteration.places)))
     if nodes == 1:
         raise _refusal("a job on one node", "it needs neither a rank order nor a fabric")
     hops = [view.network.hop(group) for group in (members, *((index,) for index in members))]

@@ -5,10 +5,15 @@ the NICs of each network per process.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import combinations, pairwise
+from itertools import combinations
 
 from planner.models.descriptions.vendors import mixes_vendors
-from planner.models.heterogeneous_training.costs.network import Place, facing
+from planner.models.heterogeneous_training.costs.network import (
+    Place,
+    clusters_of,
+    facing,
+    stage_pairs,
+)
 from planner.models.heterogeneous_training.machines import Nic
 from planner.models.heterogeneous_training.view import View
 
@@ -21,12 +26,12 @@ class Transports:
     def __init__(self, view: View, places: Sequence[Place], is_interleaved: bool) -> None:
         self._view = view
         self._parts = [(place, part) for place in places for part in place.parts]
-        self.members = tuple(dict.fromkeys(part.cluster for _, part in self._parts))
+        self.members = clusters_of(places)
         self.names = [[self._name(a, b) for b in self.members] for a in self.members]
         """The network between each two `members`; `None` for a cloud's plugin."""
         self.is_mixed = len({name for row in self.names for name in row}) > 1
-        route = [*places, places[0]] if is_interleaved else places
-        edges = (edge for pair in pairwise(route) for edge in facing(*pair))
+        route = stage_pairs(places, is_interleaved=is_interleaved)
+        edges = (edge for pair in route for edge in facing(*pair))
         self.sends = {self._name(a.cluster, b.cluster) for a, b in edges}
         """The networks of the sends between stages."""
         pairs = (pair for place in places for pair in combinations(place.parts, 2))

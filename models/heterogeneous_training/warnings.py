@@ -10,7 +10,7 @@ from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.descriptions.hf_modules import family_of
 from planner.models.descriptions.shipped import FITTED, SHIPPED
 from planner.models.heterogeneous_training.corrections import SLOW_LINK
-from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.costs.network import INSIDE, clusters_of
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import Gpu
 from planner.models.heterogeneous_training.view import View
@@ -173,7 +173,7 @@ def _unpaired_passes(iteration: Iteration) -> Iterator[PlanWarning]:
 
 def _implausible_speed(iteration: Iteration, mfu: float) -> Iterator[PlanWarning]:
     view = iteration.view
-    used = sorted({part.cluster for place in iteration.places for part in place.parts})
+    used = sorted(clusters_of(iteration.places))
     gain = max(_peak_gain(view, index) for index in used)
     if mfu * _executed_share(view) / gain <= PLAUSIBLE_MFU:
         return

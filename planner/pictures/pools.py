@@ -8,7 +8,7 @@ import numpy as np
 
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import counted
-from planner.models.heterogeneous_training.costs.network import facing
+from planner.models.heterogeneous_training.costs.network import clusters_of, facing, stage_pairs
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import chunk_layers
@@ -29,8 +29,7 @@ BAR_HEIGHT, BAR_WIDTH = 0.6, 0.6
 def layers(result: Result, iteration: Iteration) -> Picture:
     """Return the pools in the order of their first stages, and then the unused ones."""
     view, plan = iteration.view, iteration.plan
-    used = [part.cluster for place in iteration.places for part in place.parts]
-    order = list(dict.fromkeys([*used, *view.alive]))
+    order = list(dict.fromkeys([*clusters_of(iteration.places), *view.alive]))
     crossed = _crossed_pairs(iteration)
     diagram = Diagram()
     degrees = result.performance.plan if result.performance else "Infeasible plan"
@@ -81,9 +80,8 @@ def _crossed_pairs(iteration: Iteration) -> list[set[int]]:
     """Return the pairs of pools that exchange activations or gradients."""
     places = iteration.places
     pairs = [pair for place in places for pair in pairwise(place.parts)]
-    if iteration.plan.interleave > 1:
-        places = [*places, places[0]]
-    pairs += [pair for ends in pairwise(places) for pair in facing(*ends)]
+    for ends in stage_pairs(places, is_interleaved=iteration.plan.interleave > 1):
+        pairs += facing(*ends)
     return [{sender.cluster, receiver.cluster} for sender, receiver in pairs]
 
 

@@ -105,6 +105,16 @@ class Send(NamedTuple):
     fabric: str
 
 
+def clusters_of(places: Sequence[Place]) -> tuple[int, ...]:
+    """Return the clusters of some stages, in the order in which the pipeline enters them."""
+    return tuple(dict.fromkeys(part.cluster for place in places for part in place.parts))
+
+
+def stage_pairs(places: Sequence[Place], *, is_interleaved: bool) -> list[tuple[Place, Place]]:
+    """Return the two stages of each boundary; with interleaving the last leads to the first."""
+    return list(pairwise([*places, places[0]] if is_interleaved else places))
+
+
 def facing(sender: Place, receiver: Place) -> Iterator[tuple[Part, Part]]:
     """Yield equally long runs of replicas that send to each other: replica j to replica j."""
     start = 0
@@ -432,7 +442,7 @@ class Network:
 
     def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
         """Return the boundary after each stage; with interleaving the last leads to the first."""
-        pairs = list(pairwise([*places, places[0]] if chunks > 1 else places))
+        pairs = stage_pairs(places, is_interleaved=chunks > 1)
         trunks = [_trunks(*pair) for pair in pairs]
         load = Counter[frozenset[int]]()
         for crossed in filter(None, trunks):

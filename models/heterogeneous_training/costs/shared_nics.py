@@ -7,13 +7,18 @@ takes as long as all of them together. That is cautious where they happen to tak
 
 import functools
 from collections.abc import Sequence
-from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.network import Network, Place, Send, facing
+from planner.models.heterogeneous_training.costs.network import (
+    Network,
+    Place,
+    Send,
+    facing,
+    stage_pairs,
+)
 from planner.models.heterogeneous_training.machines import Cluster
 
 
@@ -53,8 +58,8 @@ class SharedNics:
 
     def _times(self, places: tuple[Place, ...], chunks: int, is_blocking: bool) -> list[float]:
         """Return for each boundary the s/B of its busiest port."""
-        stages = [*places, places[0]] if chunks > 1 else places
-        loads = [self._cached_load(*pair) for pair in pairwise(stages)]
+        pairs = stage_pairs(places, is_interleaved=chunks > 1)
+        loads = [self._cached_load(*pair) for pair in pairs]
         boundary = np.repeat(np.arange(len(loads)), [len(load.ports) for load in loads])
         port = np.concatenate([load.ports for load in loads])
         own = np.concatenate([load.per_byte for load in loads])

@@ -7,12 +7,12 @@ stages from the clusters that can hold the most layers, and try several orders o
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import combinations, combinations_with_replacement, groupby, pairwise, permutations
+from itertools import combinations, combinations_with_replacement, groupby, permutations
 from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.heterogeneous_training.costs.network import Part, Place
+from planner.models.heterogeneous_training.costs.network import Part, Place, stage_pairs
 from planner.models.heterogeneous_training.layouts.part_costs import block_gpus
 from planner.models.heterogeneous_training.layouts.pipeline import (
     BACKWARD,
@@ -95,9 +95,8 @@ class Arranger:
     def _spread(self, places: list[Place]) -> list[Place]:
         """Return the stages, spread in each cluster where that gives a border stage more NICs."""
         network = self.view.network
-        route = [*places, places[0]] if self.degrees.interleave > 1 else places
         relieved = set()
-        for pair in pairwise(route):
+        for pair in stage_pairs(places, is_interleaved=self.degrees.interleave > 1):
             for own, other in (pair, pair[::-1]):
                 cluster, neighbour = own.parts[0].cluster, other.parts[-1].cluster
                 if cluster == neighbour:

@@ -6,6 +6,7 @@ pipelines, so that the shortlist may hold no configuration with few stages.
 
 from collections.abc import Iterator
 
+from planner.models.heterogeneous_training.costs.network import clusters_of
 from planner.models.heterogeneous_training.layouts.checks import not_offered
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
@@ -52,7 +53,7 @@ def eliminate_clusters(search: LayoutSearch) -> None:
         return
 
     current = min(search.simulated.values(), key=by_time)
-    while len(_clusters(current)) > parameters.MAX_PERMUTED_CLUSTERS:
+    while len(clusters_of(current.pipeline.places)) > parameters.MAX_PERMUTED_CLUSTERS:
         smaller = min(_without_one_cluster(search, current), key=by_time, default=None)
         if smaller is None or smaller.time > parameters.PROMISING_RATIO * search.objective:
             return
@@ -64,12 +65,13 @@ def _without_one_cluster(search: LayoutSearch, start: Candidate) -> Iterator[Can
     """Yield the candidates that lack all stages of one cluster."""
     degrees = start.pipeline.degrees
     stages = arrangement_of(start.pipeline.places)
+    clusters = clusters_of(start.pipeline.places)
     # The remaining stages hold more layers, which may fit only with a smaller micro-batch.
     micro_batches = [size for size in search.view.micro_batches if size <= degrees.micro_batch]
 
     for micro_batch in micro_batches:
         arranger = search.arranger(degrees._replace(micro_batch=micro_batch))
-        for dropped in sorted(_clusters(start), reverse=True):  # Of equal ones, the last goes.
+        for dropped in sorted(clusters, reverse=True):  # Of equal ones, the last goes.
             kept = tuple(stage for stage in stages if dropped not in dict(stage.parts))
             if not allows_stage_count(search.view, arranger.degrees, len(kept)):
                 continue
@@ -101,7 +103,3 @@ def _gpu_seconds(candidate: Candidate) -> float:
     places = candidate.pipeline.places
     gpus = sum(part.replicas * place.tensor for place in places for part in place.parts)
     return candidate.time * gpus
-
-
-def _clusters(candidate: Candidate) -> set[int]:
-    return {part.cluster for place in candidate.pipeline.places for part in place.parts}
