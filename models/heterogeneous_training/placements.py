@@ -164,11 +164,13 @@ def has_nic_bound_links(given: Fields) -> bool:
     """
     if given.training is None or given.training.uses_trainer or given.search.consecutive_ranks:
         return False
-    if mixes_vendors([cluster.gpu.name for cluster in given.clusters if cluster.nodes]):
+    alive = [index for index, cluster in enumerate(given.clusters) if cluster.nodes]
+    if len(alive) < 2:
+        return False
+    if mixes_vendors([given.clusters[index].gpu.name for index in alive]):
         return False  # Only FlagScale joins vendors, and its export cannot spread stages.
 
     network = Network(given, [Calibration()] * len(given.clusters))  # They do not affect NICs.
-    alive = [index for index, cluster in enumerate(given.clusters) if cluster.nodes]
     for own, other in permutations(alive, 2):
         inside = network.hop((own,))
         across = network.hop((own, other))
