@@ -9,6 +9,7 @@ from narrow_search import NARROW
 from repeats import repeated
 
 import planner as pl
+from planner.models.heterogeneous_training.costs.network import Part, Place
 from planner.models.heterogeneous_training.effort import Effort
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -143,7 +144,9 @@ INTO_SECOND_POOL = across_pools({"a": 6}, {"a": 5, "b": 1})
         (job(SLOW_POOL, SECOND_POOL), INTO_SECOND_POOL, [2, 2]),
         # A flat ring through both pools leaves the faster fabric to the first stage.
         (job(TWO_FABRICS, SECOND_POOL), INTO_SECOND_POOL, [1, 1]),
-        # Two mixed stages and a pure one have GPUs on the second node.
+        # The second pool is the slower, and nobody shares its node.
+        (job(POOL, SECOND_POOL), INTO_SECOND_POOL, [2, 1]),
+        # Two pure stages and a mixed one have GPUs on the second node.
         (
             job(SLOW_POOL, SECOND_POOL),
             across_pools({"a": 5}, {"a": 1, "b": 4}, {"a": 5}, data=5),
@@ -158,6 +161,25 @@ def test_rings_share_the_nics_of_their_node(data, plan, expected):
 def test_a_hierarchical_reduction_shares_the_fabric_of_its_pool():
     data = job(TWO_FABRICS, SECOND_POOL, collectives="best")
     assert ring_slowdowns(data, INTO_SECOND_POOL)[0] == pytest.approx(2)
+
+
+def test_sharing_one_fabric_leaves_the_other_alone():
+    data = job(TWO_FABRICS, SECOND_POOL, collectives="best")
+    view = pl.load(data).view
+    _, mixed = view.shared_rings.sharing(view.places(INTO_SECOND_POOL))
+    assert (mixed.on_a_node(0, "own"), mixed.on_a_node(0, "eth")) == (2, 1)
+
+
+@pytest.mark.parametrize(
+    "places",
+    [
+        # A single replica has no ring, even if its TP group lies in two nodes.
+        [Place(4, (Part(0, first, 1),)) for first in (2, 6)],
+        [Place(1, (Part(0, first, 6),), spread=1) for first in (0, 6)],
+    ],
+)
+def test_only_the_rings_of_consecutive_stages_are_counted(places):
+    assert not pl.load(job()).view.shared_rings.shared_ports(places)
 
 
 def on_three_nodes(**training):

@@ -96,7 +96,8 @@ def prefer_fewer_gpus(search: LayoutSearch) -> None:
 
     cheapest = min(close, key=_gpu_seconds)
     if _gpu_seconds(cheapest) < search.objective * search.solution.gpus:
-        search.solution, search.objective = cheapest.plan(), cheapest.time
+        search.solution = cheapest.plan()
+        search.objective = cheapest.time
 
 
 def _gpu_seconds(candidate: Candidate) -> float:
