@@ -133,7 +133,7 @@ def _store(settings: Settings) -> Iterator[Store]:
     with ExitStack() as stack:
         try:
             settings.data.mkdir(mode=0o700, parents=True, exist_ok=True)
-            stack.enter_context(store.writing("server", is_durable=True))
+            stack.enter_context(store.writing("server", is_server=True))
         except OSError as error:
             message = f"`{settings.data}` cannot be used: {error.strerror}"
             raise refuse("store-unusable", message, fix) from None

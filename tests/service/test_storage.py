@@ -60,7 +60,7 @@ def filled(path, finished, count):
         row = source.row(address.rpartition("/")[2])
     rng = random.Random(0)
     store = store_at(path)
-    with store.writing("test"):
+    with store.writing("test", is_server=True):
         store.db.execute("PRAGMA secure_delete = OFF")
         jobs = Jobs(store, Settings(data=path.parent))
         for number in range(count):

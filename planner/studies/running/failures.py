@@ -72,4 +72,4 @@ class FailureRound:
         if reply.running is None:
             log.warning("a failure was not evaluated under the running plan: %s", reply.message)
         elif row := self._store.row(reply.id, with_document=True):
-            self._store.put(replace(row, running=replace(reply.running, intact=stamp)))
+            self._store.defer(replace(row, running=replace(reply.running, intact=stamp)))

@@ -135,12 +135,14 @@ class Schedule:
                     for row in execute.rows(batches, stop):
                         if row is not None:
                             keep(row)
+                        self._store.commit_if_due()
                         self.tally.seconds = time.monotonic() - self._begun
                         if most is not None and self.tally.seconds > most and not stop.is_set():
                             self.tally.stopped_by = "time"
                             stop.set()
                         if progress is not None:
                             progress(self.tally)
+                    self._store.commit()  # Preparing the next round may take long.
             except BaseException:
                 stop.set()
                 raise
@@ -227,7 +229,7 @@ class Schedule:
                     old, stopped_by=reason, time_limit=row.time_limit, attempts=row.attempts
                 )
         is_wanted = self._fields.keep == "results" or row.id in self._leaders or row.stopped_by
-        self._store.put(row if is_wanted else replace(row, document=None))
+        self._store.defer(row if is_wanted else replace(row, document=None))
         if need := _need(row, self._batch.effort, retry_failed=False):
             self._needs[row.id] = need
         else:

@@ -31,7 +31,7 @@ def salvage(
         with closing(create(draft)) as new, new, path.open("rb") as file:
             summary = _copy(Pages(file, wal.read_bytes() if wal.exists() else b""), new, checks)
         shutil.copymode(path, draft)
-        for tail in ("", "-wal", "-shm"):
+        for tail in ("", "-journal", "-wal", "-shm"):
             with suppress(FileNotFoundError):
                 Path(f"{path}{tail}").rename(f"{aside}{tail}")
         draft.rename(path)

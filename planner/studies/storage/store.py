@@ -1,13 +1,16 @@
-"""The store: one SQLite file with a row for each case, which survives any end of the process."""
+"""The store: one SQLite file with a row for each case, which survives any end of the process.
+
+A study's store has a rollback journal, because a write-ahead log needs memory that all its users
+share, which hosts on a network disk do not have. Commits are then slow, so rows go in batches.
+"""
 
 import hashlib
 import json
+import math
 import os
-import shutil
-import socket
 import sqlite3
-import tempfile
 import threading
+import time
 import weakref
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -20,6 +23,8 @@ from pydantic_core import from_json, to_json
 from planner.models.base.errors import refuse
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.performance import Performance
+from planner.studies.storage import locks
+from planner.studies.storage.reader import LOCK_TIMEOUT, Reader, RecoveredCopy, connect, lenient_text
 from planner.studies.storage.rows import Row, Running
 from planner.studies.storage.salvage import salvage
 
@@ -36,12 +41,14 @@ INPUT_ERRORS = {
     ),
     "store-unusable": (
         "The store cannot be written, locked or read (HTTP 503 from a server).",
-        "a full disk, a network disk",
-        "Use a local disk with free space; `planner study run` repairs a damaged store.",
+        "a full disk, a disk without file locks",
+        "Use a disk with free space and file locks; `planner study run` repairs a damaged store.",
     ),
 }
 
 FORMAT = 1
+COMMIT_INTERVAL = 0.25
+"""Seconds between two batches of rows, and for which a batch waits for another process's lock."""
 
 _MARK = b"topo"
 """SQLite's application id, in bytes 68 to 71 of the file."""
@@ -65,7 +72,7 @@ _AMEND = "UPDATE results SET metrics = ?, sha256 = ? WHERE id = ? AND sha256 = ?
 _CHECKS = {"studies": "is_json(sidecars)", "cases": "is_json(labels)"}
 # Not checked on opening, where it would hash the whole file: `row` checks each result it reads.
 _RESULT_CHECK = {"results": f"sha256 = digest({', '.join(_COLUMNS)})"}
-_LOCAL = "Use --store to put the store on a local disk with free space."
+_OTHER_DISK = "Use --store to put the store on a disk with free space and file locks."
 
 
 class Store:
@@ -82,39 +89,39 @@ class Store:
         self.path = None if path is None else path.absolute()
         self._schema = _SCHEMA + schema
         self._checks = {**(checks or {}), **_CHECKS}
-        self._readers: dict[int, sqlite3.Connection] = {}
-        self._copies: dict[tuple[int, int], Path] = {}
+        self._readers: dict[int, Reader | sqlite3.Connection] = {}
+        self._copy: RecoveredCopy | None = None
+        self._is_writable = path is None
+        self._deferred: dict[str, tuple[Any, ...]] = {}
+        """The values of rows that await the next commit, by identity."""
+        self._amendments: list[tuple[Any, ...]] = []
+        """The same for the parameters of `_AMEND`."""
+        self._committed_at = -math.inf
         if path is None:
-            self._shared = self._create(":memory:")
-            weakref.finalize(self, self._shared.close)
-
-    @property
-    def db(self) -> sqlite3.Connection:
-        """The calling thread's own connection within `reading`; otherwise that of the writer."""
-        return self._readers.get(threading.get_ident()) or self._shared
+            self.db = self._create(":memory:")
+            """The writer's connection."""
+            weakref.finalize(self, self.db.close)
 
     @contextmanager
-    def writing(self, who: str, *, is_durable: bool = False) -> Iterator[None]:
+    def writing(self, who: str, *, is_server: bool = False) -> Iterator[None]:
         """Open the store, made or repaired if need be; no other process can as the same `who`.
 
-        A durable store waits for the disk at each commit. Any other may lose its latest rows in a
-        power cut, but stays intact.
+        A server's store has one host and commits each change, so it uses a write-ahead log.
         """
         with self._errors(sqlite3.DatabaseError), ExitStack() as stack:
             if self.path is not None:
                 with self._errors(OSError):
                     self._check_head(self.path)
-                    stack.enter_context(_locked(self.path, who))
-                    with _locked(self.path, "opening", wait=True):
+                    with locks.locked(self.path, locks.OPENING, wait=True):
+                        locks.remove_stale(self.path)
+                        stack.enter_context(locks.locked(self.path, who))
                         if not self._is_intact(self.path):
                             salvage(self.path.resolve(), self._create, self._checks | _RESULT_CHECK)
-                        self._shared = stack.enter_context(closing(self._create(self.path)))
-                        if self.db.execute("PRAGMA journal_mode = WAL").fetchone() != ("wal",):
-                            raise OSError("its file system does not support a write-ahead log")
-                        level = "FULL" if is_durable else "NORMAL"
-                        self.db.execute(f"PRAGMA synchronous = {level}")
-                        # On macOS, a plain fsync leaves the data in the drive's cache.
-                        self.db.execute(f"PRAGMA fullfsync = {is_durable}")
+                        self.db = stack.enter_context(closing(self._create(self.path)))
+                        _set_journal(self.db, is_server=is_server)
+                self._is_writable = True
+                stack.callback(setattr, self, "_is_writable", False)
+            stack.callback(self.commit)
             yield
 
     @contextmanager
@@ -122,21 +129,22 @@ class Store:
         """Open the store beside any writer; one that is not there is empty."""
         thread = threading.get_ident()
         with self._errors(sqlite3.DatabaseError), ExitStack() as stack:
-            if self.path is not None and thread not in self._readers:
+            if self.path is None:
+                stack.callback(self.commit)
+            elif not self._is_writable and thread not in self._readers:
+                stack.callback(self.commit)
                 with self._errors(OSError):
-                    path = self._readable(self.path)
-                    db = _connect(path) if self._check_head(path) else self._create(":memory:")
-                    self._readers[thread] = stack.enter_context(closing(db))
-                    stack.callback(self._readers.pop, thread)
-                    self._check_format(db)
+                    self._check_head(self.path)
+                    self._readers[thread] = self._open_reader(self.path, stack)
+                stack.callback(self._readers.pop, thread)
+                self._check_format(self._readers[thread])
             yield
 
     def row(self, identity: str, *, with_document: bool = False) -> Row | None:
         """Return the row of a case; `None` where there is none, or its digest does not hold."""
-        found = self.db.execute("SELECT * FROM results WHERE id = ?", (identity,)).fetchone()
-        if found is None or _digest(found[:-1]) != found[-1]:
+        values = self._values(identity)
+        if values is None:
             return None
-        values = dict(zip(_COLUMNS, found, strict=False))
         values["verified"] = bool(values["verified"])
         values["metrics"] = from_json(values["metrics"])
         warnings = values["metrics"].pop("warnings", None)
@@ -156,27 +164,47 @@ class Store:
 
     def put(self, row: Row) -> None:
         """Store a row, in a transaction of its own."""
-        values = {name: getattr(row, name) for name in _COLUMNS}
-        values["verified"] = int(row.verified)
-        beside = {name: getattr(row, name) for name in _IN_METRICS}
-        values["metrics"] = to_json({**row.metrics, **beside}).decode()
-        listed = list(values.values())
         with self.db:
-            self.db.execute(_PUT, (*listed, _digest(listed)))
+            self.db.execute(_PUT, _encoded(row))
+
+    def defer(self, row: Row) -> None:
+        """Store a row with the next commit; `row` returns it from now on."""
+        self._deferred[row.id] = _encoded(row)
 
     def keep_performance(self, row: Row, performance: Performance) -> None:
         """Add to a row, unless the store is read-only or the case has been solved again since."""
-        query = "SELECT * FROM results WHERE id = ? AND finished_at = ?"
-        with self.reading(), suppress(sqlite3.OperationalError):
-            found = self.db.execute(query, (row.id, row.finished_at)).fetchone()
-            if found is None or _digest(found[:-1]) != found[-1]:
+        with self.reading():
+            values = self._values(row.id)
+            if values is None or values["finished_at"] != row.finished_at:
                 return
-            values = dict(zip(_COLUMNS, found, strict=False))
+            old_digest = _digest(list(values.values()))
             metrics = from_json(values["metrics"]) | {"performance": performance}
             values["metrics"] = to_json(metrics).decode()
-            changed = (values["metrics"], _digest(list(values.values())), row.id, found[-1])
-            with self.db:
-                self.db.execute(_AMEND, changed)
+            new_digest = _digest(list(values.values()))
+            self._amendments.append((values["metrics"], new_digest, row.id, old_digest))
+            self.commit_if_due()
+
+    def commit_if_due(self) -> None:
+        """Commit once in a `COMMIT_INTERVAL`; rows wait while another process holds a lock."""
+        if time.monotonic() < self._committed_at + COMMIT_INTERVAL:
+            return
+        try:
+            self.commit(timeout=COMMIT_INTERVAL)
+        except sqlite3.OperationalError as error:
+            if not _is_busy(error):
+                raise
+
+    def commit(self, timeout: float = LOCK_TIMEOUT) -> None:
+        """Write the deferred rows and the added performances in one transaction."""
+        if not (self._deferred or self._amendments):
+            return
+        try:
+            if self._is_writable:
+                self._write(self.db, timeout)
+            else:
+                self._amend_as_reader()
+        finally:
+            self._committed_at = time.monotonic()
 
     def register(
         self,
@@ -196,55 +224,83 @@ class Store:
 
     def registered(self, study: str) -> tuple[list[dict[str, str]], list[tuple[str, str | None]]]:
         """Return the side-cars and identities that `register` was given; none if it was not."""
-        found = self.db.execute("SELECT sidecars FROM studies WHERE study = ?", (study,)).fetchone()
+        found = self._select("SELECT sidecars FROM studies WHERE study = ?", (study,))
+        if not found:
+            return [], []
+        ((sidecars,),) = found
         query = "SELECT id, key FROM cases WHERE study = ? ORDER BY number"
-        return (json.loads(found[0]), list(self.db.execute(query, (study,)))) if found else ([], [])
+        return json.loads(sidecars), self._select(query, (study,))
 
     def versions(self) -> list[str]:
         """Return the versions of the planner that have stored rows, the latest first."""
         query = "SELECT version FROM results GROUP BY version ORDER BY max(finished_at) DESC"
-        return [str(version) for (version,) in self.db.execute(query)]
+        return [str(version) for (version,) in self._select(query)]
 
-    def _readable(self, path: Path) -> Path:
-        """Return the store's file, or a temporary copy if this user may not write to it.
+    def _select(self, query: str, values: Sequence[object] = ()) -> list[Any]:
+        """Query through the calling thread's reader within `reading`, or else as the writer."""
+        source = self._readers.get(threading.get_ident()) or self.db
+        with self._errors(OSError):
+            return list(source.execute(query, values))
 
-        A reader creates a log and its index beside the file, unless a writer has them open. That
-        fails in a read-only folder, and in a shared one they would lock the owner out. Opening the
-        file as `immutable` would fail if the owner started a run meanwhile.
-        """
-        path = path.resolve()
-        is_writable = os.access(path, os.W_OK) and os.access(path.parent, os.W_OK)
-        if is_writable or not path.is_file() or Path(f"{path}-shm").exists():
-            return path
-        while (version := _version(path)) not in self._copies:
-            copy = Path(tempfile.mkdtemp(prefix="planner-"), path.name)
-            weakref.finalize(self, shutil.rmtree, copy.parent, ignore_errors=True)
-            shutil.copyfile(path, copy)
-            with suppress(FileNotFoundError):  # The log of a killed run has its latest rows.
-                shutil.copyfile(f"{path}-wal", f"{copy}-wal")
-            # If the file has changed during the copy, the next turn replaces this one.
-            self._copies[version] = copy
-        return self._copies[version]
+    def _open_reader(self, path: Path, stack: ExitStack) -> Reader | sqlite3.Connection:
+        if path.exists():
+            reader = stack.enter_context(closing(Reader(path, self._copy)))
+            has_tables = reader.execute("SELECT 1 FROM sqlite_master")
+            self._copy = reader.copy
+            if has_tables:
+                return reader
+        return stack.enter_context(closing(self._create(":memory:")))
 
-    def _check_head(self, path: Path) -> bool:
-        """Return whether the file holds anything; refuse one that is somebody else's."""
+    def _values(self, identity: str) -> dict[str, Any] | None:
+        """Return the columns of a row whose digest holds."""
+        if identity in self._deferred:
+            found = [self._deferred[identity]]
+        else:
+            found = self._select("SELECT * FROM results WHERE id = ?", (identity,))
+        for *values, digest in found:
+            if _digest(values) == digest:
+                return dict(zip(_COLUMNS, values, strict=True))
+        return None
+
+    def _write(self, db: sqlite3.Connection, timeout: float) -> None:
+        _set_timeout(db, timeout)
+        try:
+            with db:
+                db.executemany(_PUT, self._deferred.values())
+                db.executemany(_AMEND, self._amendments)
+        finally:
+            _set_timeout(db, LOCK_TIMEOUT)
+        self._deferred, self._amendments = {}, []
+
+    def _amend_as_reader(self) -> None:
+        """Write the added performances if that is safe; they can be computed again."""
+        assert self.path is not None
+        # Where locks are local to each host, only its lock file shows that a run is writing.
+        if os.access(self.path, os.W_OK) and not locks.holders(self.path):
+            with suppress(sqlite3.OperationalError), closing(connect(self.path, "mode=rw")) as db:
+                _set_timeout(db, COMMIT_INTERVAL)
+                db.execute("PRAGMA journal_mode = DELETE")  # An earlier release may have made it.
+                self._write(db, COMMIT_INTERVAL)
+        self._amendments = []
+
+    def _check_head(self, path: Path) -> None:
+        """Refuse a file that is somebody else's."""
         if not path.exists() or (path.is_file() and not path.stat().st_size):
-            return False
+            return
         # Closing a file of our own would drop the locks of every connection of this process.
-        with suppress(sqlite3.DatabaseError), closing(_connect(path)) as db:
+        with suppress(sqlite3.DatabaseError), closing(connect(path, "immutable=1")) as db:
             if db.execute("PRAGMA application_id").fetchone()[0] == int.from_bytes(_MARK):
-                return True
+                return
         with path.open("rb") as file:
             head = file.read(100)
         if head[68:72] != _MARK and (any(head) or not path.is_file()):
             message = f"`{self.path}` is not a result store"
             raise refuse("store-format", message, "Name another file.")
-        return True
 
-    def _check_format(self, db: sqlite3.Connection) -> None:
-        if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'meta'").fetchone():
+    def _check_format(self, db: Reader | sqlite3.Connection) -> None:
+        if list(db.execute("SELECT 1 FROM sqlite_master WHERE name = 'meta'")):
             query = "SELECT value FROM meta WHERE key = 'format' AND value != ?"
-            for (found,) in db.execute(query, (FORMAT,)).fetchall():
+            for (found,) in list(db.execute(query, (FORMAT,))):
                 message = f"`{self.path}` has format {found}, and this planner reads {FORMAT}"
                 raise refuse("store-format", message, "Upgrade topoplan, or name another store.")
 
@@ -284,7 +340,8 @@ class Store:
             yield
         except kind as error:
             is_damaged = type(error) is sqlite3.DatabaseError
-            fix = "Run the study again; intact results are kept." if is_damaged else _LOCAL
+            fix = "Run the study again; intact results are kept." if is_damaged else _OTHER_DISK
+            fix = "Close the program that has it open." if _is_busy(error) else fix
             fix = "Create its folder first." if isinstance(error, FileNotFoundError) else fix
             message = f"`{self.path}` cannot be used: {getattr(error, 'strerror', None) or error}"
             raise refuse("store-unusable", message, fix) from error
@@ -295,20 +352,43 @@ def _connect(path: Path | str) -> sqlite3.Connection:
     cached = 0 if path == ":memory:" else 128
     db = sqlite3.connect(
         path,
-        timeout=30,
-        isolation_level="IMMEDIATE",
+        timeout=LOCK_TIMEOUT,
+        isolation_level="EXCLUSIVE",
         check_same_thread=False,
         cached_statements=cached,
     )
-    db.text_factory = lambda raw: raw.decode(errors="replace")  # Damage fails the digest instead.
+    db.text_factory = lenient_text
     db.create_function("digest", len(_COLUMNS), lambda *values: _digest(values))
     db.create_function("is_json", 1, _is_json)
     return db
 
 
-def _version(path: Path) -> tuple[int, int]:
-    status = path.stat()
-    return status.st_mtime_ns, status.st_size
+def _set_journal(db: sqlite3.Connection, *, is_server: bool) -> None:
+    """Set the journal mode; leaving that of a write-ahead log moves the log into the file."""
+    mode = "wal" if is_server else "delete"
+    if db.execute(f"PRAGMA journal_mode = {mode}").fetchone() != (mode,):
+        raise OSError(f"its file system does not support SQLite's journal mode `{mode}`")
+    db.execute("PRAGMA synchronous = FULL")
+    # On macOS, a plain fsync leaves the data in the drive's cache.
+    db.execute(f"PRAGMA fullfsync = {is_server}")
+
+
+def _set_timeout(db: sqlite3.Connection, seconds: float) -> None:
+    db.execute(f"PRAGMA busy_timeout = {1000 * seconds:.0f}")
+
+
+def _is_busy(error: Exception) -> bool:
+    return getattr(error, "sqlite_errorname", "").startswith("SQLITE_BUSY")
+
+
+def _encoded(row: Row) -> tuple[Any, ...]:
+    """Return the parameters of `_PUT`."""
+    values = {name: getattr(row, name) for name in _COLUMNS}
+    values["verified"] = int(row.verified)
+    beside = {name: getattr(row, name) for name in _IN_METRICS}
+    values["metrics"] = to_json({**row.metrics, **beside}).decode()
+    listed = list(values.values())
+    return *listed, _digest(listed)
 
 
 def _is_json(value: Any) -> bool:
@@ -323,31 +403,3 @@ def _digest(values: Sequence[Any]) -> str:
     *figures, document = values
     content = document if isinstance(document, bytes) else b""
     return hashlib.sha256(json.dumps(figures, default=repr).encode() + content).hexdigest()
-
-
-@contextmanager
-def _locked(store: Path, who: str, *, wait: bool = False) -> Iterator[None]:
-    """Hold a lock of the kernel, which any death frees, on a file that goes with it."""
-    import fcntl
-
-    path = store.with_name(f".{store.name}.{who[:16]}.lock")
-    while True:
-        with path.open("a+", encoding="utf-8") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
-            except BlockingIOError:
-                file.seek(0)
-                message = (
-                    f"{file.read() or 'another process'} is running the same study on `{store}`"
-                )
-                raise refuse("store-busy", message, "Wait for it, or stop it.") from None
-            if not os.fstat(file.fileno()).st_nlink:
-                continue  # Its last holder has removed it in between.
-            file.truncate(0)
-            file.write(f"process {os.getpid()} on {socket.gethostname()}")
-            file.flush()
-            try:
-                yield
-            finally:
-                path.unlink(missing_ok=True)
-            return

@@ -1,0 +1,129 @@
+"""Read-only access to an SQLite file, which neither changes nor creates anything in its folder.
+
+An ordinary connection recovers a journal or a write-ahead log whose writer holds no lock. Where
+locks are local to each host, that writer may be alive, and the recovery would damage the file.
+"""
+
+import shutil
+import sqlite3
+import tempfile
+import time
+import weakref
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+LOCK_TIMEOUT = 30.0
+"""Seconds for which a statement waits for another process's lock."""
+TO_COMMIT = 1.0
+"""Seconds after which a journal without a visible lock counts as that of a killed writer."""
+
+
+class Stamp(NamedTuple):
+    """The size and modification time of a database, its log and its journal; `None` if empty."""
+
+    file: tuple[int, int] | None
+    log: tuple[int, int] | None
+    journal: tuple[int, int] | None
+
+
+_SUFFIXES = ("", "-wal", "-journal")
+
+
+class RecoveredCopy:
+    """A temporary copy of a database, in which SQLite has applied the log or the journal."""
+
+    def __init__(self, source: Path) -> None:
+        self.path = Path(tempfile.mkdtemp(prefix="planner-"), source.name)
+        weakref.finalize(self, shutil.rmtree, self.path.parent, ignore_errors=True)
+        while True:
+            self.stamp = _stamp(source)
+            for suffix in _SUFFIXES:
+                Path(f"{self.path}{suffix}").unlink(missing_ok=True)
+                with suppress(FileNotFoundError):
+                    shutil.copyfile(f"{source}{suffix}", f"{self.path}{suffix}")
+            # A log may grow during the copy, but a changed file no longer matches it.
+            if _stamp(source).file == self.stamp.file:
+                break
+
+        with closing(sqlite3.connect(self.path)) as db:
+            db.execute("PRAGMA journal_mode = DELETE")
+
+
+class Reader:
+    """One thread's connection to a file; `copy` is that of an earlier reader, to be used again."""
+
+    def __init__(self, path: Path, copy: RecoveredCopy | None) -> None:
+        self._path = path.resolve()
+        self.copy = copy
+        self._open()
+
+    def execute(self, query: str, values: Sequence[object] = ()) -> list[Any]:
+        """Return the rows of a query, which is repeated if a commit came in its way."""
+        if self._is_immutable and _stamp(self._path) != self._stamp:
+            self.close()
+            self._open()
+
+        deadline = time.monotonic() + TO_COMMIT
+        while True:
+            try:
+                return self._db.execute(query, values).fetchall()
+            except sqlite3.DatabaseError:
+                is_at_rest = _stamp(self._path) == self._stamp and not self._stamp.journal
+                if is_at_rest or self.copy:
+                    raise
+            time.sleep(TO_COMMIT / 50)
+            self.close()
+            self._open(must_copy=time.monotonic() > deadline)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._db.close()
+
+    def _open(self, *, must_copy: bool = False) -> None:
+        self._stamp = _stamp(self._path)
+        if self.copy and self.copy.stamp != self._stamp:
+            self.copy = None
+        if not self.copy and (must_copy or self._stamp.log):
+            self.copy = RecoveredCopy(self._path)
+
+        # Releases up to 0.4.0 left a store in write-ahead mode, in which even a read-only
+        # connection creates a log and its index.
+        self._is_immutable = not self.copy and _is_in_log_mode(self._path)
+        source = self.copy.path if self.copy else self._path
+        self._db = connect(source, "immutable=1" if self._is_immutable else "mode=ro")
+
+
+def connect(path: Path, parameters: str) -> sqlite3.Connection:
+    """Connect with the parameters of an SQLite URI."""
+    db = sqlite3.connect(f"{path.as_uri()}?{parameters}", uri=True, timeout=LOCK_TIMEOUT)
+    db.text_factory = lenient_text
+    return db
+
+
+def lenient_text(raw: bytes) -> str:
+    """Decode a stored text; damage fails the row's digest instead of the query."""
+    return raw.decode(errors="replace")
+
+
+def _is_in_log_mode(path: Path) -> bool:
+    # Reading the header ourselves would drop this process's locks when we close the file.
+    try:
+        with closing(connect(path, "mode=ro&nolock=1")) as db:
+            db.execute("PRAGMA schema_version")
+    except sqlite3.DatabaseError as error:
+        return error.sqlite_errorcode == sqlite3.SQLITE_CANTOPEN  # A log needs locks.
+    return False
+
+
+def _stamp(path: Path) -> Stamp:
+    return Stamp(*(_size_and_time(Path(f"{path}{suffix}")) for suffix in _SUFFIXES))
+
+
+def _size_and_time(path: Path) -> tuple[int, int] | None:
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    return (status.st_size, status.st_mtime_ns) if status.st_size else None
