@@ -27,7 +27,6 @@ _STALLED = 1.0
 """Seconds without a byte after which the rest of a message is given up, at the end."""
 _JOIN = 2.0
 """Seconds in which the last words of the log arrive, unless a process left behind writes on."""
-_THREADS = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "VECLIB_MAXIMUM_THREADS")
 
 
 class Gone:
@@ -55,9 +54,13 @@ class Child:
         self._content: bytes | None = None
         self._begun = self._arrived = 0
         self._last: int | None = None
-        lifeline, self._lifeline = os.pipe()
-        self._process = self._start(lifeline)
-        os.close(lifeline)
+        self._process: subprocess.Popen[bytes] | forked.Forked
+        if threads == 1 and (spare := forked.take_spare()):
+            self._process, self._lifeline = spare
+        else:
+            lifeline, self._lifeline = os.pipe()
+            self._process = self._start(lifeline)
+            os.close(lifeline)
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         assert self._process.stderr is not None
@@ -202,7 +205,7 @@ class Child:
         path = os.pathsep.join(filter(None, folders))
         threads = resources.blas_environment()
         if self._threads:
-            threads = dict.fromkeys(_THREADS, str(self._threads))
+            threads = dict.fromkeys(resources.THREAD_VARIABLES, str(self._threads))
         return {**os.environ, **threads, "PYTHONPATH": path, "TMPDIR": self._folder}
 
     def _hear(self) -> None:

@@ -1,6 +1,6 @@
 """A worker as a copy of this process, which spares it half a second of imports.
 
-Only a process that is ours alone may be copied: that of the command `planner solve`.
+Only a process that is ours alone may be copied: that of a command such as `planner solve`.
 """
 
 import gc
@@ -12,11 +12,14 @@ import threading
 import traceback
 from collections.abc import Mapping
 
+from planner.solvers.resources import THREAD_VARIABLES
+
 allowed = threading.Event()
 """Set by the command."""
 
 _THREADED = ("highspy", "ortools", "cvxpy", "scipy.optimize", "pyarrow")
 """Libraries with threads of their own, which a copy would wait for in vain."""
+_spares: list[tuple["Forked", int]] = []
 
 
 def is_safe() -> bool:
@@ -24,6 +27,24 @@ def is_safe() -> bool:
     is_alone = threading.active_count() == 1 and not any(name in sys.modules for name in _THREADED)
     has_streams = None not in (sys.stdin, sys.stdout, sys.stderr)
     return allowed.is_set() and sys.platform == "linux" and is_alone and has_streams
+
+
+def make_spares(count: int) -> None:
+    """Fork several single-threaded workers now, if that is safe; using one starts threads here."""
+    # A copy keeps the BLAS library as this process has loaded it.
+    is_single_threaded = all(os.environ.get(name) == "1" for name in THREAD_VARIABLES)
+    while is_single_threaded and is_safe() and len(_spares) < count:
+        lifeline, own_end = os.pipe()
+        _spares.append((Forked(lifeline, {}), own_end))
+        os.close(lifeline)
+
+
+def take_spare() -> tuple["Forked", int] | None:
+    """Return a worker of `make_spares` and our end of its lifeline, if one is left."""
+    try:
+        return _spares.pop()
+    except IndexError:
+        return None
 
 
 class Forked:
@@ -62,6 +83,12 @@ class Forked:
 def _serve(streams: tuple[int, ...], lifeline: int, environment: Mapping[str, str]) -> None:
     os.setsid()
     gc.freeze()
+    while spare := take_spare():  # Its siblings belong to the planner.
+        sibling, its_lifeline = spare
+        for pipe in (sibling.stdin, sibling.stdout, sibling.stderr):
+            pipe.close()
+        os.close(its_lifeline)
+    sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__  # A progress bar redirects them.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_DFL)
     for place, stream in enumerate(streams):

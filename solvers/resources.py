@@ -23,6 +23,13 @@ FEW_TASKS = 512
 """Below this process limit, BLAS runs on one thread, since a server's workers need the rest."""
 MOST_BLAS_THREADS = 4
 """Default size of a BLAS thread pool. Searches use one thread, or as many as `workers` asks for."""
+THREAD_VARIABLES = (
+    "OMP_NUM_THREADS",
+    "OPENBLAS_NUM_THREADS",
+    "MKL_NUM_THREADS",
+    "VECLIB_MAXIMUM_THREADS",
+)
+"""The environment variables that size the thread pools of BLAS libraries as they load."""
 
 
 def cores() -> int:

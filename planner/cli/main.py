@@ -117,16 +117,19 @@ class VerbGroup(click.Group):
 def _own_process(words: list[str]) -> None:
     """Spare a short command what only a library must do, a good part of its processor time."""
     from planner.models.base import docstrings
-    from planner.solvers.resources import blas_environment
+    from planner.solvers.resources import THREAD_VARIABLES, blas_environment
 
     # Imports make many objects and no garbage, and at the end none needs to be looked for.
     gc.set_threshold(500_000 if words[:1] == ["train"] else 50_000)
     atexit.register(gc.freeze)
     # Idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "20")
+    is_study = words[:1] == ["study"]
+    if is_study:  # Its workers are copies of this process, and have one thread each.
+        os.environ.update(dict.fromkeys(THREAD_VARIABLES, "1"))
     os.environ.update(blas_environment())
     docstrings.deferred.set()
-    if words[:1] in (["solve"], ["train"]):
+    if is_study or words[:1] in (["solve"], ["train"]):
         from planner.solvers import forked
 
         forked.allowed.set()

@@ -36,3 +36,33 @@ def test_a_copy_has_its_own_session_and_streams():
         [sys.executable, "-c", SCRIPT], capture_output=True, text=True, check=True
     )
     assert done.stdout.split() == ["False", "1.0", "False", "True"]
+
+
+SPARES = """
+import io, os, sys
+from planner.solvers import forked, resources
+from planner.solvers.contract import Budget, Run
+from planner.solvers.isolation import parts_isolated
+
+def inherited(nothing, run):
+    yield forked.take_spare(), sys.stderr is sys.__stderr__
+
+forked.allowed.set()
+os.environ["OMP_NUM_THREADS"] = "4"
+forked.make_spares(2)
+print(forked.take_spare())
+os.environ.update(dict.fromkeys(resources.THREAD_VARIABLES, "1"))
+sys.stderr = io.StringIO()
+forked.make_spares(2)
+sys.stderr = sys.__stderr__
+print(*next(parts_isolated("__main__:inherited", None, Run(Budget(workers=1)))))
+print(forked.take_spare() is not None, forked.take_spare())
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+def test_spare_copies_have_one_thread_and_do_not_know_each_other():
+    done = subprocess.run(
+        [sys.executable, "-c", SPARES], capture_output=True, text=True, check=True
+    )
+    assert done.stdout.split() == ["None", "None", "True", "True", "None"]

@@ -46,7 +46,7 @@ def machine(monkeypatch, tmp_path):
             os, "sysconf", lambda name: processes if name == "SC_CHILD_MAX" else sysconf(name)
         )
 
-    for name in child._THREADS:
+    for name in resources.THREAD_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return describe
 

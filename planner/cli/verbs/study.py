@@ -369,18 +369,28 @@ def study_progress(kind: str) -> "Iterator[Callable[[Tally], None] | None]":
         from rich.console import Console
 
         columns = (progress.BarColumn(16), progress.TextColumn("{task.description}"))
+        # A thread that refreshes the bar would keep the workers from being forked.
         with progress.Progress(
-            *columns, progress.TimeRemainingColumn(), console=Console(stderr=True), transient=True
+            *columns,
+            progress.TimeRemainingColumn(),
+            console=Console(stderr=True),
+            transient=True,
+            auto_refresh=False,
         ) as bar:
+            drawn_at = 0.0
             task = bar.add_task("checking the cases", total=None)
 
             def draw(tally: "Tally") -> None:
+                nonlocal drawn_at
                 rate = (tally.solved + tally.offered) / tally.seconds
                 text = (
                     f"{tally.done:,} of {tally.total:,}, {rate:.3g}/s, "
                     f"{tally.reused:,} cached, {tally.failed:,} failed"
                 )
                 bar.update(task, description=text, completed=tally.done, total=tally.total)
+                if tally.seconds > drawn_at + 0.1:
+                    drawn_at = tally.seconds
+                    bar.refresh()
 
             yield draw
     else:

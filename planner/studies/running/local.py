@@ -1,5 +1,6 @@
 """Batches on this machine: a thread for each worker keeps its time, and outlives its crashes."""
 
+import itertools
 import math
 import os
 import queue
@@ -10,6 +11,7 @@ from typing import Self
 
 from planner.api.running import Finished
 from planner.models.base.errors import BackendError, CapabilityError, refuse
+from planner.solvers import forked
 from planner.solvers.child import Child, Gone
 from planner.solvers.contract import Answer, Budget, Listener, Run, StopReason
 from planner.solvers.isolation import ask, crashed, failed, kept
@@ -36,6 +38,7 @@ class Local:
         if workers is not None and workers < 1:
             raise refuse("budget", f"there are {workers} workers", "Give at least one.", "workers")
         self.workers = workers or max(1, cores() // threads)
+        self._threads = threads
         self._pause = pause or threading.Event()
 
     def __enter__(self) -> Self:
@@ -57,6 +60,13 @@ class Local:
             except Exception as error:
                 arrived.put(error)
             arrived.put(None)
+
+        if stop.is_set() or self._pause.is_set():
+            return
+        first = list(itertools.islice(batches, self.workers))
+        if self._threads == 1:
+            forked.make_spares(len(first))
+        batches = itertools.chain(first, batches)
 
         busy = 0
         while True:

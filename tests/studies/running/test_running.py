@@ -2,6 +2,7 @@
 
 import contextlib
 import signal
+import sys
 import threading
 
 import psutil
@@ -140,3 +141,35 @@ def test_different_crashes_are_led_by_the_commonest(write):
     run = pl.study(write([1001, 1003, 1003.5])).run(1)
     assert run.headline.startswith("Every case crashed, 2 of them with this error: ")
     assert "exit code 7" in run.headline
+
+
+@pytest.mark.exhaustive
+def test_finished_cases_are_stored_while_the_next_one_hangs(write):
+    path = write([1, 2, 3, 1002])
+    with process("planner", "study", "run", path, "-j", 1):
+        until(lambda: pl.study(path).results().statuses.get("optimal") == 3)
+    assert [entry.status for entry in pl.study(path).results()] == [*["optimal"] * 3, "not run"]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
+@pytest.mark.parametrize("progress", ["none", "line"])
+def test_the_command_forks_its_workers_and_a_signal_ends_them(write, calls, tmp_path, progress):
+    path = write([1002, 1007])
+    with process("planner", "study", "run", path, "-j", 2, "--progress", progress) as run:
+        until(lambda: len(calls()) == 2)
+        workers = [psutil.Process(int(x)) for x in (tmp_path / "log").read_text().split()[1::2]]
+        command = psutil.Process(run.pid).cmdline()
+        assert [worker.cmdline() for worker in workers] == [command, command]
+        run.send_signal(signal.SIGTERM)
+        assert run.wait() == 143
+    assert pl.study(path).results()[1].row.objective == 1057
+    assert not any(worker.is_running() for worker in workers)
+
+
+@pytest.mark.exhaustive
+def test_the_time_limit_ends_the_hung_workers_of_the_command(write):
+    path = write([1002, 1005], limits={"time": 1})
+    with process("planner", "study", "run", path, "-j", 2) as run:
+        assert run.wait() == 4
+    assert [entry.status for entry in pl.study(path).results()] == ["late", "feasible"]
