@@ -22,7 +22,7 @@ from planner.service.recorder import PAUSE, Recorder, is_worse, scale_of
 from planner.service.scheduler import QUANTA, REGULAR, Ticket, assignments, is_preempted
 from planner.service.settings import Settings
 from planner.service.studies import Studied
-from planner.service.troubles import Refusal, is_storage_error, trouble_of
+from planner.service.troubles import Refusal, is_cluster_error, is_storage_error, trouble_of
 from planner.solvers.child import Child
 from planner.solvers.contract import Budget, Run
 from planner.solvers.isolation import ask, crashed, failed
@@ -47,7 +47,9 @@ TO_CLOSE = 5.0
 RETRY = 1.0
 """Seconds between two attempts to use a store that has failed."""
 RETRY_STUDY = 5.0
-"""The same for the store of a study, where each attempt starts a worker."""
+"""The same for the store or the scheduler of a study, where each attempt starts a worker."""
+SCHEDULER_WAIT = 300.0
+"""Seconds for which a study waits for a Dask scheduler that it has lost."""
 NICENESS = 5
 """For each quantum that a job has outlasted; it divides its CPU weight by three."""
 
@@ -226,19 +228,32 @@ class Runner:
         return {"row": row, **outcome(row, headline)}
 
     def _study(self, job: Job, ticket: Ticket) -> dict[str, Any]:
-        """Run a study; while its store cannot be written, wait and go on from the stored cases."""
+        """Run a study; without its store or its scheduler, wait and go on from the stored cases."""
         try:
             while True:
                 try:
                     return self._run_study(job, ticket)
                 except (PlannerError, OSError) as error:
-                    if not is_storage_error(error):
+                    if is_storage_error(error):
+                        known = self.study_errors.get(job.id)
+                        self.study_errors[job.id] = known or trouble_of(error)
+                    elif not self._waits_for_scheduler(job, ticket, error):
                         raise
-                    self.study_errors[job.id] = self.study_errors.get(job.id) or trouble_of(error)
                 if ticket.stop.wait(RETRY_STUDY):
                     return _stopped(job)
         finally:
             self.study_errors.pop(job.id, None)
+
+    def _waits_for_scheduler(self, job: Job, ticket: Ticket, error: Exception) -> bool:
+        """Return whether an error is the loss of a cluster that may still come back."""
+        # A study makes its store once it has connected. Before that, the address may be wrong.
+        has_connected = self._jobs.study_file(job.id).exists()
+        if not (is_cluster_error(error) and has_connected):
+            return False
+        if ticket.cluster_lost is None:
+            ticket.cluster_lost = time.monotonic()
+            log.warning("study %s waits for the scheduler at %s", job.id, self._settings.cluster)
+        return ticket.stop.is_set() or time.monotonic() < ticket.cluster_lost + SCHEDULER_WAIT
 
     def _run_study(self, job: Job, ticket: Ticket) -> dict[str, Any]:
         studied = Studied(self._jobs.request(job.id), self._jobs.study_file(job.id), self._settings)
@@ -252,6 +267,7 @@ class Runner:
                     if "cases" in values and message.value.done > values["cases"].done:
                         self.study_errors.pop(job.id, None)
                     values["cases"] = message.value
+                    ticket.cluster_lost = None
                     first_count = min(first_count, time.monotonic())
                     ticket.spent = studied.spent + time.monotonic() - first_count
                     with suppress(Refusal):  # The counts are stored with the job's end, too.
@@ -272,6 +288,8 @@ class Runner:
                     child.send_signal(signal.SIGUSR1)
                     is_paused = True
                 if ticket.stop.is_set() and deadline == math.inf:
+                    if ticket.cluster_lost is not None:  # It is only trying to connect.
+                        break
                     child.ask_to_stop()
                     deadline = time.monotonic() + TO_KEEP
         if is_paused and values["stopped_by"] == "interrupt" and not ticket.stop.is_set():

@@ -29,6 +29,8 @@ class Ticket:
     """The lowest level whose quantum it has not outlasted."""
     spent: float = 0.0
     """The part of a study's `total_time` that its earlier turns have used."""
+    cluster_lost: float | None = None
+    """When a study lost its Dask scheduler, while it waits for that."""
     stop: threading.Event = field(default_factory=threading.Event)
 
 

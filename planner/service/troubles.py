@@ -64,6 +64,11 @@ def is_storage_error(error: Exception) -> bool:
     return isinstance(error, OSError) and error.errno in NO_SPACE
 
 
+def is_cluster_error(error: Exception) -> bool:
+    """Return whether the server's Dask cluster is the cause of an error."""
+    return isinstance(error, InputError) and error.findings[0].code == "cluster-unusable"
+
+
 def trouble_of(error: Exception) -> Trouble:
     """Return the response to an error; server-side errors are logged."""
     if isinstance(error, Refusal):
@@ -73,7 +78,7 @@ def trouble_of(error: Exception) -> Trouble:
         return store_unusable("a file cannot be written or read").trouble
     if isinstance(error, InputError):
         first = error.findings[0]
-        if first.code == "cluster-unusable":  # The request itself is valid.
+        if is_cluster_error(error):  # The request itself is valid.
             return Refusal(503, first.code, first.message, CLUSTER_FIX).trouble
         return Refusal(422, first.code, first.message, first.fix, error.findings).trouble
     if isinstance(error, CapabilityError | AuditError):

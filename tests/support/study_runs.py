@@ -32,7 +32,7 @@ def process(*words):
             child.kill()
 
 
-def local_cluster(workers):
+def local_cluster(workers, port=0):
     """Return a cluster in this process, with one thread for each worker."""
     from distributed import LocalCluster
 
@@ -41,6 +41,7 @@ def local_cluster(workers):
         n_workers=workers,
         threads_per_worker=1,
         processes=False,
+        scheduler_port=port,
         worker_dashboard_address="127.0.0.1:0",
         **loopback,
     )
