@@ -1,7 +1,8 @@
 """The headline: the parallelism degrees and the layer split, against an even split or one pool."""
 
 import math
-from functools import partial
+from collections.abc import Callable
+from functools import cache, partial
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.readable import counted
@@ -17,6 +18,7 @@ from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridP
 from planner.models.heterogeneous_training.transports import SOCKET
 from planner.solvers.contract import Run
 from planner.solvers.headline import Baseline, Figures, Headline, Outcome, joined, throughput
+from planner.solvers.heterogeneous_training.layouts.baselines import Uniform
 from planner.solvers.heterogeneous_training.methods import (
     WITH_FLASH_ATTENTION,
     WITHOUT_FLASH_ATTENTION,
@@ -24,6 +26,7 @@ from planner.solvers.heterogeneous_training.methods import (
 from planner.solvers.heterogeneous_training.pipeline_methods import (
     is_quick_to_split_evenly,
     single_cluster,
+    uniform,
 )
 from planner.solvers.heterogeneous_training.profiles.baselines import best_pool_plan
 
@@ -206,8 +209,8 @@ def _baselines(
     has_layer_split = not instance.view.training.uses_trainer
     has_pools = len(used) > 1 and not instance.search.every_cluster
     # The pool comes first and wins a tie: the best even split often leaves the other pools idle.
+    alone = cache(partial(_plan_on_one_pool, instance))
     if has_pools:
-        alone = partial(_plan_on_one_pool, instance)
         baselines.append(
             Baseline(
                 name="the best pool alone", short="best pool", method="single_cluster", plan=alone
@@ -215,8 +218,22 @@ def _baselines(
         )
     if has_layer_split and is_quick_to_split_evenly(instance):
         name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
-        baselines.append(Baseline(name=name, short="even split", method="uniform"))
+        even = None
+        if has_pools and instance.view.costs.prices_layouts:
+            even = partial(_even_split_faster_than, instance, alone)
+        baselines.append(Baseline(name=name, short="even split", method="uniform", plan=even))
     return baselines, has_layer_split and not baselines
+
+
+def _even_split_faster_than(
+    instance: HeterogeneousTraining, best_pool: Callable[[], Plan | None]
+) -> Plan | None:
+    """Return the best even split, unless the best pool, whose time prunes the search, beats it."""
+    rival = best_pool()
+    if rival is None:
+        return uniform(instance, Run()).plan
+    cutoff = evaluate(instance, rival).objective.value or math.inf
+    return Uniform(instance, Run(), cutoff).solve().solution
 
 
 def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
