@@ -46,7 +46,9 @@ class Child:
         """Whether it was ended for exceeding the memory limit."""
         self._is_reniced = False
         self._threads = threads
-        self._folder = tempfile.mkdtemp(prefix="planner-")
+        self._folder = ""
+        with contextlib.suppress(OSError):  # Most requests need none, and work on a full disk.
+            self._folder = tempfile.mkdtemp(prefix="planner-")
         self._is_free = True
         self._is_logged = threading.Event()
         self._outbox: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
@@ -79,7 +81,7 @@ class Child:
         """Send a packed request that began `elapsed` seconds ago; this never waits."""
         self._is_free, self._last, self.tail = False, None, LogTail("worker")
         self._is_logged.clear()
-        here = self._folder
+        here = self._folder or os.sep
         with contextlib.suppress(OSError):
             # The current folder may be deleted, or closed to this user, as after `sudo -u`.
             if os.access(Path.cwd(), os.X_OK):

@@ -227,3 +227,12 @@ def test_a_bundled_cbc_that_does_not_run_is_passed_over(monkeypatch, tmp_path, p
         versions.cbc_executable()
     own.touch(0o755)
     assert versions.cbc_executable() == str(own)
+
+
+def test_a_worker_starts_without_space_for_its_temporary_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    worker = child.Child()
+    try:
+        assert worker.is_free()
+    finally:
+        worker.end()
