@@ -24,7 +24,13 @@ from planner.models.base.errors import refuse
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.performance import Performance
 from planner.studies.storage import locks
-from planner.studies.storage.reader import LOCK_TIMEOUT, Reader, RecoveredCopy, connect, lenient_text
+from planner.studies.storage.reader import (
+    LOCK_TIMEOUT,
+    Reader,
+    RecoveredCopy,
+    connect,
+    lenient_text,
+)
 from planner.studies.storage.rows import Row, Running
 from planner.studies.storage.salvage import salvage
 
