@@ -288,10 +288,10 @@ class Runner:
                     child.send_signal(signal.SIGUSR1)
                     is_paused = True
                 if ticket.stop.is_set() and deadline == math.inf:
-                    if ticket.cluster_lost is not None:  # It is only trying to connect.
-                        break
                     child.ask_to_stop()
-                    deadline = time.monotonic() + TO_KEEP
+                    # A worker that is trying to reconnect has no plans to hand in.
+                    grace = TO_KEEP if ticket.cluster_lost is None else 0.0
+                    deadline = time.monotonic() + grace
         if is_paused and values["stopped_by"] == "interrupt" and not ticket.stop.is_set():
             ticket.queued = time.monotonic()
             raise _Requeue

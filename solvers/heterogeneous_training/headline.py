@@ -230,7 +230,7 @@ def _even_split_faster_than(
 ) -> Plan | None:
     """Return the best even split, unless the best pool, whose time prunes the search, beats it."""
     rival = best_pool()
-    if rival is None:
+    if not isinstance(rival, PipelinePlan):
         return uniform(instance, Run()).plan
     cutoff = evaluate(instance, rival).objective.value or math.inf
     return Uniform(instance, Run(), cutoff).solve().solution

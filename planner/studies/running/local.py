@@ -61,13 +61,7 @@ class Local:
                 arrived.put(error)
             arrived.put(None)
 
-        if stop.is_set() or self._pause.is_set():
-            return
-        first = list(itertools.islice(batches, self.workers))
-        if self._threads == 1:
-            forked.make_spares(len(first))
-        batches = itertools.chain(first, batches)
-
+        batches = self._with_forked_workers(batches)
         busy = 0
         while True:
             is_open = not (stop.is_set() or self._pause.is_set())
@@ -85,6 +79,14 @@ class Local:
                 raise item
             busy -= item is None
             yield item
+
+    def _with_forked_workers(self, batches: Iterator[Batch]) -> Iterator[Batch]:
+        """Yield the batches, after forking a worker for each of the first where that is safe."""
+        first = list(itertools.islice(batches, self.workers))
+        if self._threads == 1:
+            forked.make_spares(len(first))
+        yield from first
+        yield from batches
 
 
 def attend(
