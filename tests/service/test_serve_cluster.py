@@ -74,9 +74,11 @@ def test_a_study_waits_for_a_restarted_scheduler_and_resumes(tmp_path, gate, cap
         port = dask.scheduler.port
         dask.close()
         eventually(lambda: "waits for the scheduler" in caplog.text)
+        (ticket,) = client.service.runner._tickets.values()
         gate.opened.set()
         with local_cluster(1, port):
             assert client.ended(study)["state"] == "finished"
+        assert ticket.cluster_lost is None  # A second loss would get the full wait again.
         assert makespans(client, study) == MAKESPANS
     assert len(gate.solved) == len(set(gate.solved)) == 6
 

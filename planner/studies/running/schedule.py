@@ -142,7 +142,7 @@ class Schedule:
                             stop.set()
                         if progress is not None:
                             progress(self.tally)
-                    self._store.commit()  # Preparing the next round may take long.
+                    self._store.try_commit()  # Preparing the next round may take long.
             except BaseException:
                 stop.set()
                 raise

@@ -191,9 +191,12 @@ class Store:
             self.commit_if_due()
 
     def commit_if_due(self) -> None:
-        """Commit once in a `COMMIT_INTERVAL`; rows wait while another process holds a lock."""
-        if time.monotonic() < self._committed_at + COMMIT_INTERVAL:
-            return
+        """Try to commit, at most once in a `COMMIT_INTERVAL`."""
+        if time.monotonic() >= self._committed_at + COMMIT_INTERVAL:
+            self.try_commit()
+
+    def try_commit(self) -> None:
+        """Commit, unless another process holds a lock; the rows then wait for the next commit."""
         try:
             self.commit(timeout=COMMIT_INTERVAL)
         except sqlite3.OperationalError as error:
@@ -347,7 +350,8 @@ class Store:
         except kind as error:
             is_damaged = type(error) is sqlite3.DatabaseError
             fix = "Run the study again; intact results are kept." if is_damaged else _OTHER_DISK
-            fix = "Close the program that has it open." if _is_busy(error) else fix
+            if _is_busy(error):
+                fix = "Close the program that has it open."
             fix = "Create its folder first." if isinstance(error, FileNotFoundError) else fix
             message = f"`{self.path}` cannot be used: {getattr(error, 'strerror', None) or error}"
             raise refuse("store-unusable", message, fix) from error

@@ -153,6 +153,7 @@ def test_a_batch_waits_for_a_slow_reader(path, monkeypatch):
         writer.defer(replace(ROW, id="b"))
         writer.commit_if_due()
         assert identities(Store(path)) == ["a"]
+        assert writer.db.execute("PRAGMA busy_timeout").fetchone() == (1000 * reader.LOCK_TIMEOUT,)
         slow.rollback()
         writer.commit_if_due()
         assert identities(Store(path)) == ["a", "b"]
