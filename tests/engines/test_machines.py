@@ -46,7 +46,7 @@ def machine(monkeypatch, tmp_path):
             os, "sysconf", lambda name: processes if name == "SC_CHILD_MAX" else sysconf(name)
         )
 
-    for name in child._THREADS:
+    for name in resources.THREAD_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return describe
 
@@ -227,3 +227,12 @@ def test_a_bundled_cbc_that_does_not_run_is_passed_over(monkeypatch, tmp_path, p
         versions.cbc_executable()
     own.touch(0o755)
     assert versions.cbc_executable() == str(own)
+
+
+def test_a_worker_starts_without_space_for_its_temporary_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    worker = child.Child()
+    try:
+        assert worker.is_free()
+    finally:
+        worker.end()
