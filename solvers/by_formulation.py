@@ -1,6 +1,6 @@
 """Solves a `Formulation` with its library's engine, and claims no more than the model covers."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
@@ -10,6 +10,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.evaluation import Evaluation
+from planner.solvers.conflict import Conflict, find_conflict
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.cvxpy_engine import CLARABEL_TOLERANCES, solve_cvxpy
@@ -93,6 +94,20 @@ def solve_model(
         backends=outcome.backends,
         notes=(*answer.notes, *notes, *_advice(outcome, change, has_limit=has_limit)),
     )
+
+
+def conflict_in(formulation: Formulation, added: Mapping[str, Sequence[Any]], run: Run) -> Conflict:
+    """Return which of the `added` rows make a model infeasible, found in the time that is left."""
+    part = run.part(seconds=DEFAULT_SECONDS if run.remaining() is None else None)
+    solve = partial(_run_engine, formulation.library, _backend(formulation, run))
+    conflict = find_conflict(formulation.library, formulation.model, added, solve, part)
+
+    # The copies share the model's variables, and their solutions are none of the model's.
+    if formulation.library != "cpsat":
+        name = "varValue" if formulation.library == "pulp" else "value"
+        for variable in formulation.model.variables():
+            setattr(variable, name, None)
+    return conflict
 
 
 def _leaves_model(

@@ -18,6 +18,7 @@ from planner.results.messages import (
 from planner.results.performance import headline_parts, performance_of
 from planner.results.records import ResultRecord
 from planner.results.wording import STOPS, no_plan
+from planner.solvers.conflict import CONFLICT
 from planner.solvers.headline import Headline
 
 
@@ -84,6 +85,8 @@ def _infeasible(result: ResultRecord) -> str:
     claim = "exists" if result.is_extended else "satisfies the constraints"
     verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}."
     reasons = reasons_of(result)
+    if reasons and reasons[0].code == CONFLICT:
+        return f"{verdict} {reasons[0].message}"
     # A quantum network in `mode: auto` lists the reasons of one mode, then those of the other.
     by_mode = groupby(reasons, key=lambda reason: reason.code == "reservation-rejected")
     for label, (_, (cause, *_)) in zip(("First cause", "In the other mode"), by_mode, strict=False):

@@ -106,7 +106,10 @@ def test_infeasibility_is_scoped_too(tmp_path):
     result = pl.Result.load(tmp_path / "none.json")
     assert (result.status, result.bound_scope, result.verified) == ("infeasible", ADDED, False)
     assert pl.verify(result).ok
-    assert result.headline == "Infeasible: no plan with the added constraints exists."
+    assert result.headline == (
+        "Infeasible: no plan with the added constraints exists. The constraints under `added` "
+        "cannot be met, even on their own."
+    )
 
 
 def _bound(formulation):

@@ -1,0 +1,117 @@
+"""A minimal infeasible subset of a model's added constraints, by a deletion filter on their labels.
+
+The filter drops blocks of labels that halve down to one, so k of n labels take O(k log n) solves.
+"""
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from planner.models.base.evaluation import Reason
+from planner.solvers.contract import Run, StopReason
+from planner.solvers.engines.outcome import Outcome, Status
+
+REASONS = {
+    "added-constraints": (
+        "A formulation is infeasible, and the message says which added constraints cause this.",
+        "`x <= 0` and `x >= 1` under two labels",
+        "Loosen one of the constraints that it names.",
+    ),
+}
+
+CONFLICT = "added-constraints"
+"""The code of the reason that names a conflict."""
+_TEST_SHARE = 0.5
+"""Share of the time left for one solve, so that a hard one leaves time for the others."""
+_NAMED = 10
+"""Labels that a reason lists."""
+
+
+class Conflict(NamedTuple):
+    """Added constraints with which a model is infeasible."""
+
+    labels: tuple[str, ...]
+    """Their labels; empty if the model is infeasible without any of them."""
+    is_minimal: bool
+    """Whether the solver found a solution without each one of them."""
+    stopped_by: StopReason | None = None
+    """The limit that ended the search, or one of its solves, before the set was minimal."""
+
+
+def find_conflict(
+    library: str,
+    model: Any,
+    added: Mapping[str, Sequence[Any]],
+    solve: Callable[[Any, Run], Outcome],
+    run: Run,
+) -> Conflict:
+    """Return the conflict in an infeasible model, whose `added` rows are given by label."""
+    labels = list(added)
+    needed: set[str] = set()
+    stopped_by = None
+    block_size = len(labels)
+    while block_size:
+        candidates = [label for label in labels if label not in needed]
+        for start in range(0, len(candidates), block_size):
+            if stop := run.stopping():
+                return Conflict(tuple(labels), is_minimal=False, stopped_by=stop)
+            block = set(candidates[start : start + block_size])
+            kept = [label for label in labels if label not in block]
+            reduced = _without(library, model, _other_rows(added, kept))
+            outcome = solve(reduced, run.part(_TEST_SHARE))
+
+            if outcome.status is Status.INFEASIBLE:
+                labels = kept
+            elif outcome.status is Status.UNKNOWN:
+                stopped_by = outcome.stopped_by or stopped_by
+            elif len(block) == 1:
+                needed |= block
+        block_size = math.ceil(block_size / 2) if block_size > 1 else 0
+
+    is_minimal = needed.issuperset(labels)
+    return Conflict(tuple(labels), is_minimal, None if is_minimal else stopped_by)
+
+
+def _other_rows(added: Mapping[str, Sequence[Any]], labels: Sequence[str]) -> list[Any]:
+    """Return the added rows that are under none of some labels; a row may be under several."""
+    kept = {id(row) for label in labels for row in added[label]}
+    return [row for rows in added.values() for row in rows if id(row) not in kept]
+
+
+def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
+    """Return a copy of a model without some rows, in which any solution ends the search."""
+    if library == "cpsat":
+        copy = model.clone()
+        copy.clear_objective()
+        for row in rows:
+            constraint = copy.proto.constraints[row.index]
+            constraint.copy_from(type(constraint)())
+        return copy
+
+    dropped = set(map(id, rows))
+    if library == "cvxpy":  # The objective stays, since its domain is a constraint too.
+        kept = [row for row in model.constraints if id(row) not in dropped]
+        return type(model)(model.objective, kept)
+
+    copy = type(model)("conflict")
+    copy.extend(row for row in model.constraints() if id(row) not in dropped)
+    return copy
+
+
+def conflict_reason(conflict: Conflict) -> Reason:
+    """Return a conflict in words."""
+    labels = [f"`{label}`" for label in conflict.labels]
+    if len(labels) > _NAMED:
+        labels[_NAMED:] = [f"{len(labels) - _NAMED} more"]
+    listed = " and ".join(filter(None, (", ".join(labels[:-1]), *labels[-1:])))
+
+    if not labels:
+        message = "The model is infeasible even without the constraints from `add`."
+    elif not conflict.is_minimal:
+        cause = "The time did not suffice" if conflict.stopped_by == "time" else "The search failed"
+        message = f"{cause} to isolate the conflict: it may need fewer constraints than {listed}."
+    elif len(labels) == 1:
+        message = f"The constraints under {listed} cannot be met, even on their own."
+    else:
+        message = f"The constraints under {listed} conflict, and the conflict needs each of them."
+    return Reason(code=CONFLICT, constraint="add", where="added constraints", message=message)
