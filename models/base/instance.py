@@ -32,6 +32,8 @@ class Origin(Record):
     """Values changed with `--set` or `replace`, by path."""
     notes: tuple[str, ...] = ()
     """Input that was normalised while reading, such as a key in another spelling."""
+    row_files: tuple[str, ...] = ()
+    """CSV files whose rows were copied into the instance."""
 
 
 class Instance(Record):

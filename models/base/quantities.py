@@ -282,6 +282,38 @@ class Quantity:
         }
 
 
+class PerSecond(float):
+    """Bytes per second, in a field that takes a size too."""
+
+    __slots__ = ()
+
+
+class SizeOrRate(Quantity):
+    """Marks a float field as a size, or as a rate by its unit; the value is then a `PerSecond`."""
+
+    def __init__(self) -> None:
+        super().__init__(SIZE)
+
+    def _read_either(self, value: object, handler: Any, info: ValidationInfo) -> float:
+        is_normalised = (info.context or {}).get("normalised")
+        if isinstance(value, str) and not is_normalised and dimension_of(value) is RATE:
+            return PerSecond(handler(parse(value, RATE)))
+        return float(handler(self._read(value, info)))
+
+    def _write(self, value: float | str | tuple[Any, ...], info: SerializationInfo) -> str | float:
+        if isinstance(value, PerSecond):
+            return f"{value!r} {RATE.unit}"
+        return super()._write(value, info)
+
+    def __get_pydantic_core_schema__(
+        self, source: object, handler: GetCoreSchemaHandler
+    ) -> core_schema.CoreSchema:
+        writer = core_schema.plain_serializer_function_ser_schema(self._write, info_arg=True)
+        return core_schema.with_info_wrap_validator_function(
+            self._read_either, handler(source), serialization=writer
+        )
+
+
 Rate = Annotated[float, Field(gt=0), Quantity(RATE)]
 """Bytes per second, above zero."""
 LinkRate = Annotated[float, Field(gt=0), Quantity(LINK_RATE)]

@@ -88,7 +88,7 @@ class SidecarContent:
     ambiguous: AmbiguousPoints | None = field(default=None, compare=False)
     """Numbers of a table that were read as decimals and may have thousands separators."""
     document: bytes | None = field(default=None, compare=False, repr=False)
-    """The bytes of a YAML, JSON or TOML file, which holds a description and no arrays."""
+    """The bytes of a text file: a CSV table, or a description, which has no arrays."""
     defaulted: set[str] = field(default_factory=set, compare=False)
     """Columns in which a reader has replaced empty cells by the default of their field."""
     is_in_memory: bool = field(default=False, compare=False)
@@ -98,9 +98,16 @@ class SidecarContent:
         """Return where a row stands, for messages."""
         return f"line {self.lines[row]}" if self.lines else f"row {row} (counted from 0)"
 
-    def entry(self, name: str, row: int) -> str:
-        """Return an entry of an array and where it stands, for messages."""
-        text = str(self.arrays[name].reshape(-1)[row])[:60]
+    def title(self, name: str) -> str:
+        """Return the text that may hold an array's unit: its name, or the corner of a matrix."""
+        has_corner = name == "matrix" and "corner" in self.arrays
+        return str(self.arrays["corner"][0]) if has_corner else name
+
+    def entry(self, name: str, position: int) -> str:
+        """Return an entry of a flattened array and where it stands, for messages."""
+        array = self.arrays[name]
+        text = str(array.reshape(-1)[position])[:60]
+        row = position * len(array) // array.size if array.ndim else 0
         return f"{f'`{text}`' if text else 'nothing'} in {self.place(row)}"
 
 

@@ -12,7 +12,7 @@ from planner.models.base.field_errors import field_error
 from planner.models.base.numbers import NUMBER
 from planner.models.base.quantities import Duration, Rate
 from planner.models.base.readable import counted
-from planner.models.base.record import Count, Name, Record, Text
+from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions import names
 from planner.models.descriptions.cabled import Above
 from planner.models.descriptions.curves import Curve
@@ -185,7 +185,7 @@ class Cluster(Record):
     """The shared file system."""
     pool: Name | None = None
     """Restricts the job to this pool."""
-    nodes: Count | None = None
+    nodes: Degree | None = None
     """Restricts the job to the first n nodes. A pool without `hosts` and switch topology grows to
     this size."""
     hosts: Hosts = ()

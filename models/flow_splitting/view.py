@@ -407,7 +407,9 @@ def _flows_from_demands(
         return _between_nodes(source, target, size.astype(np.float64))
     if demands.table is not None:
         loc, kind = ("workload", "demands", "table"), "leaf" if is_fabric else "node"
-        return _between_rows(read_rows(demands.table, loc, names, kind, normalised=normalised))
+        rates = demands._rate_column
+        rows = read_rows(demands.table, loc, names, kind, normalised=normalised, rates=rates)
+        return _between_rows(rows)
     if demands.matrix is not None:
         matrix = np.array(demands.matrix, dtype=np.float64)
     else:

@@ -106,7 +106,8 @@ class EdgeList(Record):
     """Pairs of workers that can exchange. Give either `edges` or `edge_table`."""
     edge_table: Sidecar | None = None
     """An edge list in a data file, with the columns `a` and `b` (node names, or indices from 0)
-    and optionally `cost` and `max_rate`."""
+    and optionally `cost` and `max_rate`. From version 2 on, a CSV file with other fields of an
+    edge is read as `edges`."""
     bandwidth: LinkRate | None = None
     """Default bandwidth of edges; required with `message_size`."""
     latency: Duration = 0.0

@@ -136,7 +136,7 @@ def export(
     found = result_of(result)
     if not isinstance(result, Result):
         folder = Path(result).parent if data_dir is None else Path(data_dir)
-        sidecars = [folder / name for name in found.instance.sidecars]
+        sidecars = [folder / name for name in found.instance._input_files]
         with_npz = ".json" in get_format(format).suffixes
         keep_inputs(Path(path), [Path(result), *sidecars], with_npz=with_npz)
     instance = reload_instance(found, data_dir)

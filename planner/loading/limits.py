@@ -23,6 +23,10 @@ ARRAY_BYTES = 512 * MEBIBYTE
 """Size of all arrays of a side-car, unpacked."""
 ARRAYS = 100
 """Arrays in one `.npz` side-car."""
+ROWS = 100_000
+"""Rows of a file that stands for a list of records."""
+ROW_CELLS = VALUES // 4
+"""Cells of such a file; they are stored in the result, which must stay readable."""
 COLUMNS = 5_000
 """Columns of a table; a wide one has a column per expert."""
 CELL = 1_000

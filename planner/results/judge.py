@@ -166,6 +166,7 @@ def instance_record(instance: Instance) -> InstanceRecord:
         data=instance.expanded_data(),
         written=for_result(instance),
         sidecars=instance.sidecar_digests(),
+        row_files=instance.origin.row_files,
     ).with_written_digest()
 
 

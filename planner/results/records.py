@@ -70,6 +70,13 @@ class InstanceRecord(Record):
     """Digest of `written` together with `sha256`; results of earlier versions lack it."""
     sidecars: Mapping[str, str] = {}
     """SHA-256 of every data file by the file name the instance gives."""
+    row_files: tuple[str, ...] = Field(default=(), exclude_if=lambda files: not files)
+    """CSV files whose rows `data` holds, which are no longer needed."""
+
+    @property
+    def _input_files(self) -> tuple[str, ...]:
+        """The data files that the instance named, which no output may replace."""
+        return (*self.sidecars, *self.row_files)
 
     def with_written_digest(self) -> "InstanceRecord":
         """Return the record with `written_sha256` computed from its content."""

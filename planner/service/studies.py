@@ -211,7 +211,7 @@ def case(studied: Studied, number: int) -> Adopted | None:
     again = SolveBody(
         instance=given if isinstance(given, str) else instance_text(given),
         changes=[f"{format_path(path)}={text_of(value)}" for path, value in own.variant.changes],
-        files=body.files if result.instance.sidecars or body.form else {},
+        files=body.files if found[number]._base.sidecars or body.form else {},
         form=form_of_case(body.form, number) if body.form and not body.sizing else None,
         method=own.method,
         time_limit=row.time_limit,

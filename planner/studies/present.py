@@ -107,7 +107,7 @@ def opened(
             source = study(file)
         else:
             source, folder = stored.parse_intact(Result), Path(data_dir or file.parent)
-            read = [file, *(folder / name for name in source.instance.sidecars)]
+            read = [file, *(folder / name for name in source.instance._input_files)]
     if isinstance(source, Study):
         source = source.results(store)
     if isinstance(source, Result):

@@ -250,3 +250,21 @@ def test_ten_clients_lose_no_job(client):
     rest = client.get("/v1/solves", params={"before": first[-1]["id"], "limit": 10}).json()
     assert [job["id"] for job in first + rest] == made
     assert client.get("/v1/health").json().items() >= {"queue": 0, "running": 0}.items()
+
+
+@pytest.mark.exhaustive
+def test_rows_come_from_the_request_alone(client, tmp_path, monkeypatch):
+    rows = "name,duration\nracks,2\ncables,3\n"
+    (tmp_path / "work.csv").write_text(rows)
+    monkeypatch.chdir(tmp_path)
+    text = "problem: rcpsp\nresources: [{name: crew, capacity: 1}]\nactivities: {file: work.csv}\n"
+    assert refused(client.post("/v1/solves", json={"instance": text})) == (422, "file-not-sent")
+
+    files = {"work.csv": rows}
+    job = client.start("studies", study=1, instance=text, axes={FIRST: [1, 5]}, files=files)
+    client.ended(job)
+    case = client.post(f"{job}/cases/1").headers["Location"]
+    body = {"result": client.get(f"{case}/result").text}
+    assert json.loads(body["result"])["objective"]["value"] == 5
+    assert client.post("/v1/verify", json=body).json()["ok"]
+    assert client.get(f"{case}/request").json()["files"] == files

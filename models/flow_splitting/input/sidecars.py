@@ -10,7 +10,17 @@ from pydantic_core import PydanticCustomError
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue, PicklableError
-from planner.models.base.quantities import LARGEST, RATE, SIZE, SMALLEST, factor_of, parse, unit_in
+from planner.models.base.quantities import (
+    LARGEST,
+    LINK_RATE,
+    RATE,
+    SIZE,
+    SMALLEST,
+    Dimension,
+    factor_of,
+    parse,
+    unit_in,
+)
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import Sidecar, no_number
 from planner.models.topologies.naming import Naming
@@ -37,33 +47,47 @@ class TableError(PicklableError, ValueError):
         super().__init__(message)
 
 
-def read_rows(sidecar: Sidecar, loc: Loc, names: Naming, kind: str, *, normalised: bool) -> Rows:
+def read_rows(
+    sidecar: Sidecar,
+    loc: Loc,
+    names: Naming,
+    kind: str,
+    *,
+    normalised: bool,
+    rates: str | None = None,
+) -> Rows:
     """Return the flows of a file with the columns `from`, `to` and `size`, or with a `matrix`.
 
     `from` and `to` hold positions in `names` (the nodes of one `kind`) or the names themselves.
     The unit of the sizes stands in the cells (`1.5 GB`), in the name of their column (`Size (GB)`,
-    `bytes`) or beside the file.
+    `bytes`) or beside the file. `rates` names a column of rates, which then takes their place.
     Raises `TableError` with the codes `sidecar-array`, `sidecar-shape`, `sidecar-index`,
     `sidecar-size` or one of the quantity codes.
     """
     arrays = sidecar.content.arrays
+    dimension = SIZE if rates is None else LINK_RATE
     if "matrix" in arrays:
-        return _matrix_rows(sidecar, loc, names, kind, normalised=normalised)
-    size, unit = _size_column(sidecar, loc)
+        return _matrix_rows(sidecar, loc, names, kind, dimension, normalised=normalised)
+    if rates is None:
+        size, unit = _size_column(sidecar, loc)
+    else:
+        size = rates
+        unit = _resolve_unit(sidecar, loc, rates)
     columns = ("from", "to", size)
     for column in columns:
         if column not in arrays:
-            raise _missing(sidecar, loc, column, "Give the columns `from`, `to` and `size`")
+            raise _missing(
+                sidecar,
+                loc,
+                column,
+                "Give the columns `from`, `to` and `size` or `rate`",
+            )
     lengths = {arrays[column].shape for column in columns}
     if len(lengths) > 1 or len(next(iter(lengths))) != 1:
         shapes = ", ".join(f"`{column}` {arrays[column].shape}" for column in columns)
         message = f"the columns of `{sidecar.file}` have different lengths: {shapes}"
         raise TableError(loc, "sidecar-shape", message, "Give one entry per message in each.")
-    if arrays[size].dtype.kind == "U" and not normalised:
-        sizes = _quantities(sidecar, loc, size, unit)
-    else:
-        factor = _unit_factor(sidecar, loc, unit, normalised=normalised)
-        sizes = _sizes(sidecar, loc, size) * factor
+    sizes = _amounts(sidecar, loc, size, unit, dimension, normalised=normalised)
     return Rows(
         source=_positions(sidecar, loc, "from", names, kind),
         target=_positions(sidecar, loc, "to", names, kind),
@@ -71,7 +95,9 @@ def read_rows(sidecar: Sidecar, loc: Loc, names: Naming, kind: str, *, normalise
     )
 
 
-def _matrix_rows(sidecar: Sidecar, loc: Loc, names: Naming, kind: str, *, normalised: bool) -> Rows:
+def _matrix_rows(
+    sidecar: Sidecar, loc: Loc, names: Naming, kind: str, dimension: Dimension, *, normalised: bool
+) -> Rows:
     """Return the positive off-diagonal entries of the array `matrix`, amount[source, target].
 
     `from` names its rows and columns; without it they are the nodes in order. The `corner` of a
@@ -84,11 +110,9 @@ def _matrix_rows(sidecar: Sidecar, loc: Loc, names: Naming, kind: str, *, normal
     if shape != (len(nodes), len(nodes)):
         message = f"`matrix` in `{sidecar.file}` has the shape {shape}, not {(len(nodes),) * 2}"
         raise TableError(loc, "sidecar-shape", message, "Give one row and column per node.")
-    corner = str(arrays["corner"][0]) if "corner" in arrays else ""
+    corner = sidecar.content.title("matrix")
     unit = sidecar.unit if normalised else _resolve_unit(sidecar, loc, corner)
-    amounts = _sizes(sidecar, loc, "matrix") * _unit_factor(
-        sidecar, loc, unit, normalised=normalised
-    )
+    amounts = _amounts(sidecar, loc, "matrix", unit, dimension, normalised=normalised)
     np.fill_diagonal(amounts, 0.0)
     source, target = np.nonzero(amounts)
     return Rows(nodes[source], nodes[target], amounts[source, target])
@@ -121,7 +145,8 @@ def _resolve_unit(sidecar: Sidecar, loc: Loc, name: str) -> str | None:
     unit = _unit_in(name) or unit_in(name, SIZE) or unit_in(name, RATE)
     if unit is None or sidecar.unit is None:
         return unit or sidecar.unit
-    if (SIZE.meaning(unit) or RATE.meaning(unit)) != SIZE.meaning(sidecar.unit):
+    in_name, beside = (SIZE.meaning(each) or RATE.meaning(each) for each in (unit, sidecar.unit))
+    if in_name != beside:
         message = (
             f"the unit is `{sidecar.unit}`, but `{name}` in `{sidecar.file}` has a different one"
         )
@@ -129,36 +154,57 @@ def _resolve_unit(sidecar: Sidecar, loc: Loc, name: str) -> str | None:
     return sidecar.unit
 
 
-def _quantities(sidecar: Sidecar, loc: Loc, name: str, unit: str | None) -> FloatArray:
-    """Return sizes in bytes of cells with a unit; bare numbers are in `unit`."""
+def _amounts(
+    sidecar: Sidecar,
+    loc: Loc,
+    name: str,
+    unit: str | None,
+    dimension: Dimension,
+    *,
+    normalised: bool,
+) -> FloatArray:
+    """Return a column or a matrix in the base unit of `dimension`; bare numbers are in `unit`."""
+    if sidecar.content.arrays[name].dtype.kind == "U" and not normalised:
+        return _quantities(sidecar, loc, name, unit, dimension)
+    factor = _unit_factor(sidecar, loc, unit, dimension, normalised=normalised)
+    return _sizes(sidecar, loc, name) * factor
+
+
+def _quantities(
+    sidecar: Sidecar, loc: Loc, name: str, unit: str | None, dimension: Dimension
+) -> FloatArray:
+    """Return what `_amounts` does for cells of text."""
     column = sidecar.content.arrays[name]
-    texts, first, text_of_row = np.unique(column, return_index=True, return_inverse=True)
+    texts, first, text_of_row = np.unique(column.ravel(), return_index=True, return_inverse=True)
     sizes = []
     for text, row in zip(texts.tolist(), first.tolist(), strict=True):
         is_bare = unit is not None and text[-1:].isdigit()
         try:
-            sizes.append(parse(f"{text} {unit}" if is_bare else text, SIZE))
+            sizes.append(parse(f"{text} {unit}" if is_bare else text, dimension))
         except PydanticCustomError as error:
             context: Mapping[str, Any] = error.context or {}
             message = f"{context.get('message', error)}: {sidecar.content.entry(name, row)}"
             message = f"`{name}` in `{sidecar.file}`: {message}"
             raise TableError(loc, error.type, message, str(context.get("fix", ""))) from None
-    return _check_range(sidecar, loc, np.array(sizes)[text_of_row])
+    return _check_range(sidecar, loc, np.array(sizes)[text_of_row].reshape(column.shape))
 
 
-def _unit_factor(sidecar: Sidecar, loc: Loc, unit: str | None, *, normalised: bool) -> float:
-    """Return the factor that converts the file's sizes to bytes; 1 in a normalised instance."""
+def _unit_factor(
+    sidecar: Sidecar, loc: Loc, unit: str | None, dimension: Dimension, *, normalised: bool
+) -> float:
+    """Return the factor that converts the file's numbers to base units; 1 for normalised ones."""
     if normalised and unit is None:
         return 1.0
     if normalised:
         message = f"`{sidecar.file}` has the unit `{unit}` in an instance with `units: normalised`"
         raise TableError((*loc, "unit"), "quantity-unit-unexpected", message, "Remove the unit.")
     if unit is None:
-        message = f"the sizes in `{sidecar.file}` have no unit"
-        fix = "Give the unit next to the file name, for example `unit: MB`."
+        message = f"the {dimension.name}s in `{sidecar.file}` have no unit"
+        example = dimension.examples[0].split()[1]
+        fix = f"Give the unit next to the file name, for example `unit: {example}`."
         raise TableError((*loc, "unit"), "quantity-unit-missing", message, fix)
     try:
-        return factor_of(unit, SIZE)
+        return factor_of(unit, dimension)
     except PydanticCustomError as error:
         context: Mapping[str, Any] = error.context or {}
         message, fix = str(context.get("message", error)), str(context.get("fix", ""))
@@ -178,12 +224,15 @@ def _check_range(sidecar: Sidecar, loc: Loc, sizes: FloatArray) -> FloatArray:
     bad = np.argwhere(~(sizes >= 0) | (sizes > LARGEST) | ((sizes > 0) & (sizes < SMALLEST)))
     if len(bad):
         cell = tuple(int(index) for index in bad[0])
+        place = f"at {cell if len(cell) > 1 else cell[0]}"
+        if sidecar.content.lines:
+            place = f"in {sidecar.content.place(cell[0])}"
         message = (
-            f"{len(bad)} of the sizes in `{sidecar.file}` are negative or out of range, the "
-            f"first is {sizes[cell]} at {cell if len(cell) > 1 else cell[0]}"
+            f"{len(bad)} of the amounts in `{sidecar.file}` are negative or out of range, the "
+            f"first is {sizes[cell]} {place}"
         )
         raise TableError(
-            loc, "sidecar-size", message, f"Give 0 or sizes from {SMALLEST:g} to {LARGEST:g}."
+            loc, "sidecar-size", message, f"Give 0 or amounts from {SMALLEST:g} to {LARGEST:g}."
         )
     return sizes
 

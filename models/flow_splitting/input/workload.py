@@ -1,10 +1,13 @@
 """Input records of a workload: flows, demand matrices, collectives, jobs and subflow budgets."""
 
+import functools
+import itertools
 from typing import Annotated, Literal
 
 from pydantic import Field
 
-from planner.models.base.quantities import AnySize, Duration, LinkRate, Size
+from planner.models.base.quantities import Duration, LinkRate, PerSecond, Size, SizeOrRate
+from planner.models.base.rate_column import rate_column
 from planner.models.base.record import Count, Index, Name, NodeName, Record
 from planner.models.base.sidecar import Sidecar
 from planner.models.topologies.naming import Nodes
@@ -44,21 +47,36 @@ class Demand(Record):
 class Demands(Record):
     """A traffic matrix between leaves (without a NIC limit) or nodes of a graph.
 
-    Give exactly one of the four fields; every entry above 0 is one flow.
+    Give exactly one of the four fields; every entry above 0 is one flow. The amounts are all sizes
+    or, on a graph, all steady rates such as `10 Gbit/s`.
     """
 
-    uniform: Size | None = None
+    uniform: Annotated[float, Field(gt=0), SizeOrRate()] | None = None
     """The same amount for every ordered pair of different leaves or nodes."""
     pairs: tuple[Demand, ...] = ()
     """One amount per entry."""
-    matrix: tuple[tuple[AnySize, ...], ...] | None = None
+    matrix: tuple[tuple[Annotated[float, Field(ge=0), SizeOrRate()], ...], ...] | None = None
     """A square matrix in the order of the leaves or nodes; rows are sources, columns are
     targets. Zeros are allowed, and the diagonal is ignored."""
     table: Sidecar | None = None
-    """A `.csv` or `.npz` file with the columns `from`, `to` and `size`, as in `flow_table` but
-    between leaves or nodes; rows of size 0 and from a leaf to itself are ignored.
+    """A `.csv` or `.npz` file with the columns `from`, `to` and `size` or `rate`, as in
+    `flow_table` but between leaves or nodes; rows of 0 and from a node to itself are ignored.
     Alternatively a square matrix with sources as rows: the array `matrix` of an `.npz`, or a
     `.csv` with node names in its first row and column."""
+
+    @functools.cached_property
+    def _rate_column(self) -> str | None:
+        """The column of `table` that holds rates, if there is one."""
+        return None if self.table is None else rate_column(self.table.content, self.table.unit)
+
+    @functools.cached_property
+    def _has_rates(self) -> bool:
+        amounts = itertools.chain([self.uniform], *(self.matrix or ()))
+        return (
+            self._rate_column is not None
+            or any(pair.rate is not None for pair in self.pairs)
+            or any(isinstance(amount, PerSecond) for amount in amounts)
+        )
 
 
 class Collective(Record):
@@ -197,8 +215,7 @@ class Workload(Record):
     @property
     def is_steady(self) -> bool:
         """Whether the demands are rates instead of sizes."""
-        pairs = self.demands.pairs if self.demands is not None else ()
-        return any(demand.rate is not None for demand in pairs)
+        return self.demands is not None and self.demands._has_rates
 
     @property
     def collectives(self) -> list[Collective]:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from planner.models.base.errors import Issue
+from planner.models.base.quantities import PerSecond
 from planner.models.base.sidecar import Sidecar
 from planner.models.flow_splitting.input.sidecars import (
     TableError,
@@ -124,19 +125,20 @@ def _check_flow_table(
     self_flows = (rows.source == rows.target).nonzero()[0]
     if len(self_flows):
         name = names[int(rows.source[self_flows[0]])]
-        message = f"{len(self_flows)} rows go from a {kind} to itself, the first is `{name}` in row"
+        message = f"{len(self_flows)} rows go from a {kind} to itself, the first is `{name}` in"
         yield Issue(
             code="self-flow",
             loc=loc,
-            message=f"{message} {self_flows[0]} (counted from 0)",
+            message=f"{message} {sidecar.content.place(int(self_flows[0]))}",
             fix="Remove these rows.",
         )
     zero_rows = (rows.size == 0).nonzero()[0]
     if len(zero_rows):
+        first = sidecar.content.place(int(zero_rows[0]))
         yield Issue(
             code="sidecar-size",
             loc=loc,
-            message=f"{len(zero_rows)} rows have the size 0, the first is row {zero_rows[0]}",
+            message=f"{len(zero_rows)} rows have the size 0, the first is {first}",
             fix="Remove these rows: a flow needs a size above zero.",
         )
     if not len(rows.size):
@@ -165,11 +167,13 @@ def _check_demands(
         yield _empty((*loc, "uniform"))
     for number, demand in enumerate(demands.pairs):
         yield from _check_pair(demand, (*loc, "pairs", number), names, kind)
-    yield from _check_amounts(demands, is_fabric=is_fabric)
+    if demands._has_rates:
+        yield from _check_rates(demands, (*loc, given[0]), is_fabric=is_fabric)
     if demands.matrix is not None:
         yield from _check_matrix(demands.matrix, (*loc, "matrix"), len(names), kind)
     if demands.table is not None:
-        yield from _check_demand_table(demands.table, names, kind, normalised=normalised)
+        rates = demands._rate_column
+        yield from _check_demand_table(demands.table, rates, names, kind, normalised=normalised)
 
 
 def _check_pair(demand: Demand, loc: Loc, names: Naming, kind: str) -> Iterator[Issue]:
@@ -183,24 +187,33 @@ def _check_pair(demand: Demand, loc: Loc, names: Naming, kind: str) -> Iterator[
         yield _one_of(loc, ("size", "rate"), given)
 
 
-def _check_amounts(demands: Demands, *, is_fabric: bool) -> Iterator[Issue]:
-    """Check that all demands are sizes, or (on graphs) all are rates."""
+def _check_rates(demands: Demands, loc: Loc, *, is_fabric: bool) -> Iterator[Issue]:
+    """Check that demands with a rate are on a graph, and that none of them is a size."""
+    pairs: Loc = ("workload", "demands", "pairs")
     rates = [number for number, demand in enumerate(demands.pairs) if demand.rate is not None]
-    if rates and is_fabric:
+    if is_fabric:
         yield Issue(
             code="rate-on-fabric",
-            loc=("workload", "demands", "pairs", rates[0], "rate"),
+            loc=(*pairs, rates[0], "rate") if rates else loc,
             message="a leaf-spine fabric takes message sizes, not steady rates",
             fix="Give `size`, or describe the network as a `graph`.",
         )
     sizes = [number for number, demand in enumerate(demands.pairs) if demand.size is not None]
     if rates and sizes:
-        yield Issue(
-            code="size-and-rate",
-            loc=("workload", "demands", "pairs", max(rates[0], sizes[0])),
-            message="some demands are sizes and some are rates",
-            fix="Give `size` everywhere or `rate` everywhere.",
-        )
+        yield _size_and_rate((*pairs, max(rates[0], sizes[0])))
+    # A zero needs no unit, so it is neither.
+    amounts = (amount for row in demands.matrix or () for amount in row if amount)
+    if not all(isinstance(amount, PerSecond) for amount in amounts):
+        yield _size_and_rate(("workload", "demands", "matrix"))
+
+
+def _size_and_rate(loc: Loc) -> Issue:
+    return Issue(
+        code="size-and-rate",
+        loc=loc,
+        message="some demands are sizes and some are rates",
+        fix="Give sizes everywhere or rates everywhere.",
+    )
 
 
 def _check_matrix(
@@ -222,11 +235,11 @@ def _check_matrix(
 
 
 def _check_demand_table(
-    sidecar: Sidecar, names: Naming, kind: str, *, normalised: bool
+    sidecar: Sidecar, rates: str | None, names: Naming, kind: str, *, normalised: bool
 ) -> Iterator[Issue]:
     loc = ("workload", "demands", "table")
     try:
-        rows = read_rows(sidecar, loc, names, kind, normalised=normalised)
+        rows = read_rows(sidecar, loc, names, kind, normalised=normalised, rates=rates)
     except TableError as error:
         yield error.issue
         return

@@ -1,5 +1,6 @@
 """Reads `.csv` tables: one header line, then one entry per line in every column."""
 
+import itertools
 import logging
 import operator
 import re
@@ -25,11 +26,12 @@ from planner.loading.documents.text import TextError, decode, tidy
 from planner.loading.limits import ARRAY_BYTES, CELL, COLUMNS
 from planner.loading.words import fold, in_lines, quote, same_word, shorten
 from planner.models.base.field_errors import field_error
+from planner.models.base.quantities import dimension_of
 from planner.models.base.sidecar import AmbiguousPoints
 
 INPUT_ERRORS = {
     "sidecar-too-large": (
-        "The data file is too large, or would be after decompression.",
+        "The data file is too large, also after decompression, or has too many rows for a list.",
         "a zip bomb",
         "Reduce the data.",
     ),
@@ -56,7 +58,7 @@ _NOTHING = ("", "-", "x", "X")
 """What stands in a square table where nothing is sent, as on its diagonal."""
 _AROUND = 20
 """Lines of titles, comments and blanks that a small square table may have around it."""
-_PADDED = re.compile(r"0[0-9]")
+_NO_POSITION = re.compile(r"0[0-9]|[0-9]+\.0*[1-9][0-9]*$")
 _POINTS = re.compile(r"\.[0-9]+\.[0-9]")
 _TYPOGRAPHIC = re.compile(r"[\u00a0\u2000-\u202f\u3000]")
 """Blanks and apostrophes that stand between thousands or around cells."""
@@ -78,9 +80,7 @@ def read_csv(raw: bytes, file: str) -> tuple[dict[str, NDArray[Any]], Sequence[i
     try:
         text = tidy(decode(raw))
         if (square := _square(text, file)) is not None:
-            corner, nodes, matrix = square
-            ends = _array("from", nodes, range(2, len(nodes) + 2), file)
-            return {"matrix": matrix, "from": ends, "corner": np.array([corner])}, ()
+            return square
         found = _plain(text) or _any(text)
     except (TextError, TableError) as error:
         message = f"line {error.line} of {quote(file)}: {error.message}"
@@ -116,11 +116,11 @@ def read_cells(raw: bytes, name: str) -> Sequence[str]:
     return columns[names.index(name if name in names else same_word(name, names))]
 
 
-def _square(text: str, file: str) -> tuple[str, list[str], NDArray[Any]] | None:
-    """Return corner, names and numbers of a table with the same names above and before them.
+def _square(text: str, file: str) -> tuple[dict[str, NDArray[Any]], list[int]] | None:
+    """Return what `read_csv` does for a table with the same names above and before its numbers.
 
-    Cells without a number (`-`, nothing) are 0. Returns `None` for any other table, and raises
-    `TableError` for a cell that is no number.
+    Cells without a number (`-`, nothing) are 0, and `matrix` is text if a cell has a unit. Returns
+    `None` for any other table, and raises `TableError` for a cell that is no number.
     """
     separator = find_separator(text)
     if max(text.count("\n") - _AROUND, 0) ** 2 > 4 * text.count(separator):
@@ -135,17 +135,24 @@ def _square(text: str, file: str) -> tuple[str, list[str], NDArray[Any]] | None:
     write_points(rows, range(1, width), separator)
     if lines := [line for at, (line, x) in enumerate(rows, 1) if "" in x[1:at] + x[at + 1 : width]]:
         log.warning("Empty cells in %s of %s are read as 0.", in_lines(lines), quote(file))
+    has_units = False
     for row in rows:
         for at in range(1, width):
             if row.cells[at] in _NOTHING:
                 row.cells[at] = "0"
             elif not _FLOAT.fullmatch(row.cells[at]):
-                message = f"{quote(row.cells[at])} is not a number"
-                fix = "Write bare numbers, and set `unit` next to `file`."
-                raise TableError(message, fix, row.line)
-    matrix = np.array([row.cells[1:width] for row in rows]).astype(np.float64)
+                if dimension_of(row.cells[at]) is None:
+                    message = f"{quote(row.cells[at])} is not a number"
+                    raise TableError(message, "Write a number, with or without a unit.", row.line)
+                has_units = True
+
+    cells = [cell for row in rows for cell in row.cells[1:width]]
+    matrix = _texts(cells, quote(file)) if has_units else np.array(cells).astype(np.float64)
+    matrix = matrix.reshape(len(names), len(names))
     matrix.setflags(write=False)
-    return header.cells[0], names, matrix
+    lines = [row.line for row in rows]
+    ends = _array("from", names, lines, file)
+    return {"matrix": matrix, "from": ends, "corner": np.array([header.cells[0]])}, lines
 
 
 def _plain(text: str) -> _Found | None:
@@ -222,19 +229,14 @@ def _array(name: str, cells: Sequence[str], lines: Sequence[int], file: str) -> 
     """Return a column as integers, else as numbers, else as text."""
     where = f"`{shorten(name)}` of {quote(file)}"
     array: NDArray[Any]
-    # `007` is the name of a node, and another one than `7`.
-    is_name = fold(name) in (*FIRST_END, *SECOND_END) and any(map(_PADDED.match, cells))
+    # `007` and `1.10` are names of nodes, and other ones than `7` and `1.1`.
+    is_name = fold(name) in (*FIRST_END, *SECOND_END) and any(map(_NO_POSITION.match, {*cells}))
     if is_name:
         array = _texts(cells, where)
     elif all(map(_INTEGER.fullmatch, cells)):
         array = np.array(list(map(int, cells)), dtype=np.int64)
-    elif all(_FLOAT.fullmatch(cell) or _NOT_FINITE.fullmatch(cell) for cell in cells):
-        array = np.array(
-            [
-                float(cell.lstrip(".")) if _NOT_FINITE.fullmatch(cell) else float(cell)
-                for cell in cells
-            ]
-        )
+    elif all(map(_NOT_FINITE.fullmatch, itertools.filterfalse(_FLOAT.fullmatch, cells))):
+        array = np.array([np.nan if cell[-1].isalpha() else float(cell) for cell in cells])
         bad = np.flatnonzero(~np.isfinite(array))
         if bad.size:
             message = (

@@ -2,10 +2,10 @@
 
 import functools
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path as FilePath
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.loading.documents import files
 from planner.loading.documents.json_reader import read_json
@@ -48,6 +48,14 @@ _HARD_BLANKS = re.compile(r"^[ \u00a0]+|(?<=[-:,=\[{])[ \u00a0]+", re.MULTILINE)
 _LOOKS_LIKE_TOML = re.compile(r"\s*(?:#[^\n]*\n\s*)*(?:\[\[?[\w.\" -]+\]|[\w.\"-]+\s*=)")
 
 
+class RowFile(NamedTuple):
+    """The CSV file from which the list at `path` was read, and the line of each entry."""
+
+    path: Path
+    file: str
+    lines: Sequence[int]
+
+
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Document:
     """Plain data (`None`, bool, int, float, str, list, dict) and where it was written."""
@@ -74,6 +82,7 @@ class Document:
     """Paths of values that are top-level fields of other files, and those files."""
     moves: tuple[tuple[Path, Path], ...] = ()
     """The old and the new path of each value that was moved, in order."""
+    row_files: tuple[RowFile, ...] = ()
 
     @functools.cached_property
     def _root(self) -> Spot | None:
@@ -109,7 +118,7 @@ class Document:
             if path[: len(prefix)] == prefix:
                 return other.finding(code, path[len(prefix) - 1 :], message, fix, at_key=at_key)
         place = None if is_touched else self.place(path, at_key=at_key)
-        return Finding(
+        found = Finding(
             code=code,
             message=printable(shorten(message, 500)),
             fix=printable(shorten(fix, 1000)),
@@ -118,6 +127,21 @@ class Document:
             line=place.line if place else None,
             column=place.column if place else None,
         )
+        if row := self._row_of(path):
+            return replace(found, file=printable(row[0]), line=row[1], column=None)
+        return found
+
+    def _row_of(self, path: Path) -> tuple[str, int] | None:
+        """Return the CSV file and the line that hold a value, unless it was overridden."""
+        for rows in self.row_files:
+            depth = len(rows.path)
+            if path[:depth] != rows.path or len(path) == depth:
+                continue
+            row = path[depth]
+            is_changed = any(len(x) > depth and path[: len(x)] == x for x in self.touched)
+            if isinstance(row, int) and row < len(rows.lines) and not is_changed:
+                return rows.file, rows.lines[row]
+        return None
 
     def path_of(self, finding: Finding) -> Path:
         """Return the path of a finding; it is empty for one of an override or of another file."""
@@ -163,6 +187,13 @@ class Document:
         data = put(remove(self.data, old), new, at(self.data, old))
         return replace(self, data=data, moves=(*self.moves, (old, new)))
 
+    def path_after_moves(self, path: Path) -> Path:
+        """Return where a path of the file leads now."""
+        for old, new in self.moves:
+            if path[: len(old)] == old:
+                path = (*new, *path[len(old) :])
+        return path
+
     def changed(
         self,
         data: Any,
@@ -174,9 +205,12 @@ class Document:
         notes: tuple[str, ...] = (),
     ) -> "Document":
         """Return the document with other data, and what more there is to say of it."""
+        # A list that an override replaces no longer comes from its file.
+        kept = (x for x in self.row_files if not any(x.path[: len(y)] == y for y in touched))
         return replace(
             self,
             data=data,
+            row_files=tuple(kept),
             findings=(*self.findings, *findings),
             spellings=(*self.spellings, *spellings),
             touched=(*self.touched, *touched),

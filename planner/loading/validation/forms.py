@@ -46,6 +46,7 @@ class Form:
         self._inner: dict[str | int, Form] = {}
         self._fitted: dict[tuple[int, ...], Form] = {}
         self.field_for = functools.lru_cache(maxsize=256)(self._field_for)
+        self.types = {kind.type for kind in kinds}
         self.models = [kind.model for kind in kinds if kind.model is not None]
         self.dimension = next((kind.dimension for kind in kinds if kind.dimension), None)
         self.fields = dict.fromkeys(field_names(kinds))
@@ -122,7 +123,7 @@ class Form:
         name, unit = in_brackets.groups() if in_brackets else key.rpartition("_")[::2]
         found = self._spelled(name)
         # A unit comes first: without its signs, `task_time [s]` would spell `task_times`.
-        if found and (unit == "%" or _measures(unit, self.at(found.name).dimension)):
+        if found and (unit == "%" or measures(unit, self.at(found.name).dimension)):
             return Key(found.name, unit)
         if spelled := self._spelled(key):
             return spelled
@@ -197,7 +198,8 @@ def with_unit(values: Any, unit: str) -> Any:
     return f"{values!r} {unit}" if type(values) in (int, float) else values
 
 
-def _measures(unit: str, dimension: Dimension | None) -> bool:
+def measures(unit: str, dimension: Dimension | None) -> bool:
+    """Return whether a text is an unambiguous unit of a dimension."""
     try:
         return dimension is not None and bool(factor_of(unit, dimension))
     except PydanticCustomError:

@@ -1,7 +1,7 @@
 """Reads tables and arrays as the list, mapping or matrix that a field expects.
 
-A table is a DataFrame in pandas' "split" layout: `index`, `columns` and `data`. An array with one
-unit is `{values: [...], unit: GB}`.
+A table is a DataFrame in pandas' "split" layout: `index`, `columns` and `data`; one from a CSV file
+also has the `lines` of its rows. An array with one unit is `{values: [...], unit: GB}`.
 """
 
 import re
@@ -25,7 +25,7 @@ def is_table(data: Any) -> bool:
     """Return whether a value has the layout of a table."""
     return (
         isinstance(data, dict)
-        and data.keys() - {"index_names", "column_names"} == _TABLE_KEYS
+        and data.keys() - {"index_names", "column_names", "lines"} == _TABLE_KEYS
         and all(isinstance(part, list) for part in data.values())
         and len(data["data"]) == len(data["index"])
         and all(isinstance(row, list) and len(row) == len(data["columns"]) for row in data["data"])
@@ -112,11 +112,8 @@ def read_demands(data: Any, form: Form, reading: Reading) -> Any:
             return {"pairs": _pairs(values, reading)}
         data, values = {"matrix": given}, values["data"]
     has_rates = has_unit(given) and dimension_of(f"1 {given['unit']}") is RATE
-    if has_rates and _is_matrix(values):  # The field `matrix` holds only sizes.
+    if has_rates and _is_matrix(values) and len(values) == len(reading.nodes):
         table = {"index": reading.nodes, "columns": reading.nodes, "data": values}
-        if not is_table(table):
-            fix = "List the graph's `nodes` to match, or give `pairs` with `from`, `to` and `rate`."
-            raise ShapeError("a matrix of rates needs one row for each named node of a graph", fix)
         reading.unused[f"Rates follow the order of the nodes: {choices(reading.nodes, 3)}."] = None
         return {"pairs": _pairs(table, reading)}
     if given is not data:
@@ -218,12 +215,20 @@ def _records(
     for at, name in enumerate(columns):
         empty = [number for number, row in enumerate(rows) if row[at] is None]
         if empty and name.partition(".")[0] in used:
-            where = f"{in_lines(empty).replace('line', 'row')} (counted from 0)"
+            where = _rows_named(table, empty)
             reading.unused[f"Empty cells of `{name}` in {where} take the default."] = None
     if before is not None:
         cells = [row[columns.index(before)] for row in rows]
         precedences.add(records, before, cells, form, reading)
     return records
+
+
+def _rows_named(table: dict[str, Any], rows: list[int]) -> str:
+    """Return some rows in prose: by their lines if the table is from a file."""
+    lines = table.get("lines", ())
+    if len(lines) == len(table["data"]):
+        return in_lines([lines[row] for row in rows])
+    return f"{in_lines(rows).replace('line', 'row')} (counted from 0)"
 
 
 def _demand_column(name: str, columns: list[str], form: Form, reading: Reading) -> str:

@@ -32,6 +32,7 @@ function pathAt(text, position) {
 /** Return a schema with all that it may stand for: references, alternatives and list entries. */
 function variants(node, root, seen = new Set()) {
   if (typeof node !== "object" || node === null || seen.has(node)) return [];
+  if (node.$ref === "#/$defs/RowFile") return []; // Its keys are no fields of a list's entries.
   seen.add(node);
   const target = node.$ref && root.$defs?.[node.$ref.split("/").pop()];
   const inner = [target, node.items, node.anyOf, node.oneOf, node.allOf].flat();

@@ -10,6 +10,8 @@ from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading import load_document
+from planner.loading.data_files.sidecars import FolderReader
+from planner.loading.shared.fabrics import with_cluster_rows
 from planner.loading.shared.sources import ClusterSource, named_cluster, read_description
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
@@ -105,7 +107,9 @@ def _description(launch: Launch) -> str:
 
 def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[str, Any]:
     if "cluster" in options:
-        document, _ = read_description(load_document(Path(options.text("cluster", ""))), Cluster)
+        path = Path(options.text("cluster", ""))
+        document = with_cluster_rows(load_document(path), (), FolderReader(path.parent))
+        document, _ = read_description(document, Cluster)
         return dict(document.data)
     if written := (result.instance.written or {}).get("cluster"):
         return named_cluster(written) if isinstance(written, str) else dict(written)
