@@ -9,6 +9,8 @@ from planner.models.topologies.naming import unknown_node
 
 MOST_ROUTES = 16_384
 """Paths between two hosts of a fat-tree or of planes."""
+MOST_PLANE_LEAVES = 16_384
+"""Leaves of all planes together; a matrix over them takes 2 GiB."""
 
 
 def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
@@ -41,6 +43,10 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
 
 def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
     assert fabric.planes is not None
+    if (leaves := len(fabric.leaf_names()) * fabric.planes.count) > MOST_PLANE_LEAVES:
+        message = f"the planes have {leaves:,} leaves, and the limit is {MOST_PLANE_LEAVES:,}"
+        fix = "Count the `leaves` of one plane only, or plan a part of the fabric."
+        yield _issue("out-of-range", ("planes",), message, fix)
     hosts = fabric.host_names()
     if fabric.nic_rate is None or not len(hosts):
         fix = "Give `hosts_per_leaf` and `nic_rate`, the rate of all ports of a NIC together."
