@@ -15,7 +15,6 @@ REASONS = {
     "added-constraints": (
         "A formulation is infeasible, and the message says which added constraints cause this.",
         "`x <= 0` and `x >= 1` under two labels",
-        "Loosen one of the constraints that it names.",
     ),
 }
 
