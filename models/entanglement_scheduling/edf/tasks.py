@@ -87,11 +87,13 @@ def _from_tasks(view: View) -> list[PeriodicTask]:
 
 
 def _from_demands(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
-    mapper, tasks = QubitMapper(view.capacity.tolist()), []
+    mapper = QubitMapper(view.capacity.tolist())
+    tasks = []
     for index, demand in enumerate(view.demands):
         if (candidate := choose(view, index)) is None:
             continue
-        shape, label = candidate.shape, label_of(view, demand)
+        shape = candidate.shape
+        label = label_of(view, demand)
         spans = mapper.assign(shape, demand.period)
         pauses = protocol_preemption_points(candidate.protocol)
         tasks.append(
@@ -151,14 +153,16 @@ def _uncovered_events(
 
 
 class QubitMapper:
-    """Maps protocols to physical qubits one after another, by the published rule.
+    """Maps protocols to physical qubits one after another.
 
     Within a pool, the protocol's least used qubit goes to the most utilised physical qubit, and so
-    on. This packs the load rather than balancing it, but reproduces the published task sets.
+    on. The published rule starts at the busiest qubit of the pool, so protocols that need few
+    qubits all share the same ones. A mapper that `balances` takes the least utilised ones instead.
     """
 
-    def __init__(self, capacity: Sequence[int]) -> None:
+    def __init__(self, capacity: Sequence[int], *, balances: bool = False) -> None:
         """Begin with every qubit unused; `capacity` says how many each pool has."""
+        self._balances = balances
         self._pools: list[list[int]] = []
         total = 0
         for count in capacity:
@@ -175,8 +179,10 @@ class QubitMapper:
                 zip(shape.begin[in_pool].tolist(), shape.end[in_pool].tolist(), strict=True)
             )
             tracks = sorted(_partition_intervals(intervals), key=_busy_slots)
-            free = sorted(self._pools[pool], key=lambda qubit: (-self._use[qubit], qubit))
-            for track, qubit in zip(tracks, free, strict=False):
+            qubits = sorted(self._pools[pool], key=lambda qubit: (-self._use[qubit], qubit))
+            if self._balances:
+                qubits = qubits[-len(tracks) :]
+            for track, qubit in zip(tracks, qubits, strict=False):
                 self._use[qubit] += Fraction(_busy_slots(track), period)
                 spans += [(qubit, begin, end) for begin, end in track]
         return tuple(sorted(spans))

@@ -64,17 +64,21 @@ def _variants(
     value = demand_values(view).tolist()
     highest = max(value[j] for j in modes)
     for chosen in [shortest] if lightest == shortest else [shortest, lightest]:
-        tasks = _tasks(view, modes, chosen)
-        by_density = sorted(tasks, key=lambda task: -value[task.index] * task.period / task.length)
-        by_value = sorted(by_density, key=lambda task: -value[task.index])
+        density = {
+            j: value[j] * own.period / own.shapes[chosen[j]].length for j, own in modes.items()
+        }
+        by_density = sorted(modes, key=lambda j: -density[j])
+        by_value = sorted(by_density, key=lambda j: -value[j])
         # The most valuable demand may fill a repeater that several others could share.
-        highest_last = sorted(by_value, key=lambda task: value[task.index] == highest)
+        highest_last = sorted(by_value, key=lambda j: value[j] == highest)
         for order in (by_density, by_value, highest_last):
-            yield chosen, sorted(order, key=lambda task: not view.demands[task.index].mandatory)
+            mandatory_first = sorted(order, key=lambda j: not view.demands[j].mandatory)
+            yield chosen, _tasks(view, {j: modes[j] for j in mandatory_first}, chosen)
 
 
 def _tasks(view: View, modes: Mapping[int, Modes], chosen: Mapping[int, int]) -> list[PeriodicTask]:
-    mapper = QubitMapper(view.capacity.tolist())
+    """Map the demands to qubits in their order, so that the first ones are spread evenly."""
+    mapper = QubitMapper(view.capacity.tolist(), balances=True)
     tasks = []
     for j, own in modes.items():
         shape = own.shapes[chosen[j]]

@@ -12,7 +12,7 @@ from planner.models.entanglement_scheduling.fitting.occupancy import Hold, Occup
 from planner.models.entanglement_scheduling.fitting.options import Option
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.plan import Protocol
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
+from planner.models.entanglement_scheduling.proofs.node_use import admission_score, demand_values
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.view import View
 
@@ -108,6 +108,12 @@ class AdmissionSearch:
             cycle = len(row.starts) * periods[j]
             placed[j] = Placement(usable[j][row.shape], self.occupancy.tiled(starts, cycle))
         return placed
+
+    def try_edf(self) -> None:
+        """Continue from `edf_timetable` if it is better: insertion never moves admitted demands."""
+        scheduled = self.edf_timetable()
+        if admission_score(self.view, scheduled) > self.score:
+            self.restart_from(scheduled)
 
     def restart_from(self, placed: dict[int, Placement]) -> None:
         """Continue from another timetable of these options."""

@@ -24,7 +24,7 @@ from planner.models.entanglement_scheduling.protocols.time_limit import raise_if
 from planner.models.entanglement_scheduling.view import View
 
 MIN_ADMITTED = 20
-"""Admitted demands from which a timetable is annealed; CP-SAT can replan most of a smaller one."""
+"""Admitted demands from which mixed periods are annealed; CP-SAT can replan most of fewer."""
 DUAL_STEPS, FULL_LOAD = 40, 0.9
 """Subgradient steps, and the utilisation at which they count a pool as full."""
 MIN_DUAL_SHARE = 0.02
@@ -54,10 +54,10 @@ class _Choice(NamedTuple):
     profit: float
 
 
-def suits_annealing(view: View, admitted: Collection[int]) -> bool:
-    """Return whether a timetable has fixed pools, many valued demands, and all mandatory ones."""
+def suits_annealing(view: View, admitted: Collection[int], least: int = MIN_ADMITTED) -> bool:
+    """Return whether a timetable has fixed pools, enough valued demands, and all mandatory ones."""
     valued = np.count_nonzero(demand_values(view)[list(admitted)])
-    if view.network.spare or valued < MIN_ADMITTED:
+    if view.network.spare or valued < least:
         return False
     return all(j in admitted for j, demand in enumerate(view.demands) if demand.mandatory)
 

@@ -10,7 +10,6 @@ from planner.models.entanglement_scheduling.fitting.annealing import Annealing, 
 from planner.models.entanglement_scheduling.fitting.common_periods import common_period_searches
 from planner.models.entanglement_scheduling.fitting.periods import BASES, Menus
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.proofs.node_use import admission_score
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.view import View
@@ -107,6 +106,9 @@ class _Trials:
         winner = max(winner, self.common, key=lambda own: own.score)
         if suits_annealing(menus.view, winner.placed):
             self.anneal(winner)
+        elif suits_annealing(menus.view, self.common.placed, least=1):
+            # With one repetition per demand, annealing is quick, and gains more than CP-SAT.
+            Annealing(self.common).run(ANNEALING_ROUNDS)
 
     def anneal(self, search: AdmissionSearch) -> None:
         """Anneal a timetable, and keep its gain even at a deadline."""
@@ -145,11 +147,8 @@ def _screen(search: AdmissionSearch, rounds: int) -> None:
         Annealing(search).run(SCREENING_ROUNDS)
         return
 
-    # Insertion never moves an admitted demand, whereas earliest deadline first reschedules all.
     if not view.network.spare:
-        scheduled = search.edf_timetable()
-        if admission_score(view, scheduled) > search.score:
-            search.restart_from(scheduled)
+        search.try_edf()
     search.improve(rounds)
 
 

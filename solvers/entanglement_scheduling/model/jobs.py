@@ -101,7 +101,8 @@ def jobs_of(view: View) -> JobSet:
             zip(view.demands, view.shapes, coefficients, strict=True)
         )
     )
-    served = tuple(job for job in jobs if job.modes)
+    # The order of its variables steers CP-SAT, so it must not be that of the user's list.
+    served = tuple(jobs[index] for index in view.canonical_order if jobs[index].modes)
     return JobSet(served, view.hyperperiod, view.wraps, minimises, tuple(capacity), scale)
 
 

@@ -82,12 +82,12 @@ class PartialSchedule:
 def by_density(jobs: Iterable[Job]) -> list[Job]:
     """Return the jobs, mandatory ones first, then by decreasing value per qubit-slot."""
 
-    def key(job: Job) -> tuple[bool, float, int]:
+    def key(job: Job) -> tuple[bool, float]:
         density = max(
             mode.value * job.period / max(1, sum(e - b for _, held in mode.held for b, e in held))
             for mode in job.modes
         )
-        return not job.mandatory, -density, job.demand
+        return not job.mandatory, -density
 
     return sorted(jobs, key=key)
 

@@ -1,11 +1,11 @@
-"""On overloaded networks, `auto` loses to no baseline, common period or order of the demands."""
+"""The scheduling baseline, common periods and the stopping rule, on overloaded networks."""
 
 import itertools
 import random
 import sys
 
 import pytest
-from repeats import repeated
+from overloaded_networks import cities, link, switch
 
 import planner as pl
 from planner.models.entanglement_scheduling.edf.tuned import Modes, tuned_edf
@@ -21,12 +21,11 @@ from planner.solvers.entanglement_scheduling.baselines.tuned import (
     in_best_periods,
     tuned_edf_plan,
 )
+from planner.solvers.entanglement_scheduling.model.jobs import jobs_of
 from planner.solvers.entanglement_scheduling.search import exact, patience
 from planner.solvers.entanglement_scheduling.search.insertion import warm_start
 
 pytestmark = pytest.mark.usefixtures("in_process")
-COMMON_SLOTS = (300, 500, 800, 1_200)
-"""Common periods in slots of 0.2 ms, which are not derived from those of the search."""
 
 
 @pytest.fixture
@@ -35,74 +34,58 @@ def no_patience(monkeypatch):
     monkeypatch.setattr(patience, "PATIENCE", 0)
 
 
-def question(rng, links, users, demands, qubits, objective):
-    listed = [
-        {
-            "from": a,
-            "to": b,
-            "min_fidelity": rng.choice([0.75, 0.8, 0.85]),
-            "rate": f"{rng.choice([4, 6, 10, 20])} Hz",
-            "weight": rng.choice([1, 2, 5, 10]),
-        }
-        for a, b in rng.sample(list(itertools.combinations(users, 2)), demands)
-    ]
-    return {
-        "problem": "entanglement_scheduling",
-        "schema_version": 2,
-        "objective": objective,
-        "topology": {"links": links, "communication_qubits": qubits, "storage_qubits": qubits},
-        "hardware": {"storage_time": "2 s"},
-        "workload": {"demands": listed},
-    }
-
-
-def link(a, b, fidelity, hertz):
-    return {"a": a, "b": b, "fidelity": fidelity, "rate": f"{hertz} Hz"}
-
-
-def switch(seed, demands=18):
-    """Return seven users of one hub."""
-    rng = random.Random(seed)
-    links = [link(user, "hub", 0.97, rng.choice([100, 200, 400])) for user in "abcdefg"]
-    return question(rng, links, "abcdefg", demands, qubits=2, objective="weight")
-
-
-def cities(seed, demands=16):
-    """Return three cities with three users each, and slow links to a core."""
-    rng = random.Random(seed)
-    users = [f"{city}{number}" for city in "xyz" for number in range(3)]
-    links = [link("core", city, 0.97, rng.randint(100, 160)) for city in "xyz"]
-    links += [link(user[0], user, 0.99, 400) for user in users]
-    return question(rng, links, users, demands, qubits=3, objective="throughput")
-
-
 def shuffled(data):
     demands = data["workload"]["demands"]
     return data | {"workload": {"demands": random.Random(0).sample(demands, len(demands))}}
 
 
-def edf_in_one_period(data, slots):
-    periods = [slots] * len(data["workload"]["demands"])
-    instance = pl.load(data, overrides={"hardware.slot": "0.2 ms", "limits.periods": periods})
+def disjoint_pairs(qubits):
+    """Return eight pairs of users at a switch, each of which keeps two of its qubits busy."""
+    links = [link(f"user{number}", "hub", 0.99, 100) for number in range(16)]
+    demands = [
+        {"from": f"user{first}", "to": f"user{first + 1}", "min_fidelity": 0.8, "rate": "30 Hz"}
+        for first in range(0, 16, 2)
+    ]
+    nodes = [{"name": "hub", "communication_qubits": qubits}]
+    nodes += [{"name": each["a"]} for each in links]
+    topology = {"nodes": nodes, "links": links, "storage_qubits": 0}
+    return switch(0) | {"topology": topology, "workload": {"demands": demands}, "mode": "timetable"}
+
+
+@pytest.mark.parametrize("qubits", [2, 8, 16])
+def test_the_tuned_scheduler_uses_all_qubits_of_a_node(qubits):
+    periods = {"hardware.slot": "0.1 ms", "limits.periods": [120] * 8}
+    instance = pl.load(disjoint_pairs(qubits), overrides=periods)
+    assert all(2 * own[0].length > 120 for own in instance.view.shapes)
+
     result = pl.evaluate(instance, tuned_edf_plan(instance))
-    assert not result.violations
-    return result.value
+    assert (result.metrics["admitted"], result.violations) == (qubits // 2, ())
 
 
+@pytest.mark.exhaustive
 @pytest.mark.usefixtures("no_patience")
-@pytest.mark.parametrize("network", [switch, cities])
-@repeated("seed", range(20), quick=0, in_ci=2)
-def test_auto_loses_to_no_baseline_common_period_or_order(network, seed):
-    data = network(seed)
-    result = pl.solve(data)
-    assert result.metrics["admitted"] < result.metrics["offered"]
-    assert result.stopped_by is None
+def test_a_common_period_leaves_out_storage_that_is_scarce():
+    """The shortest protocols store both pairs at the hub, which has storage for only one demand."""
+    data = switch(3, demands=21) | {"objective": "demands", "mode": "timetable"}
+    hub = {"name": "hub", "communication_qubits": 8, "storage_qubits": 2}
+    data["topology"] |= {"nodes": [hub, *({"name": user} for user in "abcdefg")]}
+    data["topology"] |= {"communication_qubits": 1, "storage_qubits": 1}
+    data["hardware"] = {"storage_time": "1 s", "communication_time": "1 s", "swap_success": 0.5}
 
-    baselines = [result.performance.baseline, *result.performance.other_baselines]
-    assert sum("earliest deadline first" in each.name for each in baselines) == 1
-    assert result.value >= max(each.value for each in baselines)
-    assert result.value >= max(edf_in_one_period(data, slots) for slots in COMMON_SLOTS)
-    assert pl.solve(shuffled(data)).value == pytest.approx(result.value, rel=0.01)
+    def admitted(storage):
+        hub["storage_qubits"] = storage
+        instance = pl.load(data)._with_chosen("hardware", link_success="fitted")
+        return len(common_period_edf(instance).warm_start)
+
+    assert admitted(storage=2) >= admitted(storage=0) > 0
+
+
+def test_the_model_lists_the_demands_in_the_same_order_whatever_the_input():
+    orders = []
+    for data in (switch(0, demands=6), shuffled(switch(0, demands=6))):
+        view = pl.load(data, overrides={"hardware.slot": "1 ms", "limits.periods": [60] * 6}).view
+        orders.append([view.described(job.demand) for job in jobs_of(view).jobs])
+    assert orders[0] == orders[1] != []
 
 
 def test_the_search_takes_the_demands_in_the_same_order_whatever_the_input():
