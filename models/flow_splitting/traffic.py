@@ -88,6 +88,13 @@ class Flows:
         return self.source[selected], self.target[selected], self.size[selected]
 
     @functools.cached_property
+    def largest_first(self) -> list[int]:
+        """The flows that leave their leaf, by size and ends: the input's order breaks no tie."""
+        source, target, size = self.crossing
+        order: list[int] = self.crosses[np.lexsort((target, source, -size))].tolist()
+        return order
+
+    @functools.cached_property
     def degrees(self) -> tuple[IntArray, IntArray]:
         """Number of inter-leaf flows that each leaf sends and receives, without trailing zeros."""
         source, target, _ = self.crossing

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.graphs.equal_routing import (
     IMPROVEMENT_FACTOR,
     EqualSplitRouting,
 )
+from planner.solvers.flow_splitting.graphs.rerouting import flows_to_remove
 
 MAX_ROUNDS = 5
 """Rounds of insertion for one target."""
@@ -28,7 +28,7 @@ def split_greedily(routing: EqualSplitRouting, run: Run) -> None:
 
     Once the run stops, the remaining flows take their first path unsplit.
     """
-    for flow in _largest_first(routing):
+    for flow in routing.flows.largest_first:
         routing.put(flow, (0,) if run.stopping() is not None else routing.best_split(flow)[1])
 
 
@@ -49,7 +49,7 @@ def bisect_on_utilisation(routing: EqualSplitRouting, lower_bound: float, run: R
 
 def _insert(routing: EqualSplitRouting, target: float, run: Run) -> bool:
     """Reinsert all flows within a target utilisation; return whether all of them fit."""
-    order = _largest_first(routing)
+    order = routing.flows.largest_first
     for _ in range(MAX_ROUNDS):
         for flow in order:
             routing.put(flow, ())
@@ -78,7 +78,8 @@ def recreate(
     """
     best, kept, failed = routing.utilisation(), routing.chosen.copy(), 0
     while best > lower_bound and failed < tries and run.stopping() is None:
-        flows = _flows_to_remove(routing, rng)
+        on_bottleneck = routing.users_of_busiest(rng)
+        flows = flows_to_remove(on_bottleneck, routing.flows.largest_first, MAX_REMOVED_FLOWS, rng)
         before = [routing.chosen[flow] for flow in flows]
         for flow in flows:
             routing.put(flow, ())
@@ -101,25 +102,10 @@ def recreate(
 def reduce_subflows(routing: EqualSplitRouting, run: Run) -> None:
     """Give each split flow the fewest subflows that keep the maximum utilisation."""
     limit = routing.utilisation()
-    for flow in sorted(routing.flows.crosses.tolist(), key=lambda flow: -len(routing.chosen[flow])):
+    for flow in sorted(routing.flows.largest_first, key=lambda flow: -len(routing.chosen[flow])):
         if len(routing.chosen[flow]) < 2 or run.stopping() is not None:
             return
         old = routing.chosen[flow]
         routing.put(flow, ())
         fewer = routing.fewest_within(flow, limit)
         routing.put(flow, fewer if 0 < len(fewer) < len(old) else old)
-
-
-def _largest_first(routing: EqualSplitRouting) -> list[int]:
-    crossing: IntArray = routing.flows.crosses
-    order: list[int] = crossing[np.argsort(-routing.flows.size[crossing], kind="stable")].tolist()
-    return order
-
-
-def _flows_to_remove(routing: EqualSplitRouting, rng: np.random.Generator) -> list[int]:
-    """Return flows of one of the busiest arcs and others, in random order."""
-    count = int(rng.integers(1, MAX_REMOVED_FLOWS))
-    on_bottleneck = rng.permutation(routing.users_of_busiest(rng))[: max(1, count // 2)]
-    others = rng.permutation(routing.flows.crosses)[: count - len(on_bottleneck)]
-    drawn: list[int] = rng.permutation(np.unique(np.concatenate([on_bottleneck, others]))).tolist()
-    return drawn

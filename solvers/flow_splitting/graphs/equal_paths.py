@@ -92,7 +92,7 @@ def split_single_paths(state: GraphState) -> None:
         return
 
     chosen = routing.chosen.copy()
-    for flow in state.flows.crosses.tolist():
+    for flow in state.flows.largest_first:
         chosen[flow] = (routing.paths.include(flow, unsplit.paths[flow]),)
 
     # The old routing has cached the candidate paths, to which these were added.

@@ -52,7 +52,7 @@ class EqualSplitRouting:
         """Return to an earlier choice of paths for all flows."""
         self._load[:] = 0.0
         self.chosen = [()] * len(chosen)
-        for flow in self.flows.crosses.tolist():
+        for flow in self.flows.largest_first:
             self.put(flow, chosen[flow])
 
     def put(self, flow: int, chosen: PathChoice) -> None:
@@ -87,7 +87,7 @@ class EqualSplitRouting:
             arc = int(
                 rng.choice(np.flatnonzero(utilisation >= utilisation.max() * IMPROVEMENT_FACTOR))
             )
-        return [flow for flow in self.flows.crosses.tolist() if self._uses(flow, arc)]
+        return [flow for flow in self.flows.largest_first if self._uses(flow, arc)]
 
     def relieve(self, lower_bound: float, run: Run) -> None:
         """Re-split flows of the busiest arc until that fails or `lower_bound` is reached."""

@@ -46,9 +46,9 @@ class SinglePathRouting:
         return float((self._load / self._rate).max(initial=0.0))
 
     @property
-    def crossing(self) -> IntArray:
-        """The flows that leave their node."""
-        return self._flows.crosses
+    def crossing(self) -> list[int]:
+        """The flows that leave their node, the largest first."""
+        return self._flows.largest_first
 
     def copy(self) -> "SinglePathRouting":
         """Return a routing that may be changed without changing this one."""
@@ -63,13 +63,17 @@ class SinglePathRouting:
             (utilisation >= utilisation.max(initial=0.0) * _IMPROVEMENT_FACTOR).sum()
         )
 
-    def flows_of_busiest(self, rng: np.random.Generator) -> IntArray:
+    def flows_of_busiest(self, rng: np.random.Generator) -> list[int]:
         """Return the flows of an arc drawn from those that are busiest."""
         utilisation = self._load / self._rate
         arc = int(
             rng.choice(np.flatnonzero(utilisation >= utilisation.max() * _IMPROVEMENT_FACTOR))
         )
-        return np.array([flow for flow, path in enumerate(self.paths) if arc in path])
+        return self._flows_on(arc)
+
+    def _flows_on(self, arc: int) -> list[int]:
+        paths = self.paths
+        return [flow for flow in self.crossing if arc in paths[flow]]
 
     def put(self, flow: int, path: tuple[int, ...]) -> None:
         """Give a flow another path."""
@@ -83,16 +87,15 @@ class SinglePathRouting:
 
         Pinned flows come first. Flows for which the run leaves no time take their fastest paths.
         """
-        crossing, pins = self._flows.crosses, self._flows.pins
-        if pins is not None:
-            is_pinned = np.isin(crossing, list(pins.hops))
-            for flow in crossing[is_pinned].tolist():
+        pinned = () if self._flows.pins is None else self._flows.pins.hops
+        for flow in self.crossing:
+            if flow in pinned:
                 self.put(flow, self.least_busy_path(flow)[1])
-            crossing = crossing[~is_pinned]
-        order = crossing[np.argsort(-self._flows.size[crossing], kind="stable")]
-        for done, flow in enumerate(order.tolist()):
+
+        order = [flow for flow in self.crossing if flow not in pinned]
+        for done, flow in enumerate(order):
             if run.stopping() is not None:
-                self._place_fastest(order[done:])
+                self._place_fastest(np.array(order[done:]))
                 return
             self.put(flow, self.least_busy_path(flow)[1])
 
@@ -111,8 +114,7 @@ class SinglePathRouting:
         while self.utilisation() > lower_bound and run.stopping() is None:
             busiest = int((self._load / self._rate).argmax())
             limit = self.utilisation() * _IMPROVEMENT_FACTOR
-            flows = [flow for flow, path in enumerate(self.paths) if busiest in path]
-            if not any(self._reroute(flow, limit) for flow in flows):
+            if not any(self._reroute(flow, limit) for flow in self._flows_on(busiest)):
                 return
 
     def _reroute(self, flow: int, limit: float) -> bool:
@@ -171,10 +173,10 @@ def recreate(
     current, best, failed = routing, routing.utilisation(), 0
     while best > lower_bound and failed < tries and run.stopping() is None:
         trial = current.copy()
-        flows = _flows_to_remove(trial, rng)
-        for flow in flows.tolist():
+        flows = flows_to_remove(trial.flows_of_busiest(rng), trial.crossing, MAX_REMOVED_FLOWS, rng)
+        for flow in flows:
             trial.put(flow, ())
-        for flow in flows.tolist():
+        for flow in flows:
             trial.put(flow, trial.least_busy_path(flow)[1])
         trial.relieve(lower_bound, run)
         failed += 1
@@ -185,10 +187,15 @@ def recreate(
             yield trial
 
 
-def _flows_to_remove(routing: SinglePathRouting, rng: np.random.Generator) -> IntArray:
-    """Return flows of one of the busiest arcs and others, in random order."""
-    on_bottleneck = routing.flows_of_busiest(rng)
-    count = int(rng.integers(2, MAX_REMOVED_FLOWS))
-    taken = rng.permutation(on_bottleneck)[: max(1, count // 2)]
-    others = rng.permutation(routing.crossing)[: count - len(taken)]
-    return rng.permutation(np.unique(np.concatenate([taken, others])))
+def flows_to_remove(
+    on_bottleneck: list[int], crossing: list[int], limit: int, rng: np.random.Generator
+) -> list[int]:
+    """Draw fewer than `limit` flows, half of them from the bottleneck, in random order."""
+    count = int(rng.integers(2, limit))
+    drawn = rng.permutation(on_bottleneck)[: count // 2].tolist()
+    others = rng.choice(len(crossing), min(count - len(drawn), len(crossing)), replace=False)
+    drawn += [crossing[position] for position in others]
+
+    flows = list(dict.fromkeys(drawn))
+    rng.shuffle(flows)
+    return flows
