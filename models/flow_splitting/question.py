@@ -24,6 +24,8 @@ from planner.models.topologies.fabrics.servers import server_ports
 if TYPE_CHECKING:
     from planner.models.flow_splitting.instance import FlowSplitting
 
+MAX_DESCRIBED_JOBS = 3
+
 SPLITTING = {
     "free": "flows may be split in any proportion",
     "equal": "flows may be split into equal subflows",
@@ -64,7 +66,10 @@ def question_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
         traffic[0] += f" of a training step ({', '.join(step.label for step in view.steps)})"
     elif workload.jobs:
         traffic[0] += f" of {counted(len(workload.jobs), 'concurrent job')}"
-        traffic += dict.fromkeys(describe(x, "workload.jobs[*]") for x in workload.collectives[:3])
+        kinds = list(dict.fromkeys(describe(x, "workload.jobs[*]") for x in workload.collectives))
+        traffic += kinds[:MAX_DESCRIBED_JOBS]
+        if len(kinds) > MAX_DESCRIBED_JOBS:
+            traffic.append(f"and {counted(len(kinds) - MAX_DESCRIBED_JOBS, 'other collective')}")
     yield "traffic", "; ".join(traffic)
     yield "routing", _routing(instance)
     if view.unit == "s":

@@ -161,7 +161,7 @@ def _with_jobs(summary: Headline, jobs: list[JobTimes]) -> Headline:
         worst = min(losers, key=lambda job: job.gain)
         remark = f"The job `{worst.name}` takes {1 / worst.gain:.1f}x as long as under ECMP"
         if len(losers) > 1:
-            remark += f", the most of {len(losers):,} that lose"
+            remark += f", the worst of the {len(losers):,} jobs that are slower"
         summary = _remarked(summary, f"{remark}.")
     return replace(summary, outcome=f"{summary.outcome} for all jobs")
 

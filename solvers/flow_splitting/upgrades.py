@@ -37,4 +37,8 @@ def upgrade_advice(instance: FlowSplitting, plan: GraphPlan) -> tuple[str, list[
     for link in links:
         change = f"`{link.field}` from {rate(link.rate)} to {sufficient_rate(instance, link)}"
         rows.append((f"upgrade {ends(link)}", Aside(change)))
+    if instance.view.splitting != "free":
+        # These rates have no margin, and a search that cannot split freely may miss this routing.
+        reuse = "keep this routing by solving with `--previous` and this result"
+        rows.append(("after upgrading", Aside(reuse)))
     return sentence, rows
