@@ -27,6 +27,8 @@ MAX_CELLS = 5_000_000
 """Entries of the trace, or of the traffic between GPUs, up to which the baseline is evaluated."""
 TIE = 0.005
 """Relative difference on held-out steps that is always a tie even if its noise is unknown."""
+MANY_SAMPLES = 30
+"""Degrees of freedom from which Student's t distribution is taken as normal."""
 NOTABLE_SAVING = 0.02
 """Share of a layer's time from which the answer says that fewer replicas are faster."""
 
@@ -195,13 +197,18 @@ def _compare_per_step(summary: Headline, view: View, plan: Placement, outcome: O
     is_objective = not (is_held_out or view.price) and (view.sums_steps or routing.step_count == 1)
     for baseline, placed, shares in _rivals(view, earlier, outcome.method):
         other = peaks(view, routing, placed, shares)
+        violated = _violated_limits(view, placed)
+        is_tie = is_held_out and _is_within_noise(own_peaks, other)
+        is_tested = is_held_out and routing.step_count > 1 and not is_tie
+        is_better = is_tested and bool(other.sum() < own_peaks.sum())
         scored = replace(
             baseline,
-            name=baseline.name + _violated_limits(view, placed),
+            name=baseline.name + violated,
             short=baseline.short or baseline.name,
             value=float(other.sum()) if is_objective else None,
             figure=_score(figure, earlier, placed, shares),
-            is_tie=is_held_out and _is_within_noise(own_peaks, other),
+            is_tie=is_tie,
+            is_advised=is_better and baseline.method == "eplb" and not (violated or view.price),
         )
         baselines.append(scored)
     words, remark = _FIGURES[figure][2], _NO_TRIAL if view.trial else _UNTESTED
@@ -266,11 +273,23 @@ def baseline_placement(
 
 
 def _is_within_noise(own: FloatArray, other: FloatArray) -> bool:
-    """Return whether the sums of peaks [L, T] or [L] are within `TIE` or two standard errors."""
+    """Return whether the sums of peaks [L, T] or [L] are within `TIE`, or pass a paired t-test."""
     difference = (own - other).reshape(len(own), -1)
     steps = difference.shape[1]
-    variance = steps * difference.var(axis=1, ddof=1).sum() if steps > 1 else 0.0
-    return bool(abs(difference.sum()) <= max(TIE * other.sum(), 2 * np.sqrt(variance)))
+    noise = 0.0
+    if steps > 1:
+        variance = steps * difference.var(axis=1, ddof=1).sum()
+        noise = _standard_errors(len(difference) * (steps - 1)) * np.sqrt(variance)
+    return bool(abs(difference.sum()) <= max(TIE * other.sum(), noise))
+
+
+def _standard_errors(degrees_of_freedom: int) -> float:
+    """Return the half-width of a 95 % interval: 2, or more if few samples estimate the variance."""
+    if degrees_of_freedom >= MANY_SAMPLES:
+        return 2.0
+    from scipy.special import stdtrit
+
+    return float(stdtrit(degrees_of_freedom, 0.975))
 
 
 def _engine_eplb(view: View) -> tuple[str, IntArray, FloatArray | None]:

@@ -118,10 +118,22 @@ def test_two_ties_share_one_clause():
 
 @pytest.mark.parametrize(
     ("gains", "verdict"),
-    [((3, 3), "a tie within noise"), ((50, 10), "a tie within noise"), ((40, 20), "3 % lower")],
+    [((3, 3), "a tie within noise"), ((40, 20), "a tie within noise"), ((31, 29), "3 % lower")],
 )
 def test_a_held_out_gain_within_noise_is_a_tie(gains, verdict):
-    """EPLB pairs experts 0 and 3, for a peak of 1,000; the plan pairs 0 and 1."""
+    """EPLB pairs experts 0 and 3, for a peak of 1,000; the plan pairs 0 and 1.
+
+    With one degree of freedom, the 95 % interval is 12.7 standard errors wide on each side.
+    """
     steps = [[[4, 3, 2, 1]]] * 8 + [[[900, 100 - gain, 0, 100]] for gain in gains]
     instance = small(np.array(steps), {"objective": "load"})
     assert verdict in pl.solve(instance, method="contiguous").headline
+
+
+@pytest.mark.parametrize(
+    ("losses", "is_advised"), [((31, 29), True), ((40, 20), False), ((-31, -29), False)]
+)
+def test_eplb_is_advised_if_it_clearly_wins_on_held_out_steps(losses, is_advised):
+    steps = [[[4, 3, 2, 1]]] * 8 + [[[900, 100 + loss, 0, 100]] for loss in losses]
+    result = pl.solve(small(np.array(steps), {"objective": "load"}), method="contiguous")
+    assert result.performance.baseline.is_advised == is_advised
