@@ -101,6 +101,24 @@ def test_fewer_gpus_win_within_half_a_percent_unless_a_proof_would_be_lost(slowd
     assert search.solution.gpus == gpus
 
 
+def test_an_idle_gpu_in_a_used_node_is_no_reason_for_a_slower_plan():
+    instance = pl.load(sites(2, "100 Gbit/s"), overrides={"cluster.pools[*].gpus_per_node": 3})
+    search = LayoutSearch(instance, Run())
+    best_first.certify_work_bound(search)
+
+    def candidate(sites_of_stages):
+        degrees = Degrees.of(chain([1] * len(sites_of_stages)))
+        stages = tuple(Allocation(1, ((site, 1),)) for site in sites_of_stages)
+        return search.candidate_on(search.arranger(degrees), stages)
+
+    search.improve_and_submit(candidate([0, 0, 0, 1, 1, 1]))
+    smaller = candidate([0, 0, 0, 1, 1])._replace(time=1.004 * search.objective)
+    search.simulated[smaller.pipeline.degrees] = smaller
+
+    shrinking.prefer_fewer_gpus(search)
+    assert search.solution.gpus == 6
+
+
 @pytest.mark.parametrize(("interleave", "crossings"), [(1, 1), (2, 4)])
 def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
     iteration = Iteration(sites(2, "100 Mbit/s").view, chain([16, 16], interleave=interleave))

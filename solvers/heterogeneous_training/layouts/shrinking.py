@@ -4,13 +4,14 @@ Where slow links set the pace, further clusters add no speed. The lower bounds s
 pipelines, so that the shortlist may hold no configuration with few stages.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from planner.models.heterogeneous_training.costs.network import clusters_of
+from planner.models.heterogeneous_training.costs.network import Place, clusters_of
 from planner.models.heterogeneous_training.layouts.checks import not_offered
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.placements import is_contiguous_placement
+from planner.models.heterogeneous_training.placements import is_contiguous_placement, used_nodes
+from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.layouts import parameters
 from planner.solvers.heterogeneous_training.layouts.arrangement import (
     allows_stage_count,
@@ -94,13 +95,17 @@ def prefer_fewer_gpus(search: LayoutSearch) -> None:
     if not close:
         return
 
-    cheapest = min(close, key=_gpu_seconds)
-    if _gpu_seconds(cheapest) < search.objective * search.solution.gpus:
+    def gpu_seconds(candidate: Candidate) -> float:
+        return candidate.time * _reserved_gpus(search.view, candidate.pipeline.places)
+
+    cheapest = min(close, key=gpu_seconds)
+    present_gpus = _reserved_gpus(search.view, search.view.places(search.solution))
+    if gpu_seconds(cheapest) < search.objective * present_gpus:
         search.solution = cheapest.plan()
         search.objective = cheapest.time
 
 
-def _gpu_seconds(candidate: Candidate) -> float:
-    places = candidate.pipeline.places
-    gpus = sum(part.replicas * place.tensor for place in places for part in place.parts)
-    return candidate.time * gpus
+def _reserved_gpus(view: View, places: Sequence[Place]) -> int:
+    """Return all GPUs of the nodes that some stages use: an idle one there saves nothing."""
+    used = used_nodes(view, places).items()
+    return sum(view.clusters[cluster].gpus_per_node * len(nodes) for cluster, nodes in used)
