@@ -50,7 +50,10 @@ def grouped(findings: Iterable[Finding]) -> list[str]:
     groups: dict[tuple[object, ...], list[Finding]] = {}
     for finding in findings:
         any_entry = re.sub(r"\[\d+\]", "[*]", finding.path)
-        key = (finding.file, finding.code, any_entry, finding.message, finding.fix)
+        key: tuple[object, ...] = (finding.file, finding.code, any_entry)
+        # A column without a unit is one error, although each message quotes its own number.
+        if finding.code != "quantity-unit-missing":
+            key += (finding.message, finding.fix)
         groups.setdefault(key, []).append(finding)
     return [f"{first}{_repeats(others)}" for first, *others in groups.values()]
 

@@ -245,7 +245,7 @@ def test_array_of_rates_follows_the_order_of_the_nodes(caplog: pytest.LogCapture
     assert "order of the nodes: `2`, `0`" in caplog.text
     named = nx.relabel_nodes(OUT_OF_ORDER, dict(enumerate("abc")))
     assert seconds(named, rates | {"values": pd.DataFrame(ZERO_TO_ONE)}) == 1.25
-    with pytest.raises(pl.InputError, match="one row for each named node"):
+    with pytest.raises(pl.InputError, match="Give 3 rows of 3 amounts"):
         seconds(named, rates | {"values": np.ones((2, 2))})
 
 

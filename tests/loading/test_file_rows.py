@@ -355,3 +355,16 @@ def test_tables_of_sizes_and_costs_stay_in_their_files(load):
     data = put(WAN, ("workload", "demands"), {"table": {"file": "demands.csv"}})
     flows = load(data, links=LINKS, demands="from,to,size (Gbit)\nosl,sto,250\n")
     assert [*gossip.sidecar_digests(), *flows.sidecar_digests()] == ["edges.csv", "demands.csv"]
+
+
+def test_a_misspelt_heading_is_an_error_also_with_a_unit(load):
+    links = "a,b,rate (Gbit/s),Latancy (ms)\nosl,sto,100,3\n"
+    (error,) = errors(load, WAN, links=links)
+    assert (error.code, error.line) == ("unknown-key", 2)
+
+
+def test_a_column_without_a_unit_is_printed_as_one_error(load):
+    with pytest.raises(pl.InputError) as caught:
+        load(WAN, links="a,b,rate\nosl,sto,100\nsto,hel,40\nosl,hel,10\n")
+    assert str(caught.value).count("has no unit") == 1
+    assert "occurs 2 more times (line 3, line 4)" in str(caught.value)

@@ -184,9 +184,15 @@ class Reading:
         if {"fidelity", "min_fidelity"} <= meant.keys():
             meant["fidelity"] = None  # Beside the requirement, it is an achieved value.
         absent = form.fields.keys() - {field.name for field in meant.values() if field}
-        used = {key for key, field in meant.items() if field or nearest(key, absent, _MISSPELT)}
+        used = {key for key, field in meant.items() if field or _is_misspelt(key, absent)}
         self.unused |= {f"{what} {quote(key)}": None for key in meant if key not in used}
         return used
+
+
+def _is_misspelt(key: str, fields: Iterable[str]) -> bool:
+    """Return whether a key, without any unit in brackets, resembles one of some fields."""
+    in_brackets = UNIT_IN_BRACKETS.fullmatch(key)
+    return nearest(in_brackets[1] if in_brackets else key, fields, _MISSPELT) is not None
 
 
 def with_unit(values: Any, unit: str) -> Any:
