@@ -35,6 +35,9 @@ def _without_decision(result: ResultRecord) -> str | None:
     if result.is_infeasible:
         return _infeasible(result)
     if result.plan is None:
+        # A model that covers only some plans does not show that the instance is infeasible.
+        if conflict := _conflict(result):
+            return f"No plan found: the model has none. {conflict}"
         if result.stopped_by is None:
             return f"No plan found: `{result.method}` ended without one."
         return f"No plan found: `{result.method}` was stopped by {STOPS[result.stopped_by]}."
@@ -81,12 +84,17 @@ def _baseline_text(result: ResultRecord, figure: Figure, parts: Headline, other:
     return ", ".join(texts)
 
 
+def _conflict(result: ResultRecord) -> str | None:
+    """Return the sentence on the added constraints that make a formulation infeasible."""
+    return next((each.message for each in reasons_of(result) if each.code == CONFLICT), None)
+
+
 def _infeasible(result: ResultRecord) -> str:
     claim = "exists" if result.is_extended else "satisfies the constraints"
     verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}."
+    if conflict := _conflict(result):
+        return f"{verdict} {conflict}"
     reasons = reasons_of(result)
-    if reasons and reasons[0].code == CONFLICT:
-        return f"{verdict} {reasons[0].message}"
     # A quantum network in `mode: auto` lists the reasons of one mode, then those of the other.
     by_mode = groupby(reasons, key=lambda reason: reason.code == "reservation-rejected")
     for label, (_, (cause, *_)) in zip(("First cause", "In the other mode"), by_mode, strict=False):

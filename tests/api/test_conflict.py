@@ -136,3 +136,17 @@ def test_the_conflict_is_one_of_the_minimal_ones_after_few_solves(seed):
     assert found.is_minimal
     assert set(found.labels) in conflicts
     assert len(solves) < 50
+
+
+@pytest.mark.exhaustive
+def test_a_model_that_covers_only_some_plans_names_its_conflict_too():
+    job = {"sequence": 2048, "global_batch": 32}
+    data = {"problem": "heterogeneous_training", "cluster": "dgx_h100:1", "model": "llama-3-8b"}
+    formulation = pl.formulate(data | {"job": job, "search": {"pipeline": [2], "interleave": [1]}})
+    layers = formulation.variables["layers"]
+    formulation.add(layers[0] <= 13, "few")
+    formulation.add(layers[0] >= 15, "many")
+
+    result = formulation.solve()
+    assert not result.is_infeasible
+    assert "under `few` and `many` conflict" in result.headline
