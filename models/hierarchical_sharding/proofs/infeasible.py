@@ -143,7 +143,7 @@ def is_too_big(view: View) -> bool:
 
 
 def memory_reason(view: View) -> Reason:
-    """Return why nothing fits: the smallest achievable memory and its largest term."""
+    """Return why nothing fits: a lower bound on the memory, and its terms."""
     minimum, limit = smallest_memory(view), view.memory or 0.0
     listed = ", ".join(
         f"{kind.replace('_', ' ')} {value / 2**30:.4g} GiB"
@@ -155,7 +155,7 @@ def memory_reason(view: View) -> Reason:
         constraint="limits.memory",
         where=FIELDS[minimum.binding],
         message=(
-            f"the smallest achievable memory is {minimum.total / 2**30:.6g} GiB per device, and "
+            f"every plan takes at least {minimum.total / 2**30:.6g} GiB per device, and "
             f"the limit is {limit / 2**30:.6g} GiB. Its parts are {listed}"
         ),
     )
