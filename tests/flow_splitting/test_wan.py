@@ -13,6 +13,7 @@ import planner as pl
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import equal_split
 from planner.solvers.flow_splitting.graphs import (
+    exact_paths,
     greedy_paths,
     latency,
     min_cost_flow,
@@ -193,6 +194,29 @@ def test_no_single_flow_can_move_to_lower_the_excess_traffic(seed, splitting):
         graph.add_weighted_edges_from(np.c_[network.tail, network.head, added][fits])
         least = nx.dijkstra_path_length(graph, network.tail[path[0]], network.head[path[-1]])
         assert added[path].sum() <= least + 0.01 * size
+
+
+def test_an_unsplit_routing_is_kept_after_its_upgrades():
+    instance = wan(DETOUR, AROUND_A_SPUR, "whole")
+    result = pl.solve(instance)
+    explanation = " ".join(str(pl.explain(result)).split())
+    assert "solving with `--previous`" in explanation
+
+    upgrades = dict(re.findall(r"`(\S+)` from 10 Gbit/s to (\d+ Gbit/s)", explanation))
+    assert pl.solve(instance, previous=result, overrides=upgrades).value == pytest.approx(1)
+
+
+@repeated("seed", range(6), quick=1, in_ci=3)
+def test_the_heuristics_do_not_depend_on_the_order_of_the_demands(seed):
+    given = overloaded(seed, "whole", nodes=6, has_latency=False)
+    pairs = given.data()["workload"]["demands"]["pairs"]
+    loads = []
+    for instance in (given, pl.load(given, overrides={"workload.demands.pairs": pairs[::-1]})):
+        state = GraphState(instance.view, Run())
+        exact_paths.route_initially(state)
+        exact_paths.ruin_and_recreate(state)
+        loads.append(arc_loads(instance.view.network, state.single_paths.plan()))
+    assert loads[0] == pytest.approx(loads[1])
 
 
 def test_explain_lists_every_upgrade_and_together_they_suffice():

@@ -53,9 +53,10 @@ def test_exchanges_between_periods() -> None:
     rows = [{"period": p, "length": 2, "busy": {"a-C0": [(0, 2)]}} for p in (4, 8, 8, 8, 6)]
     jobs = jobs_of(tasks(rows).view)
     pools = scarce_pools(jobs)
-    assert list(identical_pairs(jobs, pools)) == [(1, 2), (2, 3)]
+    task = [job.demand for job in jobs.jobs]
+    assert [(task[a], task[b]) for a, b in identical_pairs(jobs, pools)] == [(1, 2), (2, 3)]
     (found,) = dominance_rules(jobs, pools)
-    assert (found.job, [other for other, _ in found.others]) == (0, [1, 2, 3])
+    assert (task[found.job], [task[other] for other, _ in found.others]) == (0, [1, 2, 3])
     # Hyperperiod 24: three repetitions of each longer one, six of the shorter; one may be missing.
     assert found.least == 9 - 3
 
