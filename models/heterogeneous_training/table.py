@@ -19,11 +19,16 @@ from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan
 from planner.models.heterogeneous_training.run_cost import RUN_METRICS
 
+SAME_MEMORY = 0.99
+"""Ratio from which two GPUs have one size of memory, as the H100 and the A100 with 80 GB do."""
+
 
 def _memory_share(instance: HeterogeneousTraining, size: float) -> float | None:
-    """Return a size as a share of the GPU memory, if all clusters have the same."""
-    capacities = {cluster.gpu.memory for cluster in instance.clusters if cluster.nodes}
-    return size / capacities.pop() if len(capacities) == 1 else None
+    """Return a size as a share of the GPU memory, if all clusters have nearly the same."""
+    capacities = [cluster.gpu.memory for cluster in instance.clusters if cluster.nodes]
+    if not capacities or min(capacities) < SAME_MEMORY * max(capacities):
+        return None
+    return size / max(capacities)
 
 
 def _idle(metrics: Mapping[str, Any]) -> str:

@@ -9,7 +9,7 @@ from planner.formats.yaml_writer import instance_text
 from planner.loading.changes.overrides import parse_overrides
 from planner.loading.documents.document import from_data, load_document
 from planner.loading.documents.paths import format_path, parse_path
-from planner.loading.output import write_file
+from planner.loading.output import unwritable, write_file
 from planner.loading.words import quote
 from planner.models.base.errors import refuse
 from planner.studies.study import Study
@@ -54,7 +54,10 @@ def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Stu
     study = Study(document.changed(data, touched=touched, touched_by=flags), path)
     if not path.exists():
         study.check()
-        write_file(path, text)
+        try:
+            write_file(path, text)
+        except OSError as error:
+            raise unwritable(path, error) from None
     return study
 
 

@@ -15,6 +15,8 @@ _PAIRS = re.compile(r"\[(\[[^][,]+, [^][,]+\](, )?)+\]")
 _CONTAINERS = {"cluster", "pool", "fabrics", "topology", "hardware"}
 _CONTAINERS |= {"job", "training", "workload", "policy"}
 """Parts of a path that add nothing to the name of the field."""
+_STEP_SEPARATOR = re.compile(r"\.(?![^][]*\])")
+"""A dot outside brackets, in which it is part of a name."""
 _FABRIC = re.compile(r"(?<=fabrics\.)\w+\.")
 _ACRONYM = re.compile(r"\b(gpu|cpu|nic|mtbf)(?=s?\b)")
 
@@ -50,7 +52,7 @@ def _title(path: str) -> str:
     """Return `NIC profile` for `cluster.pools[*].nics[*].profile`."""
     if " " in path:
         return path
-    *parents, field = path.split(".")
+    *parents, field = _STEP_SEPARATOR.split(path)
     parents = [_entry_name(each) for each in parents]
     parents = [each for each in parents if each not in _CONTAINERS]
     words = [field, "limit"] if parents == ["limits"] else [*parents, field]

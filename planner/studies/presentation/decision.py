@@ -118,7 +118,9 @@ class Decision:
             value = self.cases.study.threshold(key, name, series.unit) if is_known else 0.0
             if series.unit == "1" and str(written).endswith("%"):
                 series = replace(series, unit=PERCENT)
-            amount = written if isinstance(written, str) else shown.quantity(value, series.unit)
+            amount = str(written)
+            if is_known and not isinstance(written, str):
+                amount = shown.quantity(value, series.unit)
             action = "finish" if series.name == "duration" else f"keep the {series.label}"
             relation = "within" if key == "at_most" else "at or above"
             yield Limit(series, value, f"{action} {relation} {spelt_out(amount)}")
@@ -150,7 +152,7 @@ class Decision:
             lacking = [each for each in self.compared if set(each.values) == {None}]
             names = joined([each.label for each in lacking or self.compared])
             measure = shown.measures_of(self.cases.study.problem.name).get(names)
-            meaning = f" {measure.meaning}" if measure else ""
+            meaning = f" `{names}`: {measure.meaning}" if measure else ""
             return f"Nothing can be chosen: the cases have no comparable value of {names}.{meaning}"
         usual = self._under_practice()
         if self.chosen is None and usual:

@@ -119,7 +119,7 @@ def leading_axes(
 
     if partners := _partners(table, series, values, axes, {x: spreads[x] for x in notable}):
         subject = "they" if partners == leading else joined([table.titles[x] for x in partners])
-        sentence += f"; in the worst case, {subject} help only together"
+        sentence += f"; to improve on the worst case, {subject} must change together"
     yield f"{sentence}."
 
 

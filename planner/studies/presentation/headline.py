@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from planner.api.request import AUTO
@@ -38,7 +38,9 @@ def lead(answer: Answer) -> str:
     if {"not run", "unfinished"} & table.statuses.keys():
         sentences.append("The study is incomplete, so this may change.")
     if not any(entry.holds for entry in table):
-        limited = answer.decision.without_plan() if answer.decision else ""
+        limited = ""
+        if answer.decision and any(x.status == "infeasible" and x.is_limited for x in table):
+            limited = answer.decision.without_plan()
         sentences.append(f"No case has a feasible plan{limited}.")
     elif answer.decision:
         sentences.append(answer.decision.answer())
@@ -116,13 +118,23 @@ def _on_decision(decision: Decision) -> Iterator[str]:
         if values and all(len(each) == 1 for each in values):
             labels = joined([each.label for each in metrics])
             yield f"The values tried for `{axis}` all give the same {labels}."
-    infeasible = [entry.number for entry in table if entry.status == "infeasible"]
-    if infeasible and any(entry.holds for entry in table):
-        if limited := decision.without_plan():
-            yield f"With {named(table, infeasible, axes or ['method'])}, there is no plan{limited}."
-        elif table.intact:
-            yield f"No plan with {named(table, infeasible, axes)}."
+    if any(entry.holds for entry in table):
+        yield from _on_infeasible_cases(decision, axes)
     yield _counts(table)
+
+
+def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[str]:
+    """Yield the cases without a plan; a limit of `choose` is named only where it was passed on."""
+    table = decision.cases
+    infeasible = [entry for entry in table if entry.status == "infeasible"]
+    limited = [entry.number for entry in infeasible if entry.is_limited]
+    if limited:
+        cases = named(table, limited, axes or ["method"])
+        yield f"With {cases}, there is no plan{decision.without_plan()}."
+
+    others = [entry.number for entry in infeasible if entry.number not in limited]
+    if others and table.intact:
+        yield f"No plan with {named(table, others, axes)}."
 
 
 def _beaten(table: CaseTable, conclusion: Conclusion) -> str:

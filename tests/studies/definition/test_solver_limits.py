@@ -272,6 +272,12 @@ def test_one_share_cannot_limit_the_memory_of_unequal_gpus():
     assert loaded(data, {"at_most": {"peak_memory": "30 GiB"}}) == loaded(data, {})
 
 
+def test_gpus_of_80_gb_have_one_size_of_memory():
+    data = TRAINING | {"cluster": "H100:8,A100-80G:8"}
+    (limited,) = loaded(data, {"at_most": {"peak_memory": "30 GiB"}})
+    assert limited.limits.memory_share == pytest.approx(30 / 80)
+
+
 def spines(**at_most):
     """Return a study of two flows, which are split unless that is forbidden."""
     choose = {"minimise": "topology.spines", "at_most": at_most}
@@ -349,3 +355,14 @@ class TestAnswers:
         limit = "that would keep the start jitter within 0 s."
         assert f"period 12, there is no plan {limit}" in headline([12, 16])
         assert headline([12, 20]).startswith(f"No case has a feasible plan {limit}")
+
+    @pytest.mark.exhaustive
+    def test_a_case_that_fails_by_its_own_limit_does_not_blame_that_of_choose(self):
+        axes = {"limits.memory": ["1 GiB", "70 GiB"]}
+        run = pl.study(SHARDING, axes=axes, choose={"at_most": {"memory": "60 GiB"}}).run(1)
+        assert (run[0].status, run.decision.chosen) == ("infeasible", 1)
+        assert "no plan that would" not in run.headline
+
+    def test_a_limit_on_a_metric_that_no_case_has_is_quoted_as_written(self):
+        run = spines(mean_latency=5).run(1)
+        assert [limit.text for limit in run.decision.limits] == ["keep the mean latency within 5"]

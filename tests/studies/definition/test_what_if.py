@@ -70,6 +70,14 @@ def test_a_refused_what_if_names_the_option_and_writes_nothing(options):
     assert [each.name for each in Path().iterdir()] == ["racks.yaml"]
 
 
+def test_a_what_if_in_a_read_only_folder_is_an_input_error(monkeypatch):
+    def denied(path, _):
+        raise PermissionError(13, "Permission denied", str(path))
+
+    monkeypatch.setattr("planner.studies.vary.write_file", denied)
+    assert "file-unwritable" in planner(f"study run racks.yaml --vary {SPINES}=1,2", 2).stderr
+
+
 def test_what_ifs_share_their_cases_and_keep_the_files_of_the_user():
     Path("racks.study-1.yaml").write_text("mine")
     first, again, more = (answer(f"racks.yaml --vary {SPINES}={x}") for x in ("1,2", "1,2", "2,3"))

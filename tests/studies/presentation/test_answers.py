@@ -249,13 +249,11 @@ def test_an_old_store_that_is_read_only_still_shows(ring, tmp_path, monkeypatch)
         for row in run.rows:
             kept.put(replace(kept.row(row.id, with_document=True), performance=None))
 
-    def read_only(path, connect=store._connect):
-        db = connect(path)
-        db.execute("PRAGMA query_only = ON")
-        return db
+    def read_only(path, parameters, connect=store.connect):
+        return connect(path, "mode=ro" if parameters == "mode=rw" else parameters)
 
     with monkeypatch.context() as patch:
-        patch.setattr(store, "_connect", read_only)
+        patch.setattr(store, "connect", read_only)
         text = str(run.study.results(run.store))
         assert run.study.results(run.store).rows[0].performance is None
     assert text == str(run)

@@ -238,3 +238,8 @@ def test_a_cheaper_case_that_narrowly_misses_is_named(buyer):
     assert headline.startswith("Use H200")
     assert "worth measuring is H100" in headline
     assert "worth measuring" not in buyer.headline
+
+
+def test_a_dot_in_the_name_of_a_node_stays_in_the_title_of_its_axis():
+    path = "topology.links[1.00,1.10].rate"
+    assert axis_titles([path]) == {path: "link 1.00,1.10 rate"}

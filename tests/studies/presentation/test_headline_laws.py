@@ -277,7 +277,8 @@ def test_axes_that_help_only_together_are_named_so():
     axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
     answer = answer_of(axes, map(row_of, [100, 100, 100, 100, 101, 101, 200, 200]))
     assert answer.conclusion.text.endswith(
-        "The axes that matter most are kind and racks; in the worst case, they help only together."
+        "The axes that matter most are kind and racks; to improve on the worst case, they must "
+        "change together."
     )
     assert findings(answer)["Effect on score"] == [
         "B instead of A: 100 % higher, but only together with 3 racks",
@@ -295,7 +296,7 @@ def test_axes_that_help_only_together_are_named_so():
 )
 def test_the_fewest_axes_that_help_together_are_named(values, names):
     answer = answer_of({"kind": "AB", "racks": [2, 3], "site": "XY"}, map(row_of, values))
-    assert headline(answer).endswith(f"in the worst case, {names} help only together.")
+    assert headline(answer).endswith(f"on the worst case, {names} must change together.")
 
 
 def test_axes_that_replace_each_other_do_not_help_together():
