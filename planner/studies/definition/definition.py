@@ -313,6 +313,13 @@ class Definition:
                     with self._noting():
                         self.thresholds[key, name] = self.threshold(key, name, units.get(name, "1"))
 
+    def _is_limited(self, variant: Variant) -> bool:
+        """Return whether a limit of `choose` is tighter than a valid variant's own."""
+        if not self.solver_limits:
+            return False
+        _, changes = list(self._bases.values())[variant.base].limited(variant.changes)
+        return len(changes) > len(variant.changes)
+
     def _limits_with_fields(self) -> dict[str, float]:
         found = {}
         for name, measure in measures_of(self.problem.name).items():

@@ -168,6 +168,11 @@ class Decision:
             return f"None of the plans found would {self._requirement}."
         return f"No {noun} tried can {self._requirement}."
 
+    def infeasible_under_limits(self) -> list[int]:
+        """Return the cases without a plan whose solver was given a limit of `choose`."""
+        infeasible = (x for x in self.cases if x.status == "infeasible" and not x.lacks_limits)
+        return [entry.number for entry in infeasible if self.cases.study._is_limited(entry.variant)]
+
     def without_plan(self) -> str:
         """Return the limits that cases without a plan may have failed by, as a relative clause."""
         passed = self.cases.study.solver_limits

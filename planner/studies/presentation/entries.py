@@ -26,14 +26,6 @@ class Entry:
     """Whether it was solved without the limits of `choose` that are now passed to the solver."""
 
     @property
-    def is_limited(self) -> bool:
-        """Whether it was solved with a limit of `choose` that is tighter than its own."""
-        if self.lacks_limits or not self._base.limits:
-            return False
-        _, changes = self._base.limited(self.variant.changes)
-        return len(changes) > len(self.variant.changes)
-
-    @property
     def warnings(self) -> tuple[PlanWarning, ...]:
         """Those of its result, except replaced defaults, which the study reports once."""
         stored = (self.row and self.row.warnings) or ()

@@ -39,7 +39,7 @@ def lead(answer: Answer) -> str:
         sentences.append("The study is incomplete, so this may change.")
     if not any(entry.holds for entry in table):
         limited = ""
-        if answer.decision and any(x.status == "infeasible" and x.is_limited for x in table):
+        if answer.decision and answer.decision.infeasible_under_limits():
             limited = answer.decision.without_plan()
         sentences.append(f"No case has a feasible plan{limited}.")
     elif answer.decision:
@@ -126,13 +126,12 @@ def _on_decision(decision: Decision) -> Iterator[str]:
 def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[str]:
     """Yield the cases without a plan; a limit of `choose` is named only where it was passed on."""
     table = decision.cases
-    infeasible = [entry for entry in table if entry.status == "infeasible"]
-    limited = [entry.number for entry in infeasible if entry.is_limited]
+    limited = decision.infeasible_under_limits()
     if limited:
         cases = named(table, limited, axes or ["method"])
         yield f"With {cases}, there is no plan{decision.without_plan()}."
 
-    others = [entry.number for entry in infeasible if entry.number not in limited]
+    others = [x.number for x in table if x.status == "infeasible" and x.number not in limited]
     if others and table.intact:
         yield f"No plan with {named(table, others, axes)}."
 
