@@ -6,7 +6,7 @@ Seven demands ask for 2 to 12 ebit/s each, at a fidelity of 0.7 to 0.8. No seed 
 
 The baseline is the one in the headline: the best feasible timetable of our reimplementation of
 earliest deadline first, over several protocols, admission orders and periods, common ones included.
-It fixes each demand's route before it schedules. Solves use the default effort, and values are in
+It has one or two protocols for each demand. Solves use the default effort, and values are in
 ebit/s.
 """
 
