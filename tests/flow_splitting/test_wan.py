@@ -206,6 +206,11 @@ def test_an_unsplit_routing_is_kept_after_its_upgrades():
     assert pl.solve(instance, previous=result, overrides=upgrades).value == pytest.approx(1)
 
 
+def test_flows_are_placed_by_decreasing_size():
+    flows = wan(DETOUR, [("a", "c", 5), ("c", "spur", 20), ("c", "a", 7)]).view.steps[0].flows
+    assert flows.largest_first == [1, 2, 0]
+
+
 @repeated("seed", range(6), quick=1, in_ci=3)
 def test_the_heuristics_do_not_depend_on_the_order_of_the_demands(seed):
     given = overloaded(seed, "whole", nodes=6, has_latency=False)

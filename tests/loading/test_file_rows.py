@@ -368,3 +368,15 @@ def test_a_column_without_a_unit_is_printed_as_one_error(load):
         load(WAN, links="a,b,rate\nosl,sto,100\nsto,hel,40\nosl,hel,10\n")
     assert str(caught.value).count("has no unit") == 1
     assert "occurs 2 more times (line 3, line 4)" in str(caught.value)
+
+
+def test_truth_values_are_read_as_spreadsheets_write_them(load):
+    data = {
+        "problem": "entanglement_scheduling",
+        "topology": {"length": "5 km", "links": [["x", "y"]]},
+        "workload": {"demands": {"file": "demands.csv"}},
+    }
+    cells = ["TRUE", "False", "yes", "no", "1", "0"]
+    rows = "".join(f"x,y,0.7,1,{cell}\n" for cell in cells)
+    instance = load(data, demands=f"from,to,min_fidelity,rate (Hz),mandatory\n{rows}")
+    assert [demand.mandatory for demand in instance.workload.demands] == [True, False] * 3

@@ -80,6 +80,18 @@ def test_a_common_period_leaves_out_storage_that_is_scarce():
     assert admitted(storage=2) >= admitted(storage=0) > 0
 
 
+@pytest.mark.exhaustive
+def test_annealing_improves_a_small_timetable_with_a_common_period(monkeypatch):
+    def throughput():
+        instance = pl.load(cities(3_822_511_289))._with_chosen("hardware", link_success="fitted")
+        best = timing.fitted_timing(instance).best
+        return sum(best.instance.workload.demands[j].rate for j in best.warm_start)
+
+    annealed = throughput()
+    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 0)
+    assert annealed > throughput()
+
+
 def test_the_model_lists_the_demands_in_the_same_order_whatever_the_input():
     orders = []
     for data in (switch(0, demands=6), shuffled(switch(0, demands=6))):

@@ -261,6 +261,11 @@ def test_a_budget_per_step_does_not_limit_the_subflows_of_several_steps():
     assert loaded(data, {"at_most": {"parts": 9999}}) == loaded(data, {})
 
 
+def test_a_fractional_limit_on_a_count_is_rounded_down():
+    (limited,) = loaded(FLOWS, {"at_most": {"max_parts": 2.5}})
+    assert limited.limits.parts_per_flow == 2
+
+
 def test_forced_edges_count_towards_a_limit():
     axes = {"topology.edges[2].min_rate": [1]}
     (limited,) = loaded(TREE, {"at_most": {"edges_used": 5}}, axes)
