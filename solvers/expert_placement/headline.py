@@ -221,7 +221,7 @@ def _compare_per_step(summary: Headline, view: View, plan: Placement, outcome: O
         # The trial lacks what may be a whole kind of traffic, and the plan does not.
         _, eplb_placed, shares = _engine_eplb(view)
         versus = _versus(outcome.metrics["step_balance"], step_balance(view, eplb_placed, shares))
-        remark = f"One step is a noisy test; on all steps the plan is {versus} EPLB."
+        remark = f"One step is a noisy test. In sample, on all steps, the plan is {versus} EPLB."
     comparative = FASTER if figure == "layer_time" else LOWER
     return replace(
         summary,

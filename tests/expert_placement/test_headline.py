@@ -63,8 +63,8 @@ def test_trial_plan_is_compared_with_eplb_planned_on_the_same_steps(make):
     result = judged(make(2, TWO_WINDOWS, "step_load"), [[0, 3, 1, 2]], trial=[[0, 1, 2, 3]])
     assert result.headline == (
         "Place 4 experts per layer on 2 GPUs: max/mean load 1.80 per step on 1 held-out step, "
-        "38 % higher than EPLB (1.30). One step is a noisy test; on all steps the plan is 33 % "
-        "lower than EPLB."
+        "38 % higher than EPLB (1.30). One step is a noisy test. In sample, on all steps, the plan "
+        "is 33 % lower than EPLB."
     )
     assert (result.value, result.performance.baseline.objective) == (240, None)
     assert result.metrics["evaluation_objective"] == 180
