@@ -21,6 +21,9 @@ from planner.studies.presentation.pictures import beside_tables
 from planner.studies.presentation.sheet import WARNED, Sheet
 from planner.studies.presentation.table import CaseTable
 
+_COLON = re.compile(r": (?![^{]*\})")
+"""A colon outside braces, in which it is part of a value such as `{leaf: leaf0}`."""
+
 
 def study_report(answer: Answer, plan_command: str = "", reused: int | None = None) -> Report:
     """Return the report of the cases that are stored.
@@ -39,7 +42,7 @@ def study_report(answer: Answer, plan_command: str = "", reused: int | None = No
     caveats = [each.message.split(": ", 1) for each in answer.warnings if each not in urgent]
     sections = [_section(views.failed(table), 40)]
     for topic, lines in layout.findings(answer).items():
-        sections.append(Section(topic, rows=[line.split(": ", 1) for line in lines]))
+        sections.append(Section(topic, rows=[_COLON.split(line, maxsplit=1) for line in lines]))
     # Cases cannot be ranked by a name, or by different objectives; a plan may not be stored.
     with suppress(CapabilityError, InputError):
         sheet = answer.sheet().for_people()

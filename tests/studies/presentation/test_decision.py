@@ -10,6 +10,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.cli.main import main
 from planner.studies.definition.labels import axis_titles
+from planner.studies.presentation import report
 from planner.studies.presentation.pictures import pictures
 from planner.studies.storage.store import Store
 
@@ -166,6 +167,11 @@ def test_a_choice_takes_the_mean_over_seeds(write):
     mean = sum(row.objective for row in run.rows) / 3
     assert run.decision.goal.values[run.decision.chosen] == pytest.approx(mean)
     assert "judged by its mean" in run.headline
+
+
+def test_the_report_does_not_split_an_effect_inside_a_value():
+    change, effect = "links [{leaf: l0, spine: s5}] instead of intact", "9 % higher with {a: 1}"
+    assert report._COLON.split(f"{change}: {effect}", maxsplit=1) == [change, effect]
 
 
 def test_effects_compare_cases_that_differ_in_one_axis(write):
