@@ -38,6 +38,8 @@ def upgrade_advice(instance: FlowSplitting, plan: GraphPlan) -> tuple[str, list[
         change = f"`{link.field}` from {rate(link.rate)} to {sufficient_rate(instance, link)}"
         rows.append((f"upgrade {ends(link)}", Aside(change)))
     if instance.view.splitting != "free":
+        # Only the LP of free splits always proves that no other routing fits.
+        sentence = f"This routing overloads the network, and needs {joined(named)}."
         # These rates have no margin, and a search that cannot split freely may miss this routing.
         reuse = "keep this routing by solving with `--previous` and this result"
         rows.append(("after upgrading", Aside(reuse)))

@@ -165,7 +165,8 @@ def test_only_the_link_that_no_routing_relieves_is_to_be_upgraded(splitting):
     result = pl.solve(wan(DETOUR, AROUND_A_SPUR, splitting))
     assert result.value == pytest.approx(2)
     assert result.metrics["excess_traffic"] == pytest.approx(10e9 / 8)
-    assert result.headline.endswith("this routing needs 10 Gbit/s more on c - spur.")
+    assert result.headline.endswith(" needs 10 Gbit/s more on c - spur.")
+    assert ("The network is overloaded" in result.headline) == (splitting == "free")
 
 
 def test_a_demand_is_split_for_less_excess_although_one_path_has_the_least_utilisation():
@@ -204,6 +205,27 @@ def test_an_unsplit_routing_is_kept_after_its_upgrades():
 
     upgrades = dict(re.findall(r"`(\S+)` from 10 Gbit/s to (\d+ Gbit/s)", explanation))
     assert pl.solve(instance, previous=result, overrides=upgrades).value == pytest.approx(1)
+
+
+@pytest.mark.exhaustive
+def test_convex_costs_reach_the_bound_where_bottleneck_paths_do_not(monkeypatch):
+    rng = np.random.default_rng(3)
+    graph = nx.connected_watts_strogatz_graph(16, 4, 0.3, seed=3)
+    links = [(f"n{a}", f"n{b}", rng.choice([100, 100, 400]), 0) for a, b in graph.edges]
+    pairs = [(a, b) for a in graph for b in graph if a != b and rng.random() < 0.4]
+    demands = [(f"n{a}", f"n{b}", rng.integers(5, 50)) for a, b in pairs]
+    view = wan(links, demands, "whole").view
+
+    def searched():
+        state = GraphState(view, Run())
+        for stage in (exact_paths.route_initially, *exact_paths.SPARSE_STAGES):
+            stage(state)
+        exact_paths.ruin_and_recreate(state)
+        return state.objective / state.bound
+
+    assert searched() > 1.02
+    monkeypatch.setattr(exact_paths, "MAX_MILP_VARIABLES", 0)
+    assert searched() == pytest.approx(1)
 
 
 def test_flows_are_placed_by_decreasing_size():

@@ -33,6 +33,8 @@ MAX_MILP_VARIABLES = 20_000
 """Flow classes times arcs up to which the MILP is solved."""
 MAX_FLOWS = 50_000
 """Most flows that are routed one by one."""
+WIDE_GAP, CONVEX_PATIENCE = 0.02, 800
+"""Gap from which ruin and recreate also tries convex costs, and its failed attempts in a row."""
 DENSE_FLOWS_PER_PAIR = 50
 """Flows per pair of switches from which rounding the flow LP beats moving flows one by one."""
 
@@ -97,14 +99,26 @@ def round_flow_lp(state: GraphState) -> None:
 def ruin_and_recreate(state: GraphState) -> None:
     """Remove and reinsert random sets of flows until that stalls."""
     _recreate(state, PATIENCE, state.run.seed)
+    if _has_wide_gap(state) and not _is_small(state):
+        _recreate(state, CONVEX_PATIENCE, state.run.seed, is_convex=True)
+        _improve_and_submit(state, state.single_paths.copy())
+
+
+def _has_wide_gap(state: GraphState) -> bool:
+    return state.objective > state.bound * (1 + WIDE_GAP)
+
+
+def _is_small(state: GraphState) -> bool:
+    return len(group_flows(state.flows)) * len(state.network.rate) <= MAX_MILP_VARIABLES
 
 
 def solve_milp_if_small(state: GraphState) -> None:
     """Solve the MILP of a small step; on a larger one, ruin and recreate until the time limit."""
     from planner.solvers.engines.pulp_engine import solve_pulp
 
-    run, classes = state.run, group_flows(state.flows)
-    if len(classes) * len(state.network.rate) <= MAX_MILP_VARIABLES:
+    run = state.run
+    if _is_small(state):
+        classes = group_flows(state.flows)
         backend = str(run.options.get("backend", "highs"))
         program = SinglePathMilp(state.network, classes, state.bound, state.flows.pins)
         hint = program.hint(state.single_paths)
@@ -119,7 +133,7 @@ def solve_milp_if_small(state: GraphState) -> None:
         if outcome.stopped_by is None:
             return
     if run.budget.time_limit is not None:
-        _recreate(state, math.inf, run.seed + 1)
+        _recreate(state, math.inf, run.seed + 1, is_convex=_has_wide_gap(state))
 
 
 SPARSE_STAGES = (
@@ -160,8 +174,10 @@ def _improve_and_submit(state: GraphState, routing: SinglePathRouting) -> None:
     state.submit_plan(state.single_paths.plan())
 
 
-def _recreate(state: GraphState, tries: float, seed: int) -> None:
+def _recreate(state: GraphState, tries: float, seed: int, *, is_convex: bool = False) -> None:
     target = state.bound * (1 + COMBINATORIAL)
-    for routing in recreate(state.single_paths, target, state.run, seed=seed, tries=tries):
+    for routing in recreate(
+        state.single_paths, target, state.run, seed=seed, tries=tries, is_convex=is_convex
+    ):
         state.single_paths = routing
         state.submit_plan(routing.plan())

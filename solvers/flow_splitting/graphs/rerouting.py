@@ -2,12 +2,14 @@
 
 A flow is routed on the path that minimises the highest utilisation of its arcs. Construction does
 this largest flow first, local search for the flows of the busiest arc, and ruin and recreate
-(Schrimpf et al. 2000) for random sets of flows.
+(Schrimpf et al. 2000) for random sets of flows. Such paths may take long detours that leave no
+capacity for others, so ruin and recreate can also take shortest paths under a convex cost per arc.
 """
 
 import copy
 import heapq
-from collections.abc import Iterator
+import operator
+from collections.abc import Callable, Iterator
 
 import numpy as np
 
@@ -25,6 +27,10 @@ MAX_REMOVED_FLOWS = 40
 """Most flows that are removed at a time."""
 PATIENCE = 150
 """Failed attempts in a row after which ruin and recreate ends."""
+POWER = 20
+"""Exponent of a utilisation in the congestion; a tuning value."""
+_MAX_RATIO = 1e6
+"""Utilisations are capped at this multiple of the reference, so that their powers stay finite."""
 
 
 class SinglePathRouting:
@@ -62,6 +68,14 @@ class SinglePathRouting:
         return float(utilisation.max(initial=0.0)), int(
             (utilisation >= utilisation.max(initial=0.0) * _IMPROVEMENT_FACTOR).sum()
         )
+
+    def congestion(self, reference: float) -> float:
+        """Return the sum of (utilisation / `reference`) ** `POWER`, a smooth maximum."""
+        return float(self._arc_congestion(self._load, reference).sum())
+
+    def _arc_congestion(self, load: FloatArray, reference: float) -> FloatArray:
+        utilisation = np.maximum(load / self._rate, self._free_utilisation)
+        return np.asarray(np.minimum(utilisation / reference, _MAX_RATIO) ** POWER)
 
     def flows_of_busiest(self, rng: np.random.Generator) -> list[int]:
         """Return the flows of an arc drawn from those that are busiest."""
@@ -127,21 +141,37 @@ class SinglePathRouting:
         return better
 
     def least_busy_path(self, flow: int) -> tuple[float, tuple[int, ...]]:
-        """Return the least bottleneck utilisation with the flow added, and a path that has it.
-
-        This is Dijkstra's algorithm (1959) with the maximum in place of the sum. Ties prefer fewer
-        hops.
-        """
-        source, target = int(self._flows.source[flow]), int(self._flows.target[flow])
+        """Return the least bottleneck utilisation with the flow added, and a path that has it."""
         with_flow, pins = (self._load + self._flows.size[flow]) / self._rate, self._flows.pins
         if pins is not None and flow in pins.hops:
             arcs = pins.shortest(flow, with_flow)
             return float(with_flow[arcs].max()), tuple(arcs)
-        utilisation = with_flow.tolist()
+        return self._best_path(flow, with_flow.tolist(), max, self._free_utilisation)
+
+    def reinsert(self, flows: list[int], reference: float, rng: np.random.Generator) -> None:
+        """Give each of some removed flows the path that adds the least `congestion`."""
+        # Large flows have the fewest paths that fit, so they tend to go first.
+        priority = self._flows.size[flows] * rng.uniform(0.5, 1, len(flows))
+        pins = self._flows.pins
+        for position in np.argsort(-priority).tolist():
+            flow = flows[position]
+            before = self._arc_congestion(self._load, reference)
+            added = self._arc_congestion(self._load + self._flows.size[flow], reference) - before
+            if pins is not None and flow in pins.hops:
+                _, path = self.least_busy_path(flow)
+            else:
+                _, path = self._best_path(flow, added.tolist(), operator.add, 0.0)
+            self.put(flow, path)
+
+    def _best_path(
+        self, flow: int, weights: list[float], extend: Callable[[float, float], float], start: float
+    ) -> tuple[float, tuple[int, ...]]:
+        """Run Dijkstra's algorithm (1959) with `extend` as its sum; fewer hops win a tie."""
+        source, target = int(self._flows.source[flow]), int(self._flows.target[flow])
         reached: dict[int, int] = {}
-        queue = [(self._free_utilisation, 0, source, -1)]
+        queue = [(start, 0, source, -1)]
         while queue:
-            bottleneck, hops, node, arc = heapq.heappop(queue)
+            label, hops, node, arc = heapq.heappop(queue)
             if node in reached:
                 continue
             reached[node] = arc
@@ -150,13 +180,14 @@ class SinglePathRouting:
             for next_arc in self._leaving[node]:
                 head = self._head[next_arc]
                 if head not in reached:
-                    label = max(bottleneck, utilisation[next_arc]), hops + 1, head, next_arc
-                    heapq.heappush(queue, label)
+                    entry = extend(label, weights[next_arc]), hops + 1, head, next_arc
+                    heapq.heappush(queue, entry)
+
         path = []
         while node != source:
             path.append(reached[node])
             node = self._tail[reached[node]]
-        return bottleneck, tuple(reversed(path))
+        return label, tuple(reversed(path))
 
     def plan(self) -> ExplicitPathsPlan:
         """Return the paths of all flows as a plan."""
@@ -166,9 +197,18 @@ class SinglePathRouting:
 
 
 def recreate(
-    routing: SinglePathRouting, lower_bound: float, run: Run, *, seed: int, tries: float
+    routing: SinglePathRouting,
+    lower_bound: float,
+    run: Run,
+    *,
+    seed: int,
+    tries: float,
+    is_convex: bool = False,
 ) -> Iterator[SinglePathRouting]:
-    """Yield ever better routings, until `lower_bound` is met or `tries` attempts in a row fail."""
+    """Yield ever better routings, until `lower_bound` is met or `tries` attempts in a row fail.
+
+    If it `is_convex`, the search lowers the congestion of all arcs instead of the busiest one.
+    """
     rng = np.random.default_rng(seed)
     current, best, failed = routing, routing.utilisation(), 0
     while best > lower_bound and failed < tries and run.stopping() is None:
@@ -176,11 +216,18 @@ def recreate(
         flows = flows_to_remove(trial.flows_of_busiest(rng), trial.crossing, MAX_REMOVED_FLOWS, rng)
         for flow in flows:
             trial.put(flow, ())
-        for flow in flows:
-            trial.put(flow, trial.least_busy_path(flow)[1])
-        trial.relieve(lower_bound, run)
+
+        if is_convex:
+            trial.reinsert(flows, best, rng)
+            is_accepted = trial.congestion(best) <= current.congestion(best)
+        else:
+            for flow in flows:
+                trial.put(flow, trial.least_busy_path(flow)[1])
+            trial.relieve(lower_bound, run)
+            is_accepted = trial.rank() <= current.rank()
+
         failed += 1
-        if trial.rank() <= current.rank():
+        if is_accepted:
             current = trial
         if trial.utilisation() < best * _IMPROVEMENT_FACTOR:
             best, failed = trial.utilisation(), 0
