@@ -23,7 +23,8 @@ SOURCES = {
 WRITERS = {
     "planner/loading/output.py": 2,  # The writer: a draft, or a stream.
     "planner/results/array_store.py": 1,  # A member of an open archive.
-    "planner/studies/storage/store.py": 3,  # A lock file, and copies of a store and its log.
+    "planner/studies/storage/locks.py": 1,
+    "planner/studies/storage/reader.py": 1,  # The temporary copy of a crashed store.
     "planner/cli/failures.py": 1,  # The null device.
     "planner/formats/expert_placement/maps.py": 1,  # A scratch file that is read back.
     "planner/formats/expert_placement/vllm.py": 1,  # A buffer in memory.
