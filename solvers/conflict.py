@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from planner.models.base.evaluation import Reason
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.engines.outcome import Outcome, Status
+from planner.solvers.headline import joined
 
 REASONS = {
     "added-constraints": (
@@ -102,7 +103,7 @@ def conflict_reason(conflict: Conflict) -> Reason:
     labels = [f"`{label}`" for label in conflict.labels]
     if len(labels) > _NAMED:
         labels[_NAMED:] = [f"{len(labels) - _NAMED} more"]
-    listed = " and ".join(filter(None, (", ".join(labels[:-1]), *labels[-1:])))
+    listed = joined(labels)
 
     if not labels:
         message = "The model is infeasible even without the constraints from `add`."

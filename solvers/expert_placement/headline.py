@@ -273,7 +273,10 @@ def baseline_placement(
 
 
 def _is_within_noise(own: FloatArray, other: FloatArray) -> bool:
-    """Return whether the sums of peaks [L, T] or [L] are within `TIE`, or pass a paired t-test."""
+    """Return whether the sums of peaks [L, T] or [L] differ by at most `TIE`, or by noise.
+
+    The noise is the 95 % interval of a paired t-test over the steps.
+    """
     difference = (own - other).reshape(len(own), -1)
     steps = difference.shape[1]
     noise = 0.0

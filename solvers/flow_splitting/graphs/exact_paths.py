@@ -33,8 +33,10 @@ MAX_MILP_VARIABLES = 20_000
 """Flow classes times arcs up to which the MILP is solved."""
 MAX_FLOWS = 50_000
 """Most flows that are routed one by one."""
-WIDE_GAP, CONVEX_PATIENCE = 0.02, 800
-"""Gap from which ruin and recreate also tries convex costs, and its failed attempts in a row."""
+WIDE_GAP = 0.02
+"""Gap from which ruin and recreate also tries convex costs."""
+CONVEX_PATIENCE = 800
+"""Failed attempts in a row after which that search ends."""
 DENSE_FLOWS_PER_PAIR = 50
 """Flows per pair of switches from which rounding the flow LP beats moving flows one by one."""
 

@@ -142,7 +142,8 @@ class SinglePathRouting:
 
     def least_busy_path(self, flow: int) -> tuple[float, tuple[int, ...]]:
         """Return the least bottleneck utilisation with the flow added, and a path that has it."""
-        with_flow, pins = (self._load + self._flows.size[flow]) / self._rate, self._flows.pins
+        with_flow = (self._load + self._flows.size[flow]) / self._rate
+        pins = self._flows.pins
         if pins is not None and flow in pins.hops:
             arcs = pins.shortest(flow, with_flow)
             return float(with_flow[arcs].max()), tuple(arcs)
@@ -155,19 +156,20 @@ class SinglePathRouting:
         pins = self._flows.pins
         for position in np.argsort(-priority).tolist():
             flow = flows[position]
-            before = self._arc_congestion(self._load, reference)
-            added = self._arc_congestion(self._load + self._flows.size[flow], reference) - before
             if pins is not None and flow in pins.hops:
                 _, path = self.least_busy_path(flow)
             else:
-                _, path = self._best_path(flow, added.tolist(), operator.add, 0.0)
+                before = self._arc_congestion(self._load, reference)
+                after = self._arc_congestion(self._load + self._flows.size[flow], reference)
+                _, path = self._best_path(flow, (after - before).tolist(), operator.add, 0.0)
             self.put(flow, path)
 
     def _best_path(
         self, flow: int, weights: list[float], extend: Callable[[float, float], float], start: float
     ) -> tuple[float, tuple[int, ...]]:
         """Run Dijkstra's algorithm (1959) with `extend` as its sum; fewer hops win a tie."""
-        source, target = int(self._flows.source[flow]), int(self._flows.target[flow])
+        source = int(self._flows.source[flow])
+        target = int(self._flows.target[flow])
         reached: dict[int, int] = {}
         queue = [(start, 0, source, -1)]
         while queue:
