@@ -20,6 +20,7 @@ from planner.solvers.flow_splitting.graphs import (
     multi_commodity,
 )
 from planner.solvers.flow_splitting.graphs.paths_plan import arc_loads
+from planner.solvers.flow_splitting.graphs.rerouting import SinglePathRouting
 from planner.solvers.flow_splitting.graphs.state import GraphState, route_on_shortest_paths
 from planner.solvers.flow_splitting.graphs.trees import Paths
 
@@ -226,6 +227,14 @@ def test_convex_costs_reach_the_bound_where_bottleneck_paths_do_not(monkeypatch)
     assert searched() > 1.02
     monkeypatch.setattr(exact_paths, "MAX_MILP_VARIABLES", 0)
     assert searched() == pytest.approx(1)
+
+
+@pytest.mark.parametrize(("pin", "hops"), [({}, 1), ({"flow0": ["a", "b", "c"]}, 2)])
+def test_convex_costs_do_not_move_a_flow_off_its_pin(pin, hops):
+    view = wan(DETOUR, [("a", "c", 70)], "whole", pin=pin).view
+    routing = SinglePathRouting(view.network, view.steps[0].flows)
+    routing.reinsert([0], 1.0, np.random.default_rng(0))
+    assert len(routing.paths[0]) == hops
 
 
 def test_flows_are_placed_by_decreasing_size():
