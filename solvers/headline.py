@@ -46,7 +46,9 @@ class Baseline:
     """
 
     name: str
-    """As it stands in a sentence: `ECMP`, `an even layer split`."""
+    """As it stands in a sentence and in the table: `tuned ECMP`, `the best pool alone`."""
+    note: str = ""
+    """How it was set up, at the end of its row: `16 queue pairs`."""
     short: str = ""
     """Its name in a column, if that is shorter."""
     method: str | None = None
@@ -60,6 +62,8 @@ class Baseline:
     """Its objective, where the hook knows it already."""
     figure: float | None = None
     """Its value in the problem's figure, where that does not follow from its objective."""
+    second: float | None = None
+    """Its value in `Figures.second`, where neither its objective nor its metrics give that."""
     exempt: Sequence[str] = ()
     """Codes of violations that do not keep people from running it."""
     is_tie: bool = False
@@ -76,7 +80,11 @@ class Figures:
     figures: Sequence[Figure | str] = ()
     """The first is compared. A name stands for that metric, if known; the objective comes last."""
     convert: Callable[[float], float] | None = None
-    """From a baseline's objective to the first figure, if they differ."""
+    """From the objective of a baseline, or from the bound, to the first figure, if they differ."""
+    second: str | None = None
+    """The name of the figure that the answer's table shows beside the first."""
+    convert_second: Callable[[float], float] | None = None
+    """The same as `convert` for that figure, if it follows from the objective."""
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
     conditions: Sequence[Condition] = ()
@@ -84,40 +92,48 @@ class Figures:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Headline:
-    """The parts of `<decision>: <outcome>, <gain over a baseline>. <remark>`."""
+    """A problem's own parts of an answer; its sentence is `<decision>: <gain over a baseline>`."""
 
     decision: str
     """What to do, without a full stop."""
-    outcome: str
-    """The objective in words; the first `{}` stands for its value.
+    reason: str = ""
+    """What follows the decision instead of the gain: why the plan is not to be used."""
+    outcome: str = ""
+    """The objective in words, for a longer sentence that also has the values and the `remark`.
 
-    `{figure}` stands for the problem's figure, in which the gain is then stated."""
+    The first `{}` stands for its value, and `{figure}` for that of the problem's figure."""
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
     baselines: Sequence[Baseline] = ()
     """The best feasible one is compared with; the first is also named if it is infeasible."""
     names_all: bool = False
-    """Whether the headline names every feasible baseline, not only the best."""
     baseline_words: str = "{}"
-    """A baseline's objective in words; `{}` stands for its value."""
     overhead: float = 0.0
-    """What the sentence adds to the objective of the plan and of each baseline: a start-up time."""
+    """These three are accepted from plug-ins, and have no effect: the table holds such values."""
     is_too_large: bool = False
     """Whether baselines were left out because of the size of the instance."""
     comparative: tuple[str, str] = FASTER
     """The words for a better and for a worse objective."""
+    gain: str = "{difference} than {baseline}"
+    """The gain in words, where the difference is such as `1.4x faster`."""
     compared: float | None = None
     """The figure of the plan that is comparable with the baseline's, if not its objective."""
     failures: Mapping[str, str] = field(default_factory=dict)
     """What to say of a baseline by the code of its violation: `does not fit in memory`."""
     remark: str = ""
-    """A second sentence."""
+    """Sentences that qualify the gain. They stand below the table, or after an `outcome`."""
+    plan_note: str = ""
+    """What ends the plan's row of the table: `on 4 held-out steps`."""
+    bound_note: str = ""
+    """For which plans the bound holds, beyond its scope: `for one path per flow`."""
+    bounded: str = ""
+    """The objective in words, for the sentence on a bound that the table's figure lacks."""
     refined: Callable[[], "Headline"] | None = None
     """Returns parts that depend on a baseline; it shares the baselines' time limit."""
     overview: Sequence[tuple[str, str]] = ()
     """Up to about five rows of a label and a text, shown in place of a long plan's table."""
     details: Sequence[tuple[str, str]] = ()
-    """Rows that follow the plan, however long it is; a short answer leaves out each `Aside`."""
+    """Rows that follow the plan, however long it is; each `Aside` is left to `explain`."""
     exports: Sequence[str] | None = None
     """Those of `Problem.main_exports` that carry out this decision, if not all of them."""
     export_options: Mapping[str, str] = field(default_factory=dict)
@@ -142,6 +158,7 @@ def throughput(
         plan=plan,
         figures=[total, total.model_copy(update=each), memory],
         convert=lambda seconds: rate * outcome.value / seconds,
+        second=outcome.objective,
     )
 
 

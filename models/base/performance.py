@@ -2,6 +2,8 @@
 
 from typing import Literal
 
+from pydantic import Field
+
 from planner.models.base.evaluation import Objective
 from planner.models.base.record import Record
 
@@ -42,11 +44,15 @@ class Practice(Record):
     name: str
     """A few words, fit for a column: `tuned ECMP`."""
     description: str
-    """As it stands in a sentence: `ECMP on average with 16 queue pairs per connection`."""
+    """As it stands in a sentence: `the best pool alone`."""
+    note: str = ""
+    """How it was set up, at the end of its row in the table: `16 queue pairs`."""
     method: str | None = None
     """The method or scheme that `solve` takes for it, if there is one."""
     value: float
     """Its value in the figure."""
+    others: dict[str, float] = Field(default_factory=dict)
+    """Its values in those of `Performance.others` that the answer's table shows, by name."""
     planned: float
     """The plan's value under the same conditions: the figure's, unless both were replayed."""
     objective: float | None = None

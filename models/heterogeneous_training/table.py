@@ -39,6 +39,7 @@ def _idle(metrics: Mapping[str, Any]) -> str:
 METRICS = {
     "iteration_time": Measure(
         meaning="Step time, from the first forward pass to the last optimizer update.",
+        label="step time",
         unit=DURATION,
         is_predicted=True,
     ),
@@ -168,21 +169,25 @@ def table(instance: HeterogeneousTraining, plan: AnyPlan) -> Table:
             Column("memory", np.array(memory), MEMORY),
         ]
     else:
-        iteration = Iteration(instance.view, plan)
-        columns = [
-            Column(
-                "cluster",
-                np.array(
-                    [cluster_names(iteration.view, place) for place in iteration.places],
-                    dtype=object,
-                ),
-            ),
-            Column("layers", np.array([stage.layers for stage in plan.stages])),
-            Column("tensor", np.array([stage.tensor for stage in plan.stages])),
-            Column("recompute", np.array([stage.recompute for stage in plan.stages], dtype=object)),
-            Column("in_flight", np.array([stage.depth for stage in iteration.stages])),
-            Column("time", np.array([stage.work for stage in iteration.stages]), DURATION),
-            Column("sync", np.array([stage.sync for stage in iteration.stages]), DURATION),
-            Column("memory", np.array([stage.memory for stage in iteration.stages]), MEMORY),
-        ]
+        columns = _pipeline_columns(Iteration(instance.view, plan))
     return Table.of("stages", [Column("stage", np.arange(len(columns[0].values))), *columns])
+
+
+def _pipeline_columns(iteration: Iteration) -> list[Column]:
+    """Return the columns of the stages; a setting is shown only if the stages differ in it."""
+    stages, costs = iteration.plan.stages, iteration.stages
+    pools = [cluster_names(iteration.view, place) for place in iteration.places]
+    tensor = [stage.tensor for stage in stages]
+    recompute = [stage.recompute for stage in stages]
+    return [
+        Column("cluster", np.array(pools, dtype=object), label="pool"),
+        Column("layers", np.array([stage.layers for stage in stages])),
+        Column("tensor", np.array(tensor), label="TP", is_shown=len(set(tensor)) > 1),
+        Column("recompute", np.array(recompute, dtype=object), is_shown=len(set(recompute)) > 1),
+        Column("in_flight", np.array([cost.depth for cost in costs]), is_shown=False),
+        Column(
+            "time", np.array([cost.work for cost in costs]), DURATION, label="time per micro-batch"
+        ),
+        Column("sync", np.array([cost.sync for cost in costs]), DURATION, is_shown=False),
+        Column("memory", np.array([cost.memory for cost in costs]), MEMORY),
+    ]

@@ -5,7 +5,6 @@ import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from html import escape
 from pathlib import Path
 
@@ -15,14 +14,15 @@ from planner.models.base.errors import PlannerError
 from planner.models.base.readable import Aside
 from planner.models.base.table import Table
 from planner.results import html, shown
+from planner.results.caveats import caveat_rows, decisive_warnings
+from planner.results.comparison import MAX_BASELINES, comparison_table, practices_of
 from planner.results.instance import known_instance
 from planner.results.messages import is_outdated, reasons_of
-from planner.results.outline import Outline, Row, Section, under, without_asides
-from planner.results.performance import declares_figures, headline_parts, shown_warnings
+from planner.results.outline import Outline, Row, Section, asides, under, without_asides
+from planner.results.performance import declares_figures, headline_parts
 from planner.results.plan_table import cells, plan_table
-from planner.results.proof import algorithm_line, proof_line, verdict
+from planner.results.proof import proof_rows
 from planner.results.result import Result
-from planner.results.wording import STALE, STOPS
 
 SHORT_PLAN = 8
 """Rows up to which a plan is listed, even if its problem can summarise it."""
@@ -37,14 +37,19 @@ class Answer:
     """A result in reading order. Each row is a label and a text."""
 
     headline: str
-    """The decision, and its comparison with current practice."""
+    """The decision, and its gain over current practice."""
+    comparison: Section
+    """The plan, the best possible and current practice; the last column holds their notes."""
     warnings: Sequence[str]
-    question: Sequence[Row]
-    """The system and the workload, with the defaults that decided the plan."""
+    """Those that could change the decision."""
     plan: Section
     """The table of a short plan, or without `head` the rows that summarise a long one."""
     metrics: Sequence[Row]
+    """The problem's further rows on the plan."""
+    question: Sequence[Row]
+    """The system and the workload, with the defaults that decided the plan."""
     proof: Sequence[Row]
+    """What is proved, and what ran."""
     notes: Sequence[str]
     fixes: Sequence[Fix] = ()
     """Without a plan, the nearest changes that have one."""
@@ -58,34 +63,24 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
     A short answer leaves the rest to `explain`. The time of a new one includes the comparison,
     and it does not wait for `fixes` and `faster`, which need further searches.
     """
-    warnings = shown_warnings(result)
+    warnings = decisive_warnings(result)
     is_current = not is_outdated(warnings)
-    is_short &= _is_abridged(result)
-    is_closed = is_short and result.is_optimal and result.bound_verified
-    proof = verdict(result) if is_closed else proof_line(result)
-    listed = _figure_rows(result, with_objective=is_closed) + (
-        [] if is_short else metric_rows(result)
-    )
-    question, metrics = _training(result) or (_question(result), listed)
-    parts, plan = headline_parts(result), _plan(result) if is_current else Section("Plan")
-    metrics = [*(parts.details if parts else ()), *metrics, *_baseline_rows(result)]
-    if is_short:
-        question, metrics = without_asides(question), without_asides(metrics)
-        plan = plan if plan.head else replace(plan, rows=without_asides(plan.rows))
-    return Answer(
+    plan = _plan(result) if is_current else Section("Plan")
+    question, metrics = _own_rows(result)
+
+    answer = Answer(
         headline=result.headline,
+        comparison=comparison_table(result),
         warnings=[str(each) for each in warnings],
-        question=question,
         plan=plan,
         metrics=metrics if is_current else [],
-        proof=[
-            ("proof", proof if is_current else STALE),
-            ("method", _method(result, result._memo.seconds if is_new else 0.0)),
-        ],
+        question=question,
+        proof=proof_rows(result, result._memo.seconds if is_new else 0.0),
         notes=[note for note in result.provenance.notes if not note.startswith("auto picked")],
         fixes=() if is_new else fixes_of(result),
         faster=faster_layout(result) if is_current and not is_new else None,
     )
+    return _shortened(answer) if is_short else answer
 
 
 def answer_text(result: Result) -> str:
@@ -93,28 +88,30 @@ def answer_text(result: Result) -> str:
     from planner.api.training.summary.text import text
 
     answer = answer_of(result, is_short=True)
-    plan = answer.plan
-    if plan.head:  # With `details`, all columns are aligned.
-        plan = replace(plan, details=[""] * len(plan.rows))
     why = under("why", (f"{each.where}: {each.message}" for each in reasons_of(result)))
     why += under("fits", (f"{each.label}: {each.usage}" for each in answer.fixes))
-    rest = [*answer.metrics, *answer.proof, *under("notes", answer.notes)]
-    sections = [Section("", rows=[*answer.question, *why]), plan, Section("", rows=rest)]
-    body = text(Outline(answer.headline, answer.warnings, (), (), sections, ())).rstrip()
+    sections = [Section("", rows=[*why, *closing_rows(answer)])]
+    if answer.plan.head:  # With `details`, all columns are aligned.
+        sections.insert(0, replace(answer.plan, details=[""] * len(answer.plan.rows)))
+
+    outline = Outline(answer.headline, answer.warnings, (), (), sections, (), answer.comparison)
+    body = text(outline).rstrip()
     if answer.faster:  # The command stays unwrapped, to be copied.
         body += f"\n\n{textwrap.fill(answer.faster.label + ':', 80)}\n  {answer.faster.usage}"
     return body
 
 
+def closing_rows(answer: Answer) -> list[Row]:
+    """Return the labelled rows that follow the tables: the plan, the question, and what ran."""
+    overview = [] if answer.plan.head else [(label, text) for label, text in answer.plan.rows]
+    notes = under("notes", answer.notes)
+    return [*overview, *answer.metrics, *answer.question, *answer.proof, *notes]
+
+
 def left_out(result: Result) -> list[Row]:
-    """Return the question and the figures in full, if the short answer abridges them."""
-    if not _is_abridged(result):
-        return []
-    whole, short = answer_of(result), answer_of(result, is_short=True)
-    overview = (
-        [(label, text) for label, text, *_ in whole.plan.rows] if whole.plan != short.plan else []
-    )
-    return [*whole.question, *overview, *whole.metrics]
+    """Return the rows that the short answer leaves to `explain`, apart from the proof."""
+    answer = answer_of(result, is_new=True)
+    return asides(closing_rows(replace(answer, proof=(), notes=())))
 
 
 def next_commands(
@@ -138,7 +135,7 @@ def next_commands(
 
 def answer_html(result: Result) -> str:
     """Return the answer for a notebook, where the next steps are Python calls."""
-    answer = answer_of(result)
+    answer = answer_of(result, is_short=True)
     plan, export = answer.plan, main_export(result)
     options = ', options={"example": True}' if export and export.is_example else ""
     if export and export.options:
@@ -149,14 +146,12 @@ def answer_html(result: Result) -> str:
             calls.append(f'pl.export(result, "{name}", "{output}")')
     code = "\n".join([*calls, "pl.report(result)"])
     parts = [
-        html.lead(answer.headline, answer.warnings),
+        html.lead(answer.headline, answer.warnings, answer.comparison),
         _faster_html(answer.faster) if answer.faster else "",
-        html.facts(answer.question),
         html.failure_tables(result),
         html.facts([(f"fits {fix.label}", fix.usage) for fix in answer.fixes]),
-        html.table(plan.head, plan.rows) if plan.head else html.facts(plan.rows),
-        f"<p>{escape(plan.note)}</p>" if plan.note else "",
-        html.facts([*answer.metrics, *answer.proof, *under("notes", answer.notes)]),
+        html.section_table(plan) if plan.head else "",
+        html.facts(closing_rows(answer)),
         f"<pre>{escape(code)}</pre>",
     ]
     return "".join(parts)
@@ -182,36 +177,42 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
     return rows
 
 
-def _is_abridged(result: Result) -> bool:
-    return result.performance is not None and declares_figures(result.problem)
+def _shortened(answer: Answer) -> Answer:
+    plan = answer.plan
+    if not plan.head:
+        plan = replace(plan, rows=without_asides(plan.rows))
+    return replace(
+        answer,
+        plan=plan,
+        metrics=without_asides(answer.metrics),
+        question=without_asides(answer.question),
+        proof=without_asides(answer.proof),
+    )
 
 
-def _figure_rows(result: Result, *, with_objective: bool) -> list[Row]:
-    """Return the further figures in one row, without an objective that the headline gives."""
-    performance, parts, objective = result.performance, headline_parts(result), result.objective
-    if performance is None or parts is None or objective is None:
+def _own_rows(result: Result) -> tuple[list[Row], list[Row]]:
+    """Return the problem's rows on the question, and those on the plan."""
+    parts = headline_parts(result)
+    question, metrics = _training(result) or (_question(result), [])
+
+    # A problem with figures of its own describes a feasible plan in rows of its own.
+    is_described = parts is not None and declares_figures(result.problem)
+    if not (is_described or metrics):
+        metrics = metric_rows(result)
+
+    details = parts.details if parts else ()
+    return [*question, *caveat_rows(result)], [*metrics, *details, *_further_baselines(result)]
+
+
+def _further_baselines(result: Result) -> list[Row]:
+    """Return the baselines that the table does not list."""
+    if (performance := result.performance) is None:
         return []
-    in_headline = set()
-    if "{}" in parts.outcome or not with_objective:
-        in_headline.add(objective.name)
-    if parts.overhead:
-        measures = shown.measures_of(result.problem).items()
-        in_headline |= {name for name, each in measures if each.extends == objective.name}
-    texts = [
-        f"{each.label} {shown.figure_text(result.problem, each, each.value)}"
-        for each in performance.others
-        if each.name not in in_headline
-    ]
-    return [("figures", ", ".join(texts))] if texts else []
-
-
-def _baseline_rows(result: Result) -> list[Row]:
-    """Return the baselines that are not the best."""
-    if (found := result.performance) is None or not declares_figures(result.problem):
-        return []
-    value = partial(shown.figure_text, result.problem, found.figure)
-    texts = (Aside(f"{each.description}: {value(each.value)}") for each in found.other_baselines)
-    return under("compared", texts)
+    texts = []
+    for practice in practices_of(performance)[MAX_BASELINES:]:
+        value = shown.figure_text(result.problem, performance.figure, practice.value)
+        texts.append(Aside(f"{practice.description}: {value}"))
+    return under("baselines", texts)
 
 
 def _question(result: Result) -> list[Row]:
@@ -232,7 +233,10 @@ def _training(result: Result) -> tuple[list[Row], list[Row]] | None:
         *under("job", words.head_lines(instance, iteration)),
         *under("assumed", assumptions.assumptions(instance)),
     ]
-    return question, list(text.metric_rows(key_metrics.key_metrics(result, iteration)))
+    metrics = list(text.metric_rows(key_metrics.key_metrics(result, iteration)))
+    if iteration is not None and result.value is not None:
+        metrics = [*words.setting_rows(iteration), *metrics]
+    return question, metrics
 
 
 def _plan(result: Result) -> Section:
@@ -243,12 +247,13 @@ def _plan(result: Result) -> Section:
     parts = headline_parts(result)
     summary = parts.overview if parts and len(table) > SHORT_PLAN else ()
     if summary or len(table) > LONG_PLAN:
-        note = f"The export `table` lists {len(table):,} {table.entity}."
-        return Section("Plan", rows=summary or list(_value_counts(table)), note=note)
+        rows = list(summary or _value_counts(table))
+        listing = f"The export `table` lists {len(table):,} {table.entity}."
+        return Section("Plan", rows=[*rows, ("whole plan", Aside(listing) if summary else listing)])
     if not len(table):
         return Section("Plan")
-    head, rows, _ = cells(table)
-    return Section("Plan", head, rows, note=table.unlisted and f"{table.unlisted}.")
+    head, listed, _ = cells(table)
+    return Section("Plan", head, listed, note=table.unlisted and f"{table.unlisted}.")
 
 
 def _value_counts(table: Table) -> Iterator[Row]:
@@ -267,13 +272,3 @@ def _value_counts(table: Table) -> Iterator[Row]:
             commonest = [f"{text} ({count:,})" for text, count in counts.most_common(shown.LISTED)]
             more = len(counts) - len(commonest)
             yield head[at], "; ".join(commonest) + (f"; {more:,} more" if more else "")
-
-
-def _method(result: Result, comparing: float) -> str:
-    timing = result.provenance.timing
-    parts = [algorithm_line(result)]
-    if timing.solve is not None:
-        parts.append(f"{timing.solve + (timing.evaluate or 0.0) + comparing:.2f} s")
-    if result.stopped_by is not None:
-        parts.append(f"stopped by {STOPS[result.stopped_by]}")
-    return ", ".join(parts)

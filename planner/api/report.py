@@ -44,14 +44,15 @@ def result_report(result: Result) -> Report:
     if answer.faster:
         reasons.insert(0, ("data parallelism", f"{answer.faster.label}: `{answer.faster.usage}`"))
     summary = _training_outline(result)
-    is_summarised = bool(summary or (answer.plan.note and not answer.plan.head))
+    is_summarised = bool(summary or (answer.plan.rows and not answer.plan.head))
     return page(
         title=result.instance.name,
         kind="Training plan" if summary else get(result.problem).title,
         headline=(summary or explanation).headline,
         description=result.instance.data.get("description"),
         leading=[*([] if summary else _answer_sections(answer)), _export(result)],
-        warnings=(summary or explanation).warnings,
+        comparison=answer.comparison,
+        warnings=(summary or answer).warnings,
         outline=summary,
         draw=lambda: pictures_of(result),
         opening=1,
@@ -84,12 +85,11 @@ def _training_outline(result: Result) -> Outline | None:
 
 
 def _answer_sections(answer: Answer) -> list[Section]:
-    return [
-        Section("Question", rows=answer.question),
-        answer.plan,
-        Section("Metrics", rows=answer.metrics),
-        Section("Proof", rows=answer.proof),
-    ]
+    if answer.plan.head:
+        plan = [answer.plan, Section("", rows=answer.metrics)]
+    else:
+        plan = [Section("Plan", rows=[*answer.plan.rows, *answer.metrics])]
+    return [*plan, Section("Question", rows=answer.question), Section("Proof", rows=answer.proof)]
 
 
 def _export(result: Result) -> Section:

@@ -1,19 +1,19 @@
-"""A result as text: the headline, its warnings, the question, the plan, and the proof."""
+"""A result as text: the headline, its table and warnings, the plan, and the question."""
 
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from planner.api.answer import answer_of, metric_rows, next_commands
+from planner.api.answer import answer_of, closing_rows, metric_rows, next_commands
 from planner.cli import show
 from planner.formats.applicable import MainExport
 from planner.results import shown
 from planner.results.instance import known_instance
-from planner.results.outline import Row, Section, under
-from planner.results.performance import declares_figures
+from planner.results.outline import Row, Section
 
 if TYPE_CHECKING:
     from planner.api.sharding_alternatives import Fix
@@ -30,28 +30,32 @@ _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
 
 def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) -> None:
     """Write the answer of a result to stdout; with `all_metrics` every metric replaces the plan."""
-    answer = answer_of(found, is_short=not all_metrics, is_new=is_new)
+    answer = answer_of(found, is_short=True, is_new=is_new)
     colour = _COLOURS.get(found.status, "red")
     if answer.warnings and colour == "green":
         colour = "yellow"
     show.wrapped(answer.headline, colour=colour)
+    _table(answer.comparison)
+    if answer.comparison.rows and answer.warnings:
+        show.line()
     warnings(answer.warnings)
     faster(answer.faster)
-    facts(answer.question)
     violations(found.problem, found.violations)
     reasons(found.why)
     fixes(answer.fixes)
-    if not all_metrics:
-        _plan(answer.plan)
-    others = metric_rows(found, every=True) if all_metrics else []
-    is_joined = not all_metrics and declares_figures(found.problem) and found.performance
-    facts([] if is_joined else answer.metrics)
-    facts([row for row in others if row not in answer.metrics])
+
     # Notes on the instance went to stderr when it was read.
     instance = known_instance(found)
     printed = () if instance is None else instance.origin.notes
-    notes = under("notes", [x for x in answer.notes if x not in printed])
-    facts([*(answer.metrics if is_joined else ()), *answer.proof, *notes])
+    answer = replace(answer, notes=[note for note in answer.notes if note not in printed])
+
+    if all_metrics:
+        metrics = [row for row in metric_rows(found, every=True) if row not in answer.metrics]
+        facts(metrics)
+        answer = replace(answer, plan=Section(""))
+    elif answer.plan.head:
+        _table(answer.plan, may_hide_columns=True)
+    facts(closing_rows(answer))
 
 
 def next_steps(
@@ -116,16 +120,17 @@ def binding(found: "Sequence[Reason]") -> None:
     _rows("Bottlenecks:", rows)
 
 
-def _plan(plan: Section) -> None:
-    if plan.rows or plan.note:
+def _table(section: Section, *, may_hide_columns: bool = False) -> None:
+    """Write a table of an answer after an empty line, if it has rows."""
+    if not section.rows:
+        return
+    show.line()
+    numeric = [at for at, kind in enumerate(section.classes()) if kind == "n"]
+    drop = None if may_hide_columns else ()
+    show.table(section.head, section.rows, right=numeric, drop=drop, is_ruled=False)
+    if section.note:
         show.line()
-    if plan.head:
-        numeric = [at for at, kind in enumerate(plan.classes()) if kind == "n"]
-        show.table(plan.head, plan.rows, right=numeric)
-    else:
-        show.facts((label, text) for label, text in plan.rows)
-    if plan.note:
-        show.wrapped(plan.note)
+        show.wrapped(section.note)
 
 
 def facts(rows: Sequence[Row]) -> None:

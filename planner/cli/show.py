@@ -153,6 +153,7 @@ def table(
     *,
     drop: Sequence[int] | None = None,
     units: Sequence[str] = (),
+    is_ruled: bool = True,
 ) -> list[str]:
     """Write a table that fits the width of the output; return the headings of hidden columns.
 
@@ -170,6 +171,8 @@ def table(
         but the first, from the right.
     units
         If given, the unit of each column, which stands below its heading.
+    is_ruled
+        Whether a line separates the headings from the rows.
 
     """
     body = [[plain(cell) for cell in row] for row in rows]
@@ -203,14 +206,19 @@ def table(
 
     for text in lines([plain(heading) for heading in headings], is_heading=True):
         click.secho(text, bold=True)
-    click.echo("─" * (sum(widths) + gap * (len(widths) - 1)))
+    if is_ruled:
+        click.echo("─" * (sum(widths) + gap * (len(widths) - 1)))
     for row in body:
         click.echo("\n".join(lines(row)))
     hidden = [heading for place, heading in enumerate(headings) if place not in shown]
     if hidden:
-        more = f" and {len(hidden) - MOST_NAMED} more" if len(hidden) > MOST_NAMED else ""
-        wrapped(f"Not shown at this width: {', '.join(hidden[:MOST_NAMED])}{more}.", indent=2)
+        _name_hidden(hidden)
     return hidden
+
+
+def _name_hidden(headings: Sequence[str]) -> None:
+    more = f" and {len(headings) - MOST_NAMED} more" if len(headings) > MOST_NAMED else ""
+    wrapped(f"Not shown at this width: {', '.join(headings[:MOST_NAMED])}{more}.", indent=2)
 
 
 class _Column(NamedTuple):

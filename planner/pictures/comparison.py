@@ -1,8 +1,6 @@
 """The baseline of `Result.performance`, which is the only one that a picture may draw."""
 
 from planner.models.base.performance import Practice
-from planner.pictures.picture import Picture
-from planner.pictures.style import sentences
 from planner.results import shown
 from planner.results.result import Result
 
@@ -10,13 +8,6 @@ from planner.results.result import Result
 def baseline_of(result: Result) -> Practice | None:
     """Return the headline's baseline; an extended result or an infeasible plan has none."""
     return result.performance.baseline if result.performance else None
-
-
-def with_values(result: Result, *pictures: Picture) -> tuple[Picture, ...]:
-    """Return the pictures, with `both_values` at the start of the first one's caption."""
-    if pictures:
-        pictures[0].caption = sentences(both_values(result), pictures[0].caption)
-    return pictures
 
 
 def both_values(result: Result) -> str:

@@ -23,7 +23,6 @@ from planner.models.entanglement_scheduling.report import quality_table
 from planner.models.entanglement_scheduling.timeline import timeline
 from planner.models.entanglement_scheduling.view import View
 from planner.pictures import charts, network
-from planner.pictures.comparison import with_values
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
 from planner.pictures.style import (
@@ -57,7 +56,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
         found.insert(0, _schedule(instance, plan, rows))
     if not view.is_rigid and network.has_map(len(view.network.names), len(view.network.ends)):
         found.insert(len(found) if is_timetable else 0, _map(view, plan))
-    return with_values(result, *found)
+    return tuple(found)
 
 
 @guarded

@@ -14,7 +14,7 @@ from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 from planner.pictures import charts
-from planner.pictures.comparison import baseline_of, with_values
+from planner.pictures.comparison import baseline_of
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
 from planner.pictures.style import ORANGE, SHARE, SKY, canvas, name_axis, text
@@ -39,7 +39,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     found.append(_load(result, view, plan))
     if copies.max() > 1:
         found.append(_copies(view, copies))
-    return with_values(result, *found)
+    return tuple(found)
 
 
 @guarded

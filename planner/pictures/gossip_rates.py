@@ -15,7 +15,7 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.pictures import charts, network
-from planner.pictures.comparison import baseline_of, with_values
+from planner.pictures.comparison import baseline_of
 from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import BLUE, GREY, RED, SHARE, canvas, measure_axis, text
 from planner.results.instance import instance_of
@@ -43,7 +43,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
         found.insert(position, _map(instance, rate, dropped, scale))
     if error := _error(instance, result):
         found.append(error)
-    return with_values(result, *found)
+    return tuple(found)
 
 
 def _link_rates(view: NetworkView, plan: GossipPlan) -> FloatArray:

@@ -19,7 +19,6 @@ from planner.models.heterogeneous_training.machines import Scattered
 from planner.models.heterogeneous_training.plan import GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.timeline import timeline
 from planner.pictures import charts
-from planner.pictures.comparison import with_values
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import Picture, guarded
 from planner.pictures.pools import layers
@@ -50,9 +49,9 @@ def pictures(result: Result, *, every: bool = False) -> tuple[Picture, ...]:
     """Return `layers`, `schedule`, `stages` and `memory`, where they show something; or `grid`."""
     instance = cast("HeterogeneousTraining", instance_of(result))
     if instance.scattered is not None:
-        return with_values(result, _grid(instance.scattered, cast("GridPlan", result.plan)))
+        return (_grid(instance.scattered, cast("GridPlan", result.plan)),)
     if instance.graph is not None:
-        return with_values(result, _graph(instance.graph, cast("GraphPlan", result.plan)))
+        return (_graph(instance.graph, cast("GraphPlan", result.plan)),)
     played = Iteration(instance.view, cast("PipelinePlan", result.plan))
     names = _stage_names(played)
     if len(names) == 1 and not every:
@@ -60,9 +59,8 @@ def pictures(result: Result, *, every: bool = False) -> tuple[Picture, ...]:
         found += _memory(played)
         if len(_activity_shares(played)) > 1:
             found.append(_stages(played, names))
-        return with_values(result, *found)
-    return with_values(
-        result,
+        return tuple(found)
+    return (
         layers(result, played),
         *_schedule(instance, played, names, shown.error_words(result.metrics)),
         _stages(played, names),

@@ -8,7 +8,6 @@ from planner.models.base.quantities import MEMORY
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.pictures import charts
-from planner.pictures.comparison import with_values
 from planner.pictures.hierarchy import levels
 from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import COLOURS, GREY, SHARE, canvas, text
@@ -41,7 +40,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     seen = None if result.is_extended else landscape(view)
     chosen = (metrics["memory"], metrics[view.objective_name])
     front = (pareto(view, seen.front, chosen),) if seen is not None and seen.front else ()
-    return with_values(result, levels(result, view), *front, _step(metrics), _memory(metrics, view))
+    return (levels(result, view), *front, _step(metrics), _memory(metrics, view))
 
 
 @guarded

@@ -36,15 +36,16 @@ def page(
     leading: Sequence[Section],
     draw: Callable[[], Sequence[Picture]],
     sections: Sequence[Section],
+    comparison: Section | None = None,
     warnings: Sequence[PlanWarning | str] = (),
     outline: Outline | None = None,
     opening: int = 0,
 ) -> Report:
     """Return a report.
 
-    In order: headline, warnings, the first `opening` pictures of `draw`, description, the
-    `leading` sections, the other pictures and the other sections. An `outline` adds its answer
-    before `leading`, and its basis after the pictures.
+    In order: headline, `comparison`, warnings, the first `opening` pictures of `draw`,
+    description, the `leading` sections, the other pictures and the other sections. An `outline`
+    adds its answer before `leading`, and its basis after the pictures.
     """
     try:
         pictures = draw()
@@ -62,6 +63,7 @@ def page(
         kind=kind,
         headline=headline,
         description=description,
+        comparison=comparison,
         leading=leading,
         warnings=[str(each) for each in warnings],
         pictures=drawn,

@@ -1,20 +1,13 @@
-"""The headline of a result: the decision, its objective, and the gain over the usual baseline."""
+"""The first sentence of an answer: the decision and its gain, or why there is no plan."""
 
 import re
-from functools import partial
 from itertools import groupby
 
-from planner.models.base.performance import Figure, Performance, Practice
+from planner.models.base.performance import SKIPPED, Performance
 from planner.models.base.readable import counted
 from planner.results import shown
-from planner.results.gain import gain_words
-from planner.results.messages import (
-    is_outdated,
-    range_remark,
-    reasons_of,
-    violations_of,
-    warnings_of,
-)
+from planner.results.gain import difference_words, gain_words, is_plan_better
+from planner.results.messages import is_outdated, reasons_of, violations_of, warnings_of
 from planner.results.performance import headline_parts, performance_of
 from planner.results.records import ResultRecord
 from planner.results.wording import STOPS, no_plan
@@ -23,11 +16,22 @@ from planner.solvers.headline import Headline
 
 
 def headline(result: ResultRecord, seconds: float | None = None) -> str:
-    """Return what a result says to do, or why it has no plan, in one or two sentences.
+    """Return what a result says to do, or why it has no plan.
 
     `seconds` limits the processor time of its baselines, if they have not been run yet.
     """
-    return _without_decision(result) or _compose(result, performance_of(result, seconds))
+    if failure := _without_decision(result):
+        return failure
+
+    performance = performance_of(result, seconds)
+    parts = headline_parts(result)
+    if performance is None or parts is None:
+        return _undescribed(result)
+    if parts.outcome:
+        return _with_values(result, performance, parts)
+
+    reason = parts.reason or _gain(performance, parts)
+    return f"{parts.decision}: {reason}." if reason else f"{parts.decision}."
 
 
 def _without_decision(result: ResultRecord) -> str | None:
@@ -48,40 +52,51 @@ def _without_decision(result: ResultRecord) -> str | None:
     return _violating(result) if result.violations else None
 
 
-def _compose(result: ResultRecord, performance: Performance | None) -> str:
-    objective, parts = result.objective, headline_parts(result)
+def _gain(performance: Performance, parts: Headline) -> str | None:
+    """Return the gain over current practice, or why that is advised or cannot be used."""
+    baseline, sense = performance.baseline, performance.figure.sense
+    if baseline is None:
+        return performance.infeasible_baseline
+    if not baseline.is_advised:
+        return gain_words(baseline, parts, sense)
+
+    # The decision names the advised baseline already.
+    if baseline.is_tie:
+        return "the plan is no better"
+    difference = difference_words(baseline, parts, sense)
+    if is_plan_better(baseline, sense):
+        return f"the plan is only {difference.removeprefix('under ')}"
+    return f"the plan is {difference}"
+
+
+def _with_values(result: ResultRecord, performance: Performance, parts: Headline) -> str:
+    """Return `<decision>: <outcome>, <gain> (<baseline's value>). <remark>`."""
+    objective, figure = result.objective, performance.figure
     assert objective is not None
-    is_predicted = shown.ERROR in result.metrics
-    value = _objective_text(result, parts, objective.value)
-    value = shown.predicted(objective, result.problem, result.metrics) if is_predicted else value
-    if performance is None or parts is None:
-        label = shown.label_in(result.problem, objective.name)
-        label = f"predicted {label}" if is_predicted else label
-        return f"The plan of `{result.method}` has {label} {value}."
-    figure = shown.likely_figure(result.problem, performance.figure, result.metrics)
-    outcome = parts.outcome.replace("{figure}", figure).replace("{}", value, 1)
-    gain = gain_words(
-        performance, parts, partial(_baseline_text, result, performance.figure, parts)
-    )
-    return f"{parts.decision}: {outcome}{gain}. {parts.remark}".strip() + range_remark(result)
+    value = shown.brief(objective.value, result.problem, objective, {}, is_share=parts.is_share)
+    figure_value = shown.figure_text(result.problem, figure, figure.value)
+    outcome = parts.outcome.replace("{figure}", figure_value).replace("{}", value, 1)
+
+    if baseline := performance.baseline:
+        outcome += f", {gain_words(baseline, parts, figure.sense)}"
+    if baseline and not baseline.is_tie:
+        outcome += f" ({shown.figure_text(result.problem, figure, baseline.value)})"
+    if performance.infeasible_baseline:
+        outcome += f"; {performance.infeasible_baseline}"
+    if performance.skipped:
+        outcome += f"; {SKIPPED[performance.skipped]}"
+    return f"{parts.decision}: {outcome}. {parts.remark}".strip()
 
 
-def _objective_text(result: ResultRecord, parts: Headline | None, value: float | None) -> str:
+def _undescribed(result: ResultRecord) -> str:
+    """Return the headline of a plan that its problem does not describe."""
     assert result.objective is not None
-    is_share = parts is not None and parts.is_share
-    if parts is not None and value is not None:
-        value += parts.overhead
-    return shown.brief(value, result.problem, result.objective, result.metrics, is_share=is_share)
-
-
-def _baseline_text(result: ResultRecord, figure: Figure, parts: Headline, other: Practice) -> str:
-    """Return the baseline's values in the quantities that the headline gives for the plan."""
-    texts = []
-    if "{}" in parts.outcome and other.objective is not None:
-        texts.append(parts.baseline_words.format(_objective_text(result, parts, other.objective)))
-    if "{figure}" in parts.outcome or not texts:
-        texts.append(shown.figure_text(result.problem, figure, other.value))
-    return ", ".join(texts)
+    label = shown.label_in(result.problem, result.objective.name)
+    if shown.ERROR in result.metrics:
+        value = shown.predicted(result.objective, result.problem, result.metrics)
+        return f"The plan of `{result.method}` has predicted {label} {value}."
+    value = shown.brief(result.value, result.problem, result.objective, {})
+    return f"The plan of `{result.method}` has {label} {value}."
 
 
 def _conflict(result: ResultRecord) -> str | None:

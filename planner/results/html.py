@@ -6,7 +6,7 @@ from html import escape
 
 from planner.results import shown
 from planner.results.messages import reasons_of, violations_of
-from planner.results.outline import Outline
+from planner.results.outline import Outline, Section
 from planner.results.records import ResultRecord
 
 MAX_ROWS = 12
@@ -31,10 +31,19 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str
     return f"<table>{top}{head}<tbody>{body}</tbody></table>"
 
 
-def lead(text: str, warnings: Sequence[object]) -> str:
-    """Return a headline with its warnings below it, escaped."""
+def section_table(section: Section) -> str:
+    """Return the table of a section with its note, escaped; nothing without rows."""
+    if not section.rows:
+        return ""
+    note = f"<p>{_with_code(section.note)}</p>" if section.note else ""
+    return table(section.head, section.rows) + note
+
+
+def lead(text: str, warnings: Sequence[object], comparison: Section | None = None) -> str:
+    """Return a headline with its table and its warnings below it, escaped."""
+    compared = section_table(comparison) if comparison else ""
     warned = "".join(f"<p><b>Warning.</b> {_with_code(str(each))}</p>" for each in warnings)
-    return f"<p><b>{_with_code(text)}</b></p>{warned}"
+    return f"<p><b>{_with_code(text)}</b></p>{compared}{warned}"
 
 
 def outline_html(outline: Outline) -> str:
@@ -42,7 +51,7 @@ def outline_html(outline: Outline) -> str:
     metrics = [(each.label, each.value, "; ".join(each.details)) for each in outline.metrics]
     question = "<br>".join(map(escape, outline.question))
     parts = [
-        lead(outline.headline, outline.warnings),
+        lead(outline.headline, outline.warnings, outline.comparison),
         f"<p>{question}</p>",
         table(("",) * 3, metrics),
     ]

@@ -18,11 +18,21 @@ def under(label: str, texts: Iterable[str]) -> list[Row]:
 
 
 def without_asides(rows: Iterable[Sequence[str]]) -> list[Row]:
-    """Return the rows of a short answer; a label moves to the first of its texts that remains."""
+    """Return the rows of a short answer."""
+    return _selected(rows, is_aside=False)
+
+
+def asides(rows: Iterable[Sequence[str]]) -> list[Row]:
+    """Return the rows that a short answer leaves to `explain`."""
+    return _selected(rows, is_aside=True)
+
+
+def _selected(rows: Iterable[Sequence[str]], *, is_aside: bool) -> list[Row]:
+    """Return the asides or the other rows; a label moves to the first of its texts that remains."""
     kept, pending = [], ""
     for label, text in rows:
         pending = label or pending
-        if not isinstance(text, Aside):
+        if isinstance(text, Aside) == is_aside:
             kept.append((pending, text))
             pending = ""
     return kept
@@ -56,14 +66,15 @@ class Section:
 
     def classes(self) -> list[str]:
         """Return how each column is set: `n` figures, `p` prose, `w` words."""
-        return [
-            "p"
-            if max(map(len, column)) > 36
-            else "n"
-            if self.head and 2 * sum(cell[:1] in "0123456789+-<" for cell in column) > len(column)
-            else "w"
-            for column in zip(*self.rows, strict=True)
-        ]
+        return [self._class_of(at) for at in range(len(self.rows[0]) if self.rows else 0)]
+
+    def _class_of(self, column: int) -> str:
+        cells = [row[column] for row in self.rows if row[column]]
+        if max(map(len, cells), default=0) > 36:
+            return "p"
+        has_heading = bool(self.head and self.head[column])
+        numbers = sum(cell[0] in "0123456789+-<" for cell in cells)
+        return "n" if has_heading and 2 * numbers > len(cells) else "w"
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,3 +99,5 @@ class Outline:
     """The plan and its alternatives."""
     basis: Sequence[Section]
     """Assumptions and proof."""
+    comparison: Section = Section("")
+    """The table below the headline: the plan, the best possible and current practice."""

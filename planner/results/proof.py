@@ -4,10 +4,21 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from planner.catalog import get
+from planner.models.base.readable import Aside
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
+from planner.results.messages import is_outdated, warnings_of
+from planner.results.outline import Row
 from planner.results.result import Result
-from planner.results.wording import bound_source, reported_by, status_words
+from planner.results.wording import (
+    NO_BOUND,
+    STALE,
+    STOPS,
+    bound_source,
+    plans_with,
+    reported_by,
+    status_words,
+)
 from planner.solvers.engines.usage import SOLVER_NAMES
 from planner.solvers.formulation import FORMULATION
 
@@ -37,6 +48,25 @@ def bounds(result: Result) -> Iterator[Bound]:
         yield Bound(value, bound_source("certificate"))
 
 
+def proof_rows(result: Result, comparing: float = 0.0) -> list[Row]:
+    """Return what is proved and what ran; `comparing` is the seconds that the baselines took."""
+    if is_outdated(warnings_of(result)):
+        proof = STALE
+    elif result.performance is None:
+        proof = proof_line(result)
+    else:
+        # The table of the answer has the verdict and the bound already.
+        proof = Aside(proof_sentences(result))
+
+    timing = result.provenance.timing
+    method = [algorithm_line(result)]
+    if timing.solve is not None:
+        method.append(f"{timing.solve + (timing.evaluate or 0.0) + comparing:.2f} s")
+    if result.stopped_by is not None:
+        method.append(f"stopped by {STOPS[result.stopped_by]}")
+    return [("proof", proof), ("method", ", ".join(method))]
+
+
 def verdict(result: Result) -> str:
     """Return the status with its scope, and whether it is verified."""
     status = status_words(result.status, result.bound_scope)
@@ -55,6 +85,34 @@ def proof_line(result: Result) -> str:
         parts.append(f"gap {shown.percent(result.gap)}")
     parts += [f"bound {each.value} ({each.source})" for each in bounds(result)]
     return f"{verdict(result)}: {', '.join(parts)}" if parts else verdict(result)
+
+
+def proof_sentences(result: Result) -> str:
+    """Return what is proved, and on what that rests."""
+    if result.is_infeasible:
+        if result.verified:
+            return "The proof of infeasibility was verified without a solver."
+        return f"Infeasibility is {reported_by(result.provenance.solver)}."
+    if result.bound is None:
+        return NO_BOUND
+
+    bound, *others = bounds(result)
+    if result.is_optimal:
+        among = f" among {plans_with(result.bound_scope)}" if result.bound_scope else ""
+        sentences = [f"The plan is optimal{among} ({bound.source})."]
+    else:
+        sentences = [f"No plan {_beats(result)} {bound.value} ({bound.source})."]
+    sentences += [f"Another bound is {each.value} ({each.source})." for each in others]
+    return " ".join(sentences)
+
+
+def _beats(result: Result) -> str:
+    """Return `brings the step time below`: the table may give the bound in another quantity."""
+    if result.objective is None:
+        return "can be better than"
+    label = shown.label_in(result.problem, result.objective.name)
+    direction = "below" if result.objective.sense == "min" else "above"
+    return f"brings the {label} {direction}"
 
 
 def algorithm_line(result: Result) -> str:

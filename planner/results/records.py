@@ -306,4 +306,10 @@ def absent_keys(result: ResultRecord) -> dict[str, Any]:
     absent["instance"] = {key for key in optional if getattr(result.instance, key) is None}
     added = ("build", "programs")
     absent["provenance"] = {key for key in added if getattr(result.provenance, key) is None}
+
+    performance = result.stored_performance
+    if performance is not None and performance.baseline is not None:
+        # All baselines of a result were stored by the same version.
+        keys = {"note", "others"} - performance.baseline.model_fields_set
+        absent["stored_performance"] = {"baseline": keys, "other_baselines": {"__all__": keys}}
     return absent

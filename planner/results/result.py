@@ -31,9 +31,9 @@ class Result(ResultRecord):
 
     @property
     def headline(self) -> str:
-        """The decision, its objective and the gain over the usual baseline, or why no plan exists.
+        """The decision and its gain over current practice, or why no plan exists.
 
-        One or two sentences of plain text, which word `performance`.
+        It is the first sentence of the answer; `performance` has the numbers.
         """
         return headline(self)
 

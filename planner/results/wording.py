@@ -16,11 +16,13 @@ STOPS = {
 }
 """What ended a run, by `Result.stopped_by`."""
 
+NO_BOUND = "No bound is known, so a better plan may exist."
+
 STALE = "Its stored values are those of the version that solved it."
 """Replaces the proof of a result that no longer verifies."""
 
 _SCOPES = {
-    "clusters filled in turn": "contiguous stage placement",
+    "clusters filled in turn": "stages on consecutive GPUs",
     "offered protocols": "candidate protocols",
     "offered protocols and shortened periods": "candidate protocols and periods in a timetable",
     "uninterrupted tasks": "non-preemptive tasks",
@@ -36,14 +38,19 @@ _VERIFIED = {
 }
 
 
+def scope_words(scope: str) -> str:
+    """Return what restricts the plans of a stored `bound_scope`: `candidate protocols`."""
+    return _SCOPES.get(scope, scope)
+
+
 def plans_with(scope: str | None) -> str:
     """Return the plans that a claim is valid for: `plans with candidate protocols`, or `plans`."""
-    return "plans" if scope is None else f"plans with {_SCOPES.get(scope, scope)}"
+    return "plans" if scope is None else f"plans with {scope_words(scope)}"
 
 
 def no_plan(scope: str | None) -> str:
     """Return `no plan`, or `no plan with candidate protocols`."""
-    return "no plan" if scope is None else f"no plan with {_SCOPES.get(scope, scope)}"
+    return "no plan" if scope is None else f"no plan with {scope_words(scope)}"
 
 
 def status_words(status: "Status", scope: str | None) -> str:

@@ -1,4 +1,4 @@
-"""The headline: the parallelism degrees and the layer split, against an even split or one pool."""
+"""The decision of a training plan: its parallelism degrees, against an even split or one pool."""
 
 import math
 from collections.abc import Callable
@@ -37,63 +37,73 @@ _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": 
 
 
 def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -> Headline:
-    """Return the layout and its predicted time."""
+    """Return the layout, with the baselines and with what limits it."""
     if isinstance(plan, GridPlan):
         regions = counted(len({name for stage in plan.regions for name in stage}), "region")
-        degrees = f"PP {len(plan.regions)}, DP {len(plan.regions[0])}"
-        return Headline(
-            decision=f"Train with {degrees} across {regions}",
-            outcome="predicted {} of communication per step",
-        )
+        degrees = f"PP {len(plan.regions)} and DP {len(plan.regions[0])}"
+        return Headline(decision=f"Train with {degrees} across {regions}", plan_note="predicted")
     if isinstance(plan, GraphPlan):
-        layers = _by_stage([len(stage.layers) for stage in plan.stages])
         tensor = _degree([stage.tensor for stage in plan.stages])
         data = _degree([stage.data for stage in plan.stages])
-        return Headline(
-            decision=f"Train with TP {tensor}, PP {len(plan.stages)}, DP {data}, layers {layers}",
-            outcome="predicted {} per micro-batch",
-        )
-    training = instance.view.training
-    layout = trainer_settings(training, plan) or _degrees(plan)
-    decision = f"Train on {counted(outcome.metrics['gpus'], 'GPU')} with {layout}"
-    if len(plan.stages) > 1:
-        decision += f", layers {_by_stage([stage.layers for stage in plan.stages])}"
+        degrees = f"TP {tensor}, PP {len(plan.stages)} and DP {data}"
+        return Headline(decision=f"Train with {degrees}", plan_note="predicted")
+
     iteration = Iteration(instance.view, plan, simulate=False)
     details = {
         "nodes": _spreading(iteration),
         "limit": _slow_links(iteration, outcome.value),
-        "sockets": _sockets(iteration),
+        "network": _sockets(iteration),
     }
     baselines, is_too_large = _baselines(instance, plan, outcome)
     return Headline(
-        decision=decision,
-        outcome=_time_words(outcome),
+        decision=_decision(instance, plan),
         baselines=baselines,
         is_too_large=is_too_large,
         failures={"memory-over-limit": "does not fit in memory"},
-        remark=_old_gpus(instance, outcome),
+        remark=f"{_measurements(outcome)} {_old_gpus(instance, outcome)}".strip(),
+        plan_note="measured" if outcome.metrics.get("time_source") == "measured" else "",
+        bound_note="at these degrees" if instance.search.is_pinned else "",
         details=[(label, text) for label, text in details.items() if text],
         exports=[instance.launch_format],
     )
+
+
+def _decision(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
+    available = instance.view.gpus
+    if plan.gpus < available:
+        gpus = f"{plan.gpus:,} of the {available:,} GPUs"
+    elif available > 2:
+        gpus = f"all {available:,} GPUs"
+    else:
+        gpus = counted(available, "GPU")
+
+    if settings := trainer_settings(instance.view.training, plan):
+        return f"Train on {gpus} with {settings}"
+    if plan.gpus == 1:
+        return f"Train on {gpus}"
+    degrees = [each for each in _degrees(plan) if each not in ("TP 1", "PP 1", "DP 1")]
+    return f"Train on {gpus} with {joined(degrees)}"
 
 
 def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -> Figures | None:
     """Return the throughput of a pipeline plan, in all and per GPU."""
     if not isinstance(plan, PipelinePlan):
         return None
-    short, metrics = _degrees(plan).removeprefix("TP 1, ").removeprefix("PP 1, "), outcome.metrics
+    metrics = outcome.metrics
+    short = ", ".join(_degrees(plan)).removeprefix("TP 1, ").removeprefix("PP 1, ")
     short = trainer_settings(instance.view.training, plan) or short
     tokens = metrics.get("tokens_per_second")
     return throughput(short, outcome, tokens, metrics["gpus"], "peak_memory")
 
 
-def _time_words(outcome: Outcome) -> str:
+def _measurements(outcome: Outcome) -> str:
+    """Return how trial runs have changed the predicted time."""
     source, ratio = outcome.metrics.get("time_source"), outcome.metrics.get("time_ratio")
     if source == "measured":
-        return f"measured {{}} per step, {ratio:.2f} times the prediction"
-    scaled = f", scaled by {ratio:.2f} from the measurements" if source else ""
-    value = "{figure}" if outcome.metrics.get("tokens_per_second") else "{} per step"
-    return f"predicted {value}{scaled}"
+        return f"The measured step takes {ratio:.2f} times as long as predicted."
+    if source:
+        return f"This plan has not been run; the measured runs scale its time by {ratio:.2f}."
+    return ""
 
 
 def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
@@ -166,14 +176,14 @@ def _slow_links(iteration: Iteration, step_time: float) -> str:
 def _sockets(iteration: Iteration) -> str:
     """Return which transfers take sockets in a job that also has RDMA."""
     transports = iteration.transports
-    kinds = {"pipeline sends": transports.sends, "data-parallel groups": transports.reductions}
+    kinds = {"activations": transports.sends, "gradients": transports.reductions}
     slow = joined([kind for kind, networks in kinds.items() if SOCKET in networks])
     if not (transports.is_mixed and slow) or any(transports.conflicts()):
         return ""
-    return f"The launch file puts {slow} between fabrics on TCP sockets."
+    return f"Between pools, {slow} travel over TCP."
 
 
-def _degrees(plan: PipelinePlan) -> str:
+def _degrees(plan: PipelinePlan) -> list[str]:
     words = [f"TP {_degree([stage.tensor for stage in plan.stages])}", f"PP {len(plan.stages)}"]
     optional = {"VPP": plan.interleave, "CP": plan.context, "EP": plan.expert}
     words += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]
@@ -181,7 +191,7 @@ def _degrees(plan: PipelinePlan) -> str:
     if sharding and plan.shard_group not in (None, plan.data * plan.context):
         sharding += f" over {plan.shard_group}"
     words.append(f"DP {plan.data}" + (f" ({sharding})" if sharding else ""))
-    return ", ".join(words)
+    return words
 
 
 def _degree(degrees: list[int]) -> str:

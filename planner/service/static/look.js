@@ -20,7 +20,7 @@ import {
   words,
 } from "./parts.js";
 import { Curves } from "./solve.js";
-import { Facts, Lead, Sections } from "./summary.js";
+import { Compared, Facts, Lead, Sections } from "./summary.js";
 
 const STOPS = {
   interrupt: "stopped",
@@ -30,7 +30,7 @@ const STOPS = {
   crash: "solver crashed",
 };
 const REASONS = { infeasible: "Why there is no plan", violates_limits: "Violated constraints" };
-const KEY_METRICS = { throughput: "tokens_per_second", memory: "peak_memory" };
+const KEY_METRICS = { "tokens/s": "tokens_per_second", "step time": "iteration_time", memory: "peak_memory" };
 const LAUNCHERS = { megatron: "Megatron", torchtitan: "TorchTitan", trl: "TRL" };
 
 export function Look({ job, path, request, draft, points, view: { data, error }, summary, against }) {
@@ -75,7 +75,7 @@ export function Look({ job, path, request, draft, points, view: { data, error },
       ${view.plan && (!outline || view.plan.rows.length > 1) && html`<h3>${outline ? "Stages" : "Plan"}</h3><${Plan} view=${view} />`}
       <${Pictures} id=${job.id} against=${against} />
       ${!outline && !(job.status in REASONS) && html`<${Reasons} job=${job} view=${view} />`}
-      ${!outline && view.answer.metrics.length > 0 && html`<h3>Metrics</h3><${Facts} rows=${view.answer.metrics} />`}
+      ${!outline && view.answer.metrics.length > 0 && html`<h3>Details</h3><${Facts} rows=${view.answer.metrics} />`}
       ${view.figures.length > 0 && html`<details><summary>All metrics, with their meanings</summary><${Figures} figures=${view.figures} /></details>`}
       ${outline ? html`<${Sections} list=${outline.basis} />` : html`<${Proof} view=${view} />`}
       <details>
@@ -97,11 +97,10 @@ export function Look({ job, path, request, draft, points, view: { data, error },
 const Answer = ({ job, view }) => html`<div class="buttons">
     <${Status} job=${job} warnings=${view.explanation.warnings} />
     ${view.on_trust && html`<span class="badge feasible">solver-reported, not verified</span>`}
-    ${job.status === "feasible" && view.gap && html`<span class="badge">gap ${view.gap}</span>`}
-    ${view.bound_scope && html`<span class="badge" title="See Proof below">in a restricted search space</span>`}
     ${job.stopped_by && html`<span class="badge">${STOPS[job.stopped_by]}</span>`}
   </div>
   <h2>${headline(view.explanation.headline)}</h2>
+  <${Compared} table=${view.answer.comparison} />
   <${Warnings} list=${view.explanation.warnings} />`;
 
 function Plan({ view }) {
@@ -168,6 +167,12 @@ function useEdits(jobs, views) {
     .filter(([label], _, all) => !all.some(([inner]) => inner.startsWith(`${label}[`)));
 }
 
+/** Return the plan's figures in the table of a training summary, and then its other metrics. */
+function keyMetrics({ comparison: { head, rows }, metrics }) {
+  const figures = head.slice(1, -1).map((label, at) => ({ label, value: rows[0][at + 1] }));
+  return [...figures, ...metrics.filter(({ label }) => label !== "per GPU")];
+}
+
 function Comparison({ jobs, view, before, outline }) {
   const earlier = useOnce(outline && `solves/${jobs[0].id}/summary`);
   const edits = useEdits(jobs, [before, view]);
@@ -183,11 +188,11 @@ function Comparison({ jobs, view, before, outline }) {
   const row = (label, ...cells) =>
     html`<tr><th scope="row">${label}</th>${[0, 1, 2].map((at) => html`<td>${cells[at]}</td>`)}</tr>`;
   const difference = (name) => holds && html`<${Difference} old=${old.get(name)} now=${now.get(name)} />`;
-  const outlines = earlier.data && [earlier.data.outline, outline];
+  const outlines = earlier.data && [earlier.data.outline, outline].map(keyMetrics);
   // Step times of different batches cannot be compared, so a training job shows its key metrics.
-  const trainingRows = outlines && outline.metrics.map(({ label }) => {
+  const trainingRows = outlines && outlines[1].map(({ label }) => {
     const text = (metric) => (metric ? html`${metric.value} ${label === "cost" && metric.details[0].split(",")[0]}` : "–");
-    const texts = outlines.map(({ metrics }) => text(metrics.find((each) => each.label === label)));
+    const texts = outlines.map((metrics) => text(metrics.find((each) => each.label === label)));
     return row(label, ...texts, difference(KEY_METRICS[label] ?? label));
   });
   return html`<div class="scrolls comparison" tabindex="0" role="group" aria-label="Before and now">

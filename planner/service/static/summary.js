@@ -9,8 +9,13 @@ import { Tiles } from "./solve.js";
 const solve = ({ instance, file_name }, from) => submit(newDraft(instance, file_name), "instance", from);
 const lines = (texts) => texts.map((text) => html`<span class="line">${words(text)}</span>`);
 
-export const Lead = ({ outline }) => html`<p class="faint">${lines(outline.question)}</p>
+/** The plan, the best possible and current practice; the last column holds their notes. */
+export const Compared = ({ table }) =>
+  table.rows.length > 0 && html`<div class="compared"><${Table} table=${table} label="Comparison" /></div>`;
+
+export const Lead = ({ outline }) => html`${outline.question.length > 0 && html`<p class="faint">${lines(outline.question)}</p>`}
   <h2>${headline(outline.headline)}</h2>
+  <${Compared} table=${outline.comparison} />
   ${outline.warnings.map((text) => html`<p class="warning">${words(text)}</p>`)}
   <${Tiles} tiles=${outline.metrics.map(({ label, value, details }) => [label, value, lines(details)])} />`;
 

@@ -40,7 +40,9 @@ def without_published_runs(instance: HeterogeneousTraining) -> Iterator[str]:
     if view.corrections.timed:
         return
     if len({view.clusters[at].gpu.name for at in view.alive}) > 1:
-        yield "No published run mixes recent GPUs; the range is that of one kind."
+        yield Aside(
+            "The likely range comes from clusters with one GPU type; a mixed one may be slower."
+        )
     features = view.transformer.features
     if layers := [features[name].phrase for name in _WITHOUT_RUNS if name in features]:
         yield f"No run behind the likely range has {' or '.join(layers)}."

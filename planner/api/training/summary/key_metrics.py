@@ -1,7 +1,6 @@
 """Throughput, duration, cost and memory of a training result, as every view shows them."""
 
 from collections.abc import Iterator
-from functools import partial
 from typing import cast
 
 from planner.api.training.summary.words import (
@@ -51,13 +50,7 @@ def key_metrics(result: Result, iteration: Iteration | None) -> list[KeyMetric]:
         return []
     if result.value is None:
         return [_needed_memory(iteration)]
-    seconds = shown.judged(result.value, result.problem, result.objective, result.metrics)
-    likely = shown.predicted(result.objective, result.problem, result.metrics).removeprefix(seconds)
-    per_gpu = f"{tokens_per_second(result, 1 / figure(result, 'gpus'))} tokens/s per GPU"
-    usage = f"{likely.strip()}, {per_gpu}, MFU {100 * figure(result, 'mfu'):.0f} %"
-    step = KeyMetric("step", seconds, [usage])
-    memory = _memory(result, iteration)
-    return [_throughput(result, iteration), step, *run_metrics(result), memory]
+    return [_per_gpu(result, iteration), *run_metrics(result), _memory(result, iteration)]
 
 
 def shown_iteration(result: Result, view: View) -> Iteration | None:
@@ -70,21 +63,20 @@ def shown_iteration(result: Result, view: View) -> Iteration | None:
     return Iteration(view, plan, simulate=False) if isinstance(plan, PipelinePlan) else None
 
 
-def _throughput(result: Result, iteration: Iteration) -> KeyMetric:
+def _per_gpu(result: Result, iteration: Iteration) -> KeyMetric:
     view = iteration.view
     precision = "fp16" if trains_in_fp16(view, iteration) else "bf16"
-    per_gpu = tokens_per_second(result, 1 / figure(result, "gpus"))
-    teraflops = f"{rounded(result, figure(result, 'flops_per_gpu') / 1e12)} TFLOP/s per GPU"
-    mfu = f"MFU {100 * figure(result, 'mfu'):.0f} % of {precision} peak"
-    likely = shown.error_words(result.metrics, partial(tokens_per_second, result), is_rate=True)
-    details = [f"{likely.strip()}, {per_gpu} per GPU"]
-    if view.training.uses_trainer or view.training.adapter:
-        details.append(f"{teraflops}, {mfu}")
-    else:
-        details.append(f"{teraflops}, as Megatron-LM logs it")
-        details.append(f"{mfu}, masked attention included (as in PaLM)")
+    mfu = f"at an MFU of {100 * figure(result, 'mfu'):.0f} %"
+
+    teraflops = f"{rounded(result, figure(result, 'flops_per_gpu') / 1e12)} TFLOP/s"
+    definition = f"The MFU is a share of the {precision} peak"
+    if not (view.training.uses_trainer or view.training.adapter):
+        teraflops += ", as Megatron-LM logs it"
+        definition += ", and includes masked attention, as in PaLM"
+
+    rate = tokens_per_second(result, 1 / figure(result, "gpus"))
     return KeyMetric(
-        "throughput", f"{tokens_per_second(result)} tokens/s", list(map(Aside, details))
+        "per GPU", f"{rate} tokens/s", [mfu, Aside(teraflops), Aside(f"{definition}.")]
     )
 
 
@@ -147,7 +139,7 @@ def _memory(result: Result, iteration: Iteration) -> KeyMetric:
             f"{allocated / GIB:.1f} GiB allocated, about {reserved / GIB:.1f} reserved, of "
             f"{pool.gpu.memory / GIB:.1f}" + f" on {pool.name}" * (len(view.alive) > 1)
         )
-    lines.insert(1, Aside(breakdown_words(iteration)))
+    lines = [lines[0], *map(Aside, [breakdown_words(iteration), *lines[1:]])]
     if result.metrics.get("host_memory"):
         lines.append(host_memory(result))
     if is_tight and not result.violations:

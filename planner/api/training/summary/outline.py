@@ -29,18 +29,19 @@ from planner.api.training.summary.words import (
     tokens_per_second,
 )
 from planner.loading.changes.written import for_result
-from planner.models.base.readable import Aside, counted
+from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.measured_plans import measured_plans
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results import shown
+from planner.results.caveats import caveat_rows, decisive_warnings
+from planner.results.comparison import comparison_table
 from planner.results.instance import instance_of
-from planner.results.messages import lacks_memory, reasons_of, warnings_of
+from planner.results.messages import lacks_memory, reasons_of
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.performance import headline_parts
-from planner.results.proof import algorithm_line
-from planner.results.wording import plans_with
+from planner.results.proof import proof_rows
 from planner.solvers.heterogeneous_training.layouts.alternatives import (
     KEPT_MEASURED,
     RUNNER_UP_MARGIN,
@@ -66,17 +67,21 @@ def outline(summary: TrainingSummary) -> Outline:
         answer = [Section("Why there is no plan", rows=list(_no_plan(summary, closest)))]
     # A record keeps the sentences, but not which of them are asides.
     marked = {each: each for each in assumptions(instance)}
-    basis = [*under("assumed", (marked.get(x, x) for x in summary.assumptions)), _proof(summary)]
-    basis.append(("method", Aside(algorithm_line(result))))
+    basis = [
+        *under("job", head_lines(instance, shown_iteration(result, instance.view))),
+        *under("assumed", (marked.get(x, x) for x in summary.assumptions)),
+        *caveat_rows(result),
+        *proof_rows(result),
+    ]
     return replace(
         start,
         answer=[section for section in (*answer, _remedies(summary)) if section.rows],
-        basis=[Section("Assumptions and proof", rows=basis)],
+        basis=[Section("Question, assumptions and proof", rows=basis)],
     )
 
 
 def plan_outline(summary: TrainingSummary) -> Outline:
-    """Return the headline, metrics and layout, which are known before any advice."""
+    """Return the headline, its table and the layout, which are known before any advice."""
     result = summary.result
     instance = cast("HeterogeneousTraining", instance_of(result))
     iteration = shown_iteration(result, instance.view)
@@ -85,14 +90,15 @@ def plan_outline(summary: TrainingSummary) -> Outline:
     rows += parts.details if parts else ()
     # The export's refusal has the same cause as that warning.
     repeated = summary.launch_refusal and "needs-modified-software"
-    warnings = [str(each) for each in warnings_of(result) if each.code != repeated]
+    warnings = [str(each) for each in decisive_warnings(result) if each.code != repeated]
     return Outline(
         headline=_does_not_fit(summary, instance) if lacks_memory(result) else result.headline,
         warnings=list(filter(None, [summary.launch_refusal, *warnings])),
-        question=list(head_lines(instance, iteration)),
+        question=(),
         metrics=key_metrics(result, iteration),
         answer=[Section("Plan", rows=rows)] if rows else [],
         basis=[],
+        comparison=comparison_table(result),
     )
 
 
@@ -222,24 +228,6 @@ def _remedy_details(remedy: Remedy) -> Iterator[str]:
         yield "set " + ", ".join(f"`job.{name}={json.dumps(x)}`" for name, x in remedy.job.items())
     if remedy.launch_refusal:
         yield remedy.launch_refusal
-
-
-def _proof(summary: TrainingSummary) -> Row:
-    result = summary.result
-    scope = f" among {plans_with(result.bound_scope)}" if result.bound_scope else ""
-    if result.is_infeasible:
-        verdict = "verified" if result.verified else "not verified"
-        return "proof", f"no plan exists{scope}, {verdict}"
-    if result.gap is None:
-        proof = "unknown: there is no bound"
-    else:
-        gap = "optimal" if result.is_optimal else f"at most {100 * result.gap:.2g} % from the best"
-        if result.gap >= 0.995:
-            gap = f"at most {1 + result.gap:.1f} times the best"
-        proof = f"{gap}{scope}, {'verified' if result.bound_verified else 'not verified'}"
-    if is_narrowed(result):
-        proof = f"with the degrees of this plan: {proof}"
-    return "gap", proof + (f"; stopped by {result.stopped_by}" if result.stopped_by else "")
 
 
 def notes(summary: TrainingSummary) -> Iterator[str]:

@@ -4,6 +4,7 @@ import re
 import shlex
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import zip_longest
 
 from planner.loading.words import printable
@@ -24,12 +25,16 @@ def text(outline: Outline, *last_rows: Row, is_short: bool = False) -> str:
     def rows(found: Iterable[Sequence[str]]) -> str:
         return aligned(without_asides(found) if is_short else found)
 
+    headline = wrapped(outline.headline, "", 0)
     warnings = [wrapped(each, "warning: ", 2) for each in outline.warnings]
-    blocks = [
-        "\n".join([wrapped(outline.headline, "", 0), *warnings]),
-        "\n".join(wrapped(line, "", 2) for line in outline.question),
-        rows(metric_rows(outline.metrics)),
-    ]
+    if outline.comparison.rows:
+        table = "\n".join(_table(replace(outline.comparison, note="")))
+        blocks = [headline, table, wrapped(outline.comparison.note, "", 0), "\n".join(warnings)]
+    else:
+        blocks = ["\n".join([headline, *warnings])]
+
+    blocks.append("\n".join(wrapped(line, "", 2) for line in outline.question))
+    blocks.append(rows(metric_rows(outline.metrics)))
     for section in (*outline.answer, *outline.basis):
         blocks.append("\n".join(_table(section)) if section.head else rows(section.rows))
     return "\n\n".join(filter(None, blocks)) + "\n" + rows(last_rows)
@@ -50,7 +55,9 @@ def _table(section: Section) -> Iterator[str]:
 
     def line(row: Sequence[str]) -> str:
         start = "  ".join([row[0].ljust(widths[0]), *map(str.rjust, row[1:], widths[1:])])
-        return start if section.details else wrapped(row[-1], f"{start}  ", len(start) + 4)
+        if section.details or not row[-1]:
+            return start.rstrip()
+        return wrapped(row[-1], f"{start}  ", len(start) + 4)
 
     yield line(section.head)
     for row, details, command in zip_longest(section.rows, section.details, section.commands):

@@ -7,6 +7,7 @@ from typing import cast
 
 from planner.loading.changes.written import for_result
 from planner.loading.words import printable
+from planner.models.base.readable import counted
 from planner.models.costs import adapters
 from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.evaluate import cluster_names
@@ -185,19 +186,30 @@ def _runs(values: Sequence[object]) -> str:
     return ", ".join(words)
 
 
-def layout_rows(iteration: Iteration) -> Iterator[Row]:
-    """Yield all settings of a plan, and the layers of its stages."""
+def setting_rows(iteration: Iteration) -> Iterator[Row]:
+    """Yield the settings of a plan that its headline does not name."""
     view, plan = iteration.view, iteration.plan
-    if settings := trainer_settings(view.training, plan):
-        yield "layout", settings
+    if trainer_settings(view.training, plan):
         return
-    degrees = degree_words(plan, has_experts=bool(view.transformer.moe_layers))
+
+    settings = []
     last = iteration.layouts[-1]
-    is_outer = last.has_outer_sharding and last.shards < last.replicas
-    yield "layout", degrees + f", optimizer over {last.replicas}" * is_outer
-    batches = f"micro-batch {plan.micro_batch}, {iteration.batches:,} per step"
-    loss = "; chunked loss" * (last.follows_torchtitan and last.chunks_loss)
-    yield "", f"{batches}; {recomputation_words(plan)}{loss}"
+    if last.has_outer_sharding and last.shards < last.replicas:
+        settings.append(f"optimizer sharded over {last.replicas}")
+    if view.transformer.moe_layers and plan.expert * plan.stages[0].tensor > 1:
+        settings.append(f"ETP {plan.expert_tensor}")
+    batches = counted(iteration.batches, "micro-batch", "micro-batches")
+    settings.append(f"{batches} of size {plan.micro_batch} per step")
+    settings.append(recomputation_words(plan))
+    if last.follows_torchtitan and last.chunks_loss:
+        settings.append("chunked loss")
+    yield "settings", ", ".join(settings)
+
+
+def layout_rows(iteration: Iteration) -> Iterator[Row]:
+    """Yield the settings of a plan, and the layers of its stages."""
+    view, plan = iteration.view, iteration.plan
+    yield from setting_rows(iteration)
     if len(plan.stages) == 1 and len(view.alive) == 1:
         return
     pools = [cluster_names(view, place) for place in iteration.places]

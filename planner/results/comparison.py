@@ -1,0 +1,219 @@
+"""The table of an answer: the plan, the best possible and current practice, in the same figures."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from planner.models.base.performance import SKIPPED, Figure, Performance, Practice
+from planner.models.base.rounding import CONTINUOUS
+from planner.results import shown
+from planner.results.gain import difference_text
+from planner.results.outline import Section
+from planner.results.performance import declared_figures, headline_parts, performance_of
+from planner.results.records import ResultRecord
+from planner.results.wording import NO_BOUND, reported_by, scope_words
+from planner.solvers.headline import Figures
+
+PLAN = "this plan"
+BEST = "best possible"
+MAX_BASELINES = 2
+"""Baselines that the table lists; `explain` gives the others."""
+
+Values = tuple[float | None, ...]
+"""One value for each figure of a table; `None` where it is unknown."""
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The numbers of an answer's table."""
+
+    figures: tuple[Figure, ...]
+    """One or two, with the values of the plan."""
+    best: Values | None
+    """The bound in these figures; `None` if there is none, or it does not bound the first."""
+    baselines: tuple[tuple[Practice, Values], ...]
+    """The best first."""
+
+
+def comparison_of(result: ResultRecord) -> Comparison | None:
+    """Return the numbers of the table; `None` without a feasible plan."""
+    performance = performance_of(result)
+    if performance is None:
+        return None
+
+    declared = declared_figures(result)
+    second = [each for each in performance.others if each.name == declared.second]
+    figures = (performance.figure, *second)
+
+    baselines = []
+    for practice in practices_of(performance)[:MAX_BASELINES]:
+        values = (practice.value, *(practice.others.get(each.name) for each in second))
+        baselines.append((practice, values))
+    return Comparison(figures, _converted_bound(result, declared, figures), tuple(baselines))
+
+
+def practices_of(performance: Performance) -> list[Practice]:
+    """Return the feasible baselines, the best first."""
+    if performance.baseline is None:
+        return []
+    return [performance.baseline, *performance.other_baselines]
+
+
+def comparison_table(result: ResultRecord) -> Section:
+    """Return the table as every view shows it; it is empty without a feasible plan.
+
+    The last column holds each row's note.
+    """
+    comparison = comparison_of(result)
+    if comparison is None:
+        return Section("")
+
+    figures = comparison.figures
+    planned = tuple(each.value for each in figures)
+    rows: list[tuple[str, Values, str]] = [(PLAN, planned, _plan_note(result, figures[0]))]
+    if comparison.best is not None:
+        # The bound of an optimal plan is within the tolerance, but might be rounded differently.
+        best = comparison.best
+        if result.is_optimal:
+            best = tuple(None if x is None else own for x, own in zip(best, planned, strict=True))
+        rows.append((BEST, best, _bound_note(result, comparison)))
+    rows += _baseline_rows(comparison)
+
+    columns = [
+        _column(result, figures, at, [row[1][at] for row in rows]) for at in range(len(figures))
+    ]
+    head, *cells = zip(*columns, strict=True)
+    return Section(
+        "",
+        head=("", *head, ""),
+        rows=[(label, *texts, note) for (label, _, note), texts in zip(rows, cells, strict=True)],
+        note=" ".join(_sentences(result, comparison)),
+    )
+
+
+def _converted_bound(
+    result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
+) -> Values | None:
+    """Return the bound in each figure that follows from the objective, if the first one does."""
+    bound, objective = result.bound, result.objective
+    if bound is None or objective is None:
+        return None
+
+    values: list[float | None] = []
+    for figure, convert in zip(figures, (declared.convert, declared.convert_second), strict=False):
+        if figure.name == objective.name:
+            values.append(bound)
+        elif convert is not None and bound > 0:  # A conversion may divide by the bound.
+            values.append(convert(bound))
+        else:
+            values.append(None)
+    return None if values[0] is None else tuple(values)
+
+
+def _baseline_rows(comparison: Comparison) -> Iterator[tuple[str, Values, str]]:
+    figure, *others = comparison.figures
+    for position, (practice, values) in enumerate(comparison.baselines):
+        if position == 0 and practice.planned != figure.value:
+            # Such a baseline is known only from a replay, so it is compared with the plan's.
+            yield f"{PLAN}, replayed", (practice.planned, *(None for _ in others)), ""
+
+        notes = [practice.note]
+        if practice.is_advised:
+            notes.insert(0, "advised")
+        yield practice.description.removeprefix("the "), values, "; ".join(filter(None, notes))
+
+
+def _column(
+    result: ResultRecord, figures: tuple[Figure, ...], at: int, values: list[float | None]
+) -> list[str]:
+    """Return the heading and the cells of a figure."""
+    figure = figures[at]
+    cells = ["" if x is None else shown.figure_text(result.problem, figure, x) for x in values]
+
+    # A unit such as tokens/s names its quantity, so it can be the heading.
+    is_own_unit = sum(each.unit == figure.unit for each in figures) == 1
+    is_named_rate = figure.unit.endswith("/s") and figure.unit not in ("1/s", "B/s")
+    if is_own_unit and is_named_rate:
+        return [figure.unit, *(cell.removesuffix(f" {figure.unit}") for cell in cells)]
+    return [figure.label, *cells]
+
+
+def _plan_note(result: ResultRecord, figure: Figure) -> str:
+    parts = headline_parts(result)
+    notes = ["optimal"] if result.is_optimal else []
+    notes.append(parts.plan_note if parts else "")
+    notes.append(shown.likely_words(result.problem, figure, result.metrics))
+    return "; ".join(filter(None, notes))
+
+
+def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
+    """Return how much better the bound is, whether it is verified, and for which plans it holds."""
+    assert comparison.best is not None
+    figure, best = comparison.figures[0], comparison.best[0]
+    assert figure.value is not None
+    assert best is not None
+
+    sign = 1 if figure.sense == "max" else -1
+    is_beaten = any(
+        sign * (practice.value - best) > CONTINUOUS * abs(best)
+        for practice, _ in comparison.baselines
+    )
+    note = _validity(result, is_beaten=is_beaten)
+
+    if not result.is_optimal and (difference := difference_text(best, figure.value)):
+        return f"at most {difference.removeprefix('under ')} better; {note}"
+    return note
+
+
+def _validity(result: ResultRecord, *, is_beaten: bool = False) -> str:
+    """Return whether the bound is verified, and for which plans it holds."""
+    parts = headline_parts(result)
+    notes = ["verified" if result.bound_verified else reported_by(result.provenance.solver)]
+    if result.bound_scope is not None:
+        notes.append(f"for {scope_words(result.bound_scope)}")
+    if parts and parts.bound_note:
+        notes.append(parts.bound_note)
+    if is_beaten and len(notes) == 1:
+        # A baseline need not keep the instance's restrictions, and so can beat its bound.
+        notes.append("for the plans that the instance allows")
+    return ", ".join(notes)
+
+
+def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
+    """Yield what the table cannot hold, and the headline has not said."""
+    if comparison.best is None:
+        yield _bound_sentence(result)
+
+    parts, performance = headline_parts(result), performance_of(result)
+    if parts is None or parts.outcome or performance is None:
+        return
+    if performance.infeasible_baseline and performance.baseline:
+        yield _as_sentence(performance.infeasible_baseline)
+    if performance.skipped:
+        yield _as_sentence(SKIPPED[performance.skipped])
+    if parts.remark:
+        yield parts.remark
+
+
+def _bound_sentence(result: ResultRecord) -> str:
+    """Return how much any plan can improve the objective, which is not a figure of the table."""
+    objective, parts = result.objective, headline_parts(result)
+    assert objective is not None
+    assert objective.value is not None
+    if result.bound is None:
+        return NO_BOUND
+
+    quantity = shown.label_in(result.problem, objective.name)
+    if parts and parts.bounded:
+        quantity = parts.bounded
+    verb = "lower" if objective.sense == "min" else "raise"
+    if result.is_optimal:
+        return f"No plan can {verb} the {quantity} ({_validity(result)})."
+
+    if min(result.bound, objective.value) <= 0:
+        return "The bound is too weak to tell how much better a plan could be."
+    share = shown.number(100 * abs(result.bound / objective.value - 1), 2)
+    return f"No plan can {verb} the {quantity} by more than {share} % ({_validity(result)})."
+
+
+def _as_sentence(clause: str) -> str:
+    return f"{clause[0].upper()}{clause[1:]}."
