@@ -26,8 +26,8 @@ REASONS = {
     "fullest-stage": ("The stage with the least memory headroom.", "71 of 73.2 GiB"),
     "uplink-time": ("The time that oversubscribed uplinks add to the plan.", "13 s of 15 s"),
     "link-worth": (
-        "The time that a faster NIC or trunk would save with the same plan.",
-        "12 ms per GB/s",
+        "The time that NICs or a trunk of twice the rate would save with the same plan.",
+        "1.2 s per step",
     ),
     "under-noise": (
         "Sensitivity of the plan to errors of up to 10 % in speeds and bandwidths.",
@@ -36,20 +36,22 @@ REASONS = {
 }
 
 NOISE, DRAWS = 0.1, 32
+NOTABLE_SAVING = 0.001
+"""Share of the step from which the saving of a faster link is reported."""
 
 
 def _rates(instance: HeterogeneousTraining) -> dict[str, tuple[str, float]]:
     """Return the name and B/s of every NIC and trunk by its path."""
     nic_rates = {
         f"clusters[{index}].nics[{nic_index}].bandwidth": (
-            f"each NIC of {cluster.name} on {nic.fabric}",
+            f"the NICs of {cluster.name} on the fabric {nic.fabric}",
             nic.bandwidth,
         )
         for index, cluster in enumerate(instance.clusters)
         for nic_index, nic in enumerate(cluster.nics)
     }
     return nic_rates | {
-        f"links[{index}].trunk": (f"trunk between {link.a} and {link.b}", link.trunk)
+        f"links[{index}].trunk": (f"the trunk between {link.a} and {link.b}", link.trunk)
         for index, link in enumerate(instance.links)
         if link.trunk
     }
@@ -74,21 +76,26 @@ def _scaled_view(instance: HeterogeneousTraining, factors: Mapping[str, float]) 
     return instance.view.with_fields(clusters=clusters, links=links)
 
 
-def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
-    """Return the seconds saved per extra GB/s of each NIC and trunk, over a rise of 1 %.
+def _link_groups(instance: HeterogeneousTraining) -> dict[str, list[str]]:
+    """Return the paths of the rates that are raised together, by a path or by a fabric's name.
 
     Equal NICs at both ends of a link save nothing alone, so a fabric is also raised as a whole.
     """
-    time, rates = Iteration(instance.view, plan).time, _rates(instance)
-    groups = {path: [path] for path in rates}
+    rates = _rates(instance)
+    nics = (nic for cluster in instance.clusters for nic in cluster.nics)
     fabrics: dict[str, list[str]] = {}
-    for path, nic in zip(
-        rates, (nic for cluster in instance.clusters for nic in cluster.nics), strict=False
-    ):
+    for path, nic in zip(rates, nics, strict=False):
         fabrics.setdefault(f"all NICs on {nic.fabric}", []).append(path)
-    groups |= {name: paths for name, paths in fabrics.items() if len(paths) > 1}
+
+    shared = {name: paths for name, paths in fabrics.items() if len(paths) > 1}
+    return {path: [path] for path in rates} | shared
+
+
+def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
+    """Return the seconds saved per extra GB/s of each NIC and trunk, over a rise of 1 %."""
+    time, rates = Iteration(instance.view, plan).time, _rates(instance)
     savings = {}
-    for name, paths in groups.items():
+    for name, paths in _link_groups(instance).items():
         rise = 0.01 * min(rates[path][1] for path in paths)
         view = _scaled_view(instance, {path: 1 + rise / rates[path][1] for path in paths})
         savings[name] = (time - Iteration(view, plan).time) / rise * 1e9
@@ -211,14 +218,14 @@ def _time(seconds: float) -> str:
 
 
 def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reason]:
-    iteration, rates = Iteration(instance.view, plan), _rates(instance)
+    iteration = Iteration(instance.view, plan)
     non_blocking = [pool.model_copy(update={"switches": {}}) for pool in instance.clusters]
     added = iteration.time - Iteration(instance.view.with_fields(clusters=non_blocking), plan).time
     if added > 1e-9 * iteration.time:
         message = (
-            f"They cause {_time(added)} of {_time(iteration.time)} in this layout; another layout "
-            "may gain more from a non-blocking fabric. Add uplinks and solve again, or keep the "
-            "busiest groups below one leaf; the export `flow-splitting` times each phase."
+            f"They add {_time(added)} to each step of this layout; another layout may gain more "
+            "from a non-blocking fabric. Add uplinks and solve again, or keep the busiest groups "
+            "below one leaf; the export `flow-splitting` times each phase."
         )
         where = "oversubscribed uplinks"
         yield Reason(code="uplink-time", constraint="cluster.fabrics", where=where, message=message)
@@ -227,35 +234,61 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
         for index, stage in enumerate(iteration.stages)
     }
     where, stage = max(stages.items(), key=lambda item: item[1].work)
-    message = (
-        f"The stage is busy for {_time(stage.work * iteration.batches)} of {_time(iteration.time)}."
-    )
+    busy = stage.work * iteration.batches / iteration.time if iteration.time else 0.0
+    message = f"It is the slowest stage, and is busy for {100 * busy:.0f} % of the step."
+    if len(stages) == 1:
+        message = f"Its forward and backward passes take {100 * busy:.0f} % of the step."
     yield Reason(code="slowest-stage", constraint="clusters", where=where, message=message)
     where, stage = min(stages.items(), key=lambda item: item[1].memory_limit - item[1].memory)
     if stage.memory:
-        used = readable(stage.memory, MEMORY)
+        spare = readable(max(stage.whole_limit - stage.memory, 0), MEMORY)
         limit = readable(stage.whole_limit, MEMORY)
         field = iteration.binding_memory_limit(list(stages).index(where))
         is_reserved = field == "limits.reserved"
         because = ", above which its reserved memory would not fit" if is_reserved else ""
-        message = f"Each GPU allocates {used} of at most {limit}{because}."
+        message = f"Each GPU has {spare} left of the {limit} that it may allocate{because}."
         if stage.headroom:
-            message += f" `job.expert_load` takes {readable(stage.headroom, MEMORY)} of the rest."
+            message += (
+                f" `job.expert_load` takes {readable(stage.headroom, MEMORY)} of what is left."
+            )
         yield Reason(code="fullest-stage", constraint=field, where=where, message=message)
-    for name, saved in sorted(sensitivity(instance, plan).items(), key=lambda item: -item[1]):
-        if saved > 1e-9 * iteration.time:
-            constraint, where = (name, rates[name][0]) if name in rates else ("clusters", name)
-            message = f"Each extra GB/s saves {_time(saved)} per iteration at the margin."
-            yield Reason(code="link-worth", constraint=constraint, where=where, message=message)
+    yield from _faster_links(instance, iteration)
+    yield _under_noise(instance, plan)
+
+
+def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iterator[Reason]:
+    """Yield what each link would save at twice its rate, the largest saving first."""
+    rates, groups = _rates(instance), _link_groups(instance)
+    savings = {}
+    for name, paths in groups.items():
+        doubled = _scaled_view(instance, dict.fromkeys(paths, 2.0))
+        savings[name] = iteration.time - Iteration(doubled, iteration.plan).time
+
+    for name, saved in sorted(savings.items(), key=lambda item: -item[1]):
+        if saved <= NOTABLE_SAVING * iteration.time:
+            break
+        yield Reason(
+            code="link-worth",
+            constraint=name if name in rates else "clusters",
+            where=rates[name][0] if name in rates else name,
+            message=f"At twice the rate, this plan would take {_time(saved)} less per step.",
+        )
+
+
+def _under_noise(instance: HeterogeneousTraining, plan: PipelinePlan) -> Reason:
     noisy = robustness(instance, plan)
     message = (
-        f"90 % of {DRAWS} random samples take {_time(noisy['p5'])} to {_time(noisy['p95'])}; "
-        f"rebalancing the layers would gain {noisy['mean_regret']:.1%} on average and "
-        f"{noisy['worst_regret']:.1%} at most."
+        f"If each is off by up to {100 * NOISE:g} %, a step takes {_time(noisy['p5'])} to "
+        f"{_time(noisy['p95'])} in nine of ten cases."
     )
-    yield Reason(
+    if noisy["worst_regret"] > NOTABLE_SAVING:
+        message += (
+            f" Dividing the layers again would then gain {100 * noisy['mean_regret']:.1f} % on "
+            f"average, and {100 * noisy['worst_regret']:.1f} % at most."
+        )
+    return Reason(
         code="under-noise",
         constraint="clusters",
-        where="speeds and bandwidths off by up to 10 %",
+        where="GPU speeds and link rates",
         message=message,
     )

@@ -179,4 +179,4 @@ def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> st
         f"{part} <0.1" if 0 < size < GIB / 20 else f"{part} {size / GIB:.1f}"
         for part, size in sizes._asdict().items()
     )
-    return f"at the peak{moment}: {', '.join(parts)}"
+    return f"GiB at the peak{moment}: {', '.join(parts)}"
