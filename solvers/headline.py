@@ -33,6 +33,7 @@ class Outcome:
     """The metrics and the values of all objectives, by name."""
     baselines: Mapping[str, float | None] = field(default_factory=dict)
     """The objectives of the result's baselines, by name."""
+    bound: float | None = None
     bound_scope: str | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
     """Those of the run; `method` is the method or scheme that the user named."""
