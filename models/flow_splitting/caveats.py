@@ -44,7 +44,7 @@ WARNINGS = {
 FULL_UTILISATION = 1 + 1e-6
 """Utilisation up to which a link counts as exactly full; solvers stop at this gap by default."""
 MAX_NAMED_LINKS = 3
-"""Overloaded links that a warning or a headline names."""
+"""Overloaded links that a warning names."""
 NOTABLE_STARTUP = 0.1
 """Start-up time, as a share of the completion time, above which it is worth a warning."""
 
@@ -97,7 +97,7 @@ def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator
     peak = links[0].load / links[0].rate
     message = (
         f"{busiest.link} is at {format_percentage(peak)}, overloaded. "
-        f"Raise {' and '.join(changes)}, "
+        f"Raise {', '.join(changes)}; "
         f"or scale all demands to about {format_percentage(1 / peak)}."
     )
     yield PlanWarning(code="link-overloaded", field=links[0].field, message=message)

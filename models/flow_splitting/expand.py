@@ -40,7 +40,8 @@ def expand(
             message = f"the network chooses the paths of `{nic.protocol}` NICs on `{nic.fabric}`"
             fix = "To plan for another fabric, give these NICs `count: 0`."
             raise ExpansionError("cluster.pools", message, fix)
-    fabric = topology_of(expansion, cluster, given)
+    # The row `assumed` of an answer states the share of the line rate.
+    fabric = topology_of(expansion, cluster, given, notes_rate=False)
     expansion.notes += [
         f"`{pool.name}` has `nodes: {pool.nodes}`; remove that to use all of its `hosts`."
         for pool in cluster.pools

@@ -8,7 +8,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.quantities import LINK_RATE, SIZE, Dimension
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
 from planner.models.flow_splitting.input.ranks import (
     ONCE_PER_NIC,
     channel_ports,
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from planner.models.flow_splitting.instance import FlowSplitting
 
 MAX_DESCRIBED_JOBS = 3
+_PAYLOAD_RATES = ("topology.nic_rate", "topology.link_rate", "topology.spine_groups")
+"""Fields whose values the efficiency of a `cluster` does not scale."""
 
 SPLITTING = {
     "free": "flows may be split in any proportion",
@@ -35,45 +37,108 @@ SPLITTING = {
 
 def question_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
     """Yield the rows of `Instance._question`."""
-    topology, workload = instance.topology, instance.workload
-    view, marked = instance.view, instance._marked
-
-    def amount(value: float, dimension: Dimension) -> str:
-        return readable(value, dimension) if view.unit == "s" else f"{value:g}"
-
-    def describe(collective: Collective, owner: str) -> str:
-        operation = f"{collective.operation.replace('_', '-')} of {amount(collective.size, SIZE)}"
-        ranks, algorithm = _ranks_and_algorithm(collective, topology, workload)
-        step = "" if collective.step is None else f", step {collective.step} only"
-        return f"{operation} on {ranks}: {marked(algorithm, f'{owner}.collective.algorithm')}{step}"
-
-    yield "network", network_size(topology)
-    if (fabric := view.fabric) and fabric.nic and len(fabric.host_leaf):
-        noun = "NIC port" if view.is_striped else "NIC"
-        nics = counted(int(np.bincount(fabric.host_leaf).max()), noun)
-        uplinks = amount(float(fabric.up.sum(axis=(1, 2)).max()), LINK_RATE)
-        yield (
-            "per leaf",
-            f"up to {nics} of {amount(fabric.nic, LINK_RATE)}, uplinks {uplinks} in all",
-        )
-        yield "wiring", ", ".join(_wiring(topology, fabric))
+    assumed: list[str] = []
+    share = _payload_share(instance)
+    yield from _network_rows(instance, share or 1.0, assumed)
     yield from _port_rows(instance)
-    flows = sum(len(step.traffic) for step in view.steps)
-    traffic = [counted(flows, "demand" if workload.demands else "flow")]
+    yield "traffic", _traffic(instance, assumed)
+
+    routing = _routing(instance)
+    is_restricted = instance.view.per_target or instance.limits.parts_per_flow
+    if is_restricted or instance._is_written("workload.splitting"):
+        yield "routing", routing
+    else:
+        assumed.append(routing)
+
+    if instance.view.unit == "s":
+        rates = f"{100 * share:.3g} % of the line rate" if share else "rates count only payload"
+        assumed += [rates, "no queueing", "no overlap with computation"]
+    if assumed:
+        yield "assumed", "; ".join(assumed)
+
+
+def _payload_share(instance: "FlowSplitting") -> float | None:
+    """Return the factor on the line rates of a `cluster`; `None` if the user gave payload rates."""
+    written = (instance._written or {}).get("cluster")
+    if written is None or any(map(instance._is_written, _PAYLOAD_RATES)):
+        return None
+
+    # Only files with a `cluster` pay for loading the hardware catalog.
+    from planner.models.descriptions.cluster import Cluster
+    from planner.models.descriptions.expansion import ExpansionError
+    from planner.models.topologies.fabrics.expand import payload_share
+
+    try:
+        return payload_share(Cluster.model_validate(written))
+    except (ValueError, ExpansionError):  # A result outlives the names in the catalog.
+        return None
+
+
+def _amount(instance: "FlowSplitting", value: float, dimension: Dimension) -> str:
+    return readable(value, dimension) if instance.view.unit == "s" else f"{value:g}"
+
+
+def _network_rows(
+    instance: "FlowSplitting", share: float, assumed: list[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield the size and the wiring, with the rates that the user wrote; add to `assumed`."""
+    topology, fabric = instance.topology, instance.view.fabric
+    if not (fabric and fabric.nic and len(fabric.host_leaf)):
+        yield "network", network_size(topology)
+        return
+
+    rate = _amount(instance, fabric.nic / share, LINK_RATE)
+    is_striped = instance.view.is_striped
+    parts = [network_size(topology, f" with ports of {rate}" if is_striped else f" of {rate}")]
+    leaves = _leaves_per_server(topology, fabric)
+    if leaves == 1:
+        assumed.append("no rails")
+    elif leaves:
+        parts.append(f"a server's NICs on up to {leaves} leaves")
+    yield "network", ", ".join([*parts, *_tiers(fabric)])
+
+    nics = counted(int(np.bincount(fabric.host_leaf).max()), "NIC port" if is_striped else "NIC")
+    uplinks = _amount(instance, float(fabric.up.sum(axis=(1, 2)).max()) / share, LINK_RATE)
+    yield "per leaf", Aside(f"up to {nics}, and uplinks of {uplinks} in all")
+
+
+def _traffic(instance: "FlowSplitting", assumed: list[str]) -> str:
+    """Return the workload in words, and add the default algorithm of a collective to `assumed`."""
+    topology, workload, steps = instance.topology, instance.workload, instance.view.steps
+
+    def describe(collective: Collective, *, is_default: bool = False) -> str:
+        size = _amount(instance, collective.size, SIZE)
+        ranks, algorithm = _ranks_and_algorithm(collective, topology, workload)
+        text = f"{collective.operation.replace('_', '-')} of {size} on {ranks}"
+        if is_default:
+            assumed.append(algorithm)
+        else:
+            text += f": {algorithm}"
+        return text if collective.step is None else f"{text}, step {collective.step} only"
+
     if workload.collective:
-        traffic = [describe(workload.collective, "workload")]
-    elif workload.training:
-        traffic[0] += f" of a training step ({', '.join(step.label for step in view.steps)})"
-    elif workload.jobs:
-        traffic[0] += f" of {counted(len(workload.jobs), 'concurrent job')}"
-        kinds = list(dict.fromkeys(describe(x, "workload.jobs[*]") for x in workload.collectives))
-        traffic += kinds[:MAX_DESCRIBED_JOBS]
-        if len(kinds) > MAX_DESCRIBED_JOBS:
-            traffic.append(f"and {counted(len(kinds) - MAX_DESCRIBED_JOBS, 'other collective')}")
-    yield "traffic", "; ".join(traffic)
-    yield "routing", _routing(instance)
-    if view.unit == "s":
-        yield "assumed", "payload rates, no queueing and no overlap with computation"
+        is_written = instance._is_written("workload.collective.algorithm")
+        return describe(workload.collective, is_default=not is_written)
+
+    flows = counted_flows(instance)
+    if workload.training:
+        return f"{flows} of a training step ({', '.join(step.label for step in steps)})"
+    if not workload.jobs:
+        return flows
+
+    kinds = list(dict.fromkeys(map(describe, workload.collectives)))
+    parts = [f"{flows} of {counted(len(workload.jobs), 'concurrent job')}"]
+    parts += kinds[:MAX_DESCRIBED_JOBS]
+    if len(kinds) > MAX_DESCRIBED_JOBS:
+        parts.append(f"and {counted(len(kinds) - MAX_DESCRIBED_JOBS, 'other collective')}")
+    return "; ".join(parts)
+
+
+def counted_flows(instance: "FlowSplitting") -> str:
+    """Return `128 flows` or `66 demands`, counting each distinct step once."""
+    workload = instance.workload
+    count = sum(len(step.traffic) for step in instance.view.steps)
+    return counted(count, "demand" if workload.demands or workload.is_steady else "flow")
 
 
 def _port_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
@@ -89,21 +154,23 @@ def _port_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
         yield "ports", f"{striping} (for a bond: `planes.striped: false`); stripes count as flows"
 
 
-def _wiring(topology: LeafSpine | Graph, fabric: Fabric) -> Iterator[str]:
-    """Yield the rails and the oversubscription, on which routing's gain depends."""
-    servers = [ports for ports in server_ports(topology).values() if len(ports) > 1]
+def _leaves_per_server(topology: LeafSpine | Graph, fabric: Fabric) -> int | None:
+    """Return the most leaves of one server's NICs; `None` with `rails`, or with one NIC each."""
     if topology.rails:
-        yield counted(topology.rails.count, "rail")
-    elif servers:
-        leaves = max(len(set(fabric.host_leaf[ports].tolist())) for ports in servers)
-        yield f"a server's NICs on up to {leaves} leaves" if leaves > 1 else "no rails (default)"
+        return None
+    servers = [ports for ports in server_ports(topology).values() if len(ports) > 1]
+    return max((len(set(fabric.host_leaf[ports].tolist())) for ports in servers), default=None)
+
+
+def _tiers(fabric: Fabric) -> Iterator[str]:
+    """Yield the oversubscription, on which routing's gain depends."""
     nic_rates = np.full(len(fabric.host_leaf), fabric.nic_rates)
     below = sum_by(fabric.host_leaf, nic_rates, fabric.leaves)
     uplinks = fabric.up.sum(axis=(1, 2))
     if not uplinks[below > 0].any():
         yield "no uplinks"
     elif fabric.core is None:
-        yield _oversubscription(below, uplinks) or "leaves not oversubscribed"
+        yield _oversubscription(below, uplinks) or "not oversubscribed"
     else:
         pod_uplinks = uplinks.reshape(len(fabric.core), -1).sum(axis=1)
         core = _oversubscription(pod_uplinks, fabric.core.sum(axis=(1, 2, 3)))
@@ -127,7 +194,10 @@ def _ranks_and_algorithm(
     count = round(len(rank_hosts(collective, topology)) * workload.ranks_per_host(collective))
     ranks, algorithm = counted(count, "rank"), collective.algorithm.replace("_", " ")
     if collective.algorithm not in ONCE_PER_NIC:
-        return ranks, "each sends directly to every other" if algorithm == "direct" else algorithm
+        return (
+            ranks,
+            "each rank sends directly to every other" if algorithm == "direct" else algorithm,
+        )
     if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
         return ranks, f"a single {algorithm}"
     copies = counted(channel_ports(servers, topology).shape[1], algorithm)
@@ -135,8 +205,8 @@ def _ranks_and_algorithm(
     return ranks, f"{copies} over {len(servers):,} {members}, one per NIC"
 
 
-def network_size(topology: LeafSpine | Graph) -> str:
-    """Return for example `16 leaves, 16 spines, 256 NICs`."""
+def network_size(topology: LeafSpine | Graph, nic_rate: str = "") -> str:
+    """Return for example `16 leaves, 16 spines, 256 NICs`; `nic_rate` follows the NICs."""
     if isinstance(topology, LeafSpine):
         sizes = [
             counted(len(topology.leaf_names()), "leaf", "leaves"),
@@ -148,10 +218,11 @@ def network_size(topology: LeafSpine | Graph) -> str:
             sizes += [counted(copies.count, word)] if copies else []
         # Without hosts the workload is between leaves as a whole.
         if len(topology.host_names()):
-            sizes.append(counted(len(topology.host_names()), "NIC"))
+            sizes.append(counted(len(topology.host_names()), "NIC") + nic_rate)
     else:
-        arcs = 2 * len(topology.links) + len(topology.arcs)
-        sizes = [counted(len(topology.node_names()), "node"), counted(arcs, "arc")]
+        sizes = [counted(len(topology.node_names()), "node")]
+        sizes += [counted(len(topology.links), "link")] if topology.links else []
+        sizes += [counted(len(topology.arcs), "arc")] if topology.arcs else []
         sizes += [counted(len(topology.hosts), "NIC")] if topology.hosts else []
     if topology.domains:
         sizes.append(counted(len(topology.domains), "NVLink domain"))
@@ -165,12 +236,12 @@ def network_size(topology: LeafSpine | Graph) -> str:
 def _routing(instance: "FlowSplitting") -> str:
     """Return how flows may be spread over paths."""
     view = instance.view
-    routing = instance._marked(SPLITTING[view.splitting], "workload.splitting")
+    routing = SPLITTING[view.splitting]
     if (most := instance.limits.parts_per_flow) and view.splitting != "whole":
         routing = SPLITTING["whole"] if most == 1 else f"{routing}; up to {most:,} paths each"
     if view.per_target:
         routing = "one next hop per switch and target NIC"
     if instance.workload.routes == "per_target_or_ecmp":
         reason = instance.why_not_hashed(view)
-        routing += f"; {reason}, so plan and bound pin every target" if reason else ", or ECMP"
+        routing += f"; {reason}, so every target is pinned" if reason else ", or ECMP"
     return routing

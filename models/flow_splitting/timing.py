@@ -41,6 +41,16 @@ def nic_time(view: View, step: Step) -> float | None:
     )
 
 
+def host_limit(view: View, steps: Sequence[Step]) -> str:
+    """Return in words what sets the `nic_time` of these steps."""
+    kinds = {
+        "the links within servers" if step.scale_up_time == time else "the NICs"
+        for step in steps
+        if (time := nic_time(view, step))
+    }
+    return " and ".join(sorted(kinds))
+
+
 def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
     """Return the time[host] to send or receive its traffic at the rate nic[host]."""
     if isinstance(traffic, AllPairs):

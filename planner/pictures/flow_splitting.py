@@ -36,7 +36,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     links = compared.plan.links
     if (graph := links.view.network) is not None:
         if not network.has_map(graph.nodes, len(graph.rate) // 2):
-            return (_loads(compared, compared.values),)
+            return (_loads(compared),)
         draw = _map
     elif links.routes is not None:
         draw = _tiers
@@ -70,7 +70,7 @@ def _late_links(compared: Comparison, figure: Figure) -> Picture:
     if compared.baseline:
         counts += f", {late[0]:,} with {compared.baseline.name}"
     rule = f"Late links are busy at least {text(LATE - 1, SHARE)} longer than the lower bound"
-    caption = sentences(compared.values, f"{rule}: {counts}.", compared.scope)
+    caption = sentences(f"{rule}: {counts}.", compared.scope)
     table = compared.plan.links.table()
     return Picture("fabric", "Links that delay the transfer", caption, figure, table)
 
@@ -155,7 +155,7 @@ def _tiers(compared: Comparison) -> Picture:
     # The panels share their ticks, whose unit the last one has chosen.
     panels[0].set_ylabel(panels[-1].get_ylabel())
     panels[-1].label_outer()
-    caption = sentences(compared.values, _busiest(links), compared.scope)
+    caption = sentences(_busiest(links), compared.scope)
     return Picture("fabric", "Link loads by tier", caption, figure, links.table())
 
 
@@ -172,8 +172,7 @@ def _by_tier(links: Links) -> dict[str, FloatArray]:
 def _busiest(links: Links) -> str:
     busiest = (links.time * caveats.FULL_UTILISATION >= links.most).sum()
     working = counted(int(np.isfinite(links.rate).sum()), "directed link")
-    highest = text(links.most, links.unit)
-    return f"The plan's highest {links.scale[0]} is {highest}, on {busiest:,} of {working}."
+    return f"The plan has its highest {links.scale[0]} on {busiest:,} of {working}."
 
 
 @guarded
@@ -195,18 +194,14 @@ def _map(compared: Comparison) -> Picture:
         overloaded = place[ends[time > caveats.FULL_UTILISATION]]
         network.mark(axes, overloaded, color=SKY, linestyle=":", linewidth=2, label="above 100 %")
     network.nodes(axes, place, names, weight)
-    caption = sentences(compared.values, _busiest(links), replace(compared, baseline=None).scope)
+    caption = sentences(_busiest(links), replace(compared, baseline=None).scope)
     return Picture("map", "Link loads of the plan", caption, figure, links.table())
 
 
 @guarded
-def _loads(compared: Comparison, values: str = "") -> Picture:
+def _loads(compared: Comparison) -> Picture:
     links = compared.plan.links
     series = {each.name: each.links.time for each in reversed(compared.routings)}
-    verb = "needs" if links.unit == "s" else "is at"
-    busiest = f"The busiest link {verb} {text(links.most, links.unit)}"
-    if (baseline := compared.baseline) is not None:
-        busiest += f", against {text(baseline.links.most, links.unit)} with {baseline.name}"
     figure, (axes,) = canvas()
     charts.sorted_curves(axes, series, "directed links, busiest first", links.scale)
     if links.unit == SHARE:
@@ -221,5 +216,5 @@ def _loads(compared: Comparison, values: str = "") -> Picture:
         | {name: text(np.nanpercentile(each, at), links.unit) for name, each in series.items()}
         for which, at in percentiles.items()
     ]
-    caption = sentences(values, f"{busiest}.", compared.scope)
+    caption = sentences(f"Each curve sorts the directed links by {links.scale[0]}.", compared.scope)
     return Picture("loads", "Link loads, sorted", caption, figure, table)

@@ -23,11 +23,10 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import MAX_SUBFLOWS, forwarding
 from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.timing import nic_time
-from planner.pictures.comparison import baseline_of, both_values
+from planner.models.flow_splitting.timing import nic_time, stated_startup
+from planner.pictures.comparison import baseline_of
 from planner.pictures.style import SHARE, text
 from planner.results.instance import instance_of
-from planner.results.performance import headline_parts
 from planner.results.result import Result
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines import ecmp
@@ -116,9 +115,7 @@ class Comparison:
     bound: float
     """The lower bound on the time of the step."""
     totals: dict[str, str]
-    """The headline's time of the whole workload, by the name of the routing."""
-    values: str
-    """A sentence with the headline's values."""
+    """The answer's time of the whole workload, by the name of the routing."""
 
     @property
     def routings(self) -> list[Routing]:
@@ -156,13 +153,11 @@ def compared_loads(result: Result) -> Comparison | None:
             int(hashed.subflows.sum()),
         )
     practice = baseline_of(result)
-    totals, values = _headline_values(result, instance)
     return Comparison(
         plan=Routing("plan", links, _setting(result), is_sample=uses_ecmp(plan)),
         baseline=_baseline(instance, step, practice) if practice else None,
         bound=_step_bound(result, links, step),
-        totals=totals,
-        values=values,
+        totals=_totals(result, instance),
     )
 
 
@@ -182,23 +177,15 @@ def _step_bound(result: Result, links: Links, step: int) -> float:
     return best_simple_proof(links.view, links.step).value
 
 
-def _headline_values(result: Result, instance: FlowSplitting) -> tuple[dict[str, str], str]:
-    """Return the times of plan and baseline with their start-up, and a sentence with both."""
-    parts = headline_parts(result)
-    if parts is None or result.value is None or not ecmp.is_hashed(instance.view):
-        return {}, both_values(result)
-    totals = {"plan": format_time(instance, result.value + parts.overhead)}
-    sentence = f"The plan takes {totals['plan']}"
+def _totals(result: Result, instance: FlowSplitting) -> dict[str, str]:
+    """Return the times of plan and baseline with their start-up, for the titles of panels."""
+    if result.performance is None or result.value is None or not ecmp.is_hashed(instance.view):
+        return {}
+    startup = stated_startup(instance, {**result.metrics, "completion_time": result.value})
+    totals = {"plan": format_time(instance, result.value + startup)}
     if (practice := baseline_of(result)) and practice.objective is not None:
-        totals[practice.name] = format_time(instance, practice.objective + parts.overhead)
-        sentence += f", against {totals[practice.name]} with {practice.name}"
-        if practice.is_advised:
-            sentence += ", which is simpler and advised"
-    if uses_ecmp(result.plan):
-        sentence += (
-            f". The plan's hashed flows use {counted(result.plan.queue_pairs, 'queue pair')}"
-        )
-    return totals, f"{sentence}."
+        totals[practice.name] = format_time(instance, practice.objective + startup)
+    return totals
 
 
 def _baseline(instance: FlowSplitting, step: int, practice: Practice) -> Routing | None:

@@ -1,9 +1,11 @@
 """The links that a plan for steady demands overloads, and the capacity that each one lacks."""
 
+from dataclasses import replace
+
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.flow_splitting.caveats import (
-    MAX_NAMED_LINKS,
+    FULL_UTILISATION,
     Overload,
     overloads,
     sufficient_rate,
@@ -12,11 +14,16 @@ from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import GraphPlan
 from planner.solvers.flow_splitting.graphs.paths_plan import arc_loads
-from planner.solvers.headline import joined
+from planner.solvers.headline import Headline, joined
+
+MAX_NAMED_LINKS = 2
+"""Overloaded links that the sentence names."""
 
 
-def upgrade_advice(instance: FlowSplitting, plan: GraphPlan) -> tuple[str, list[tuple[str, str]]]:
-    """Return a sentence on the most overloaded links, and rows for `explain` on all of them."""
+def with_upgrades(
+    instance: FlowSplitting, plan: GraphPlan, summary: Headline, bound: float | None
+) -> Headline:
+    """Say which links are overloaded; the warning and rows for `explain` give their new rates."""
     network = instance.view.network
     assert network is not None
     links = overloads(instance, arc_loads(network, plan))
@@ -28,19 +35,22 @@ def upgrade_advice(instance: FlowSplitting, plan: GraphPlan) -> tuple[str, list[
     def rate(value: float) -> str:
         return f"{value:.3g}" if instance.is_normalised else readable(value, LINK_RATE)
 
-    named = [f"{rate(x.load - x.rate)} more on {ends(x)}" for x in links[:MAX_NAMED_LINKS]]
+    named = [f"`{ends(link)}`" for link in links[:MAX_NAMED_LINKS]]
     if (others := len(links) - len(named)) > 0:
-        named.append(f"more on {counted(others, 'other link')} (see `planner explain`)")
-    sentence = f"The network is overloaded: this routing needs {joined(named)}."
+        named.append(counted(others, "other link"))
+
+    decision = "This routing overloads the network"
+    if (bound or 0.0) > FULL_UTILISATION:
+        unsplit = " on one path each" if instance.view.splitting == "whole" else ""
+        decision = f"The demands do not fit{unsplit}"
+    reason = f"the plan needs more capacity on {joined(named)}"
 
     rows: list[tuple[str, str]] = []
     for link in links:
         change = f"`{link.field}` from {rate(link.rate)} to {sufficient_rate(instance, link)}"
         rows.append((f"upgrade {ends(link)}", Aside(change)))
     if instance.view.splitting != "free":
-        # Only the LP of free splits always proves that no other routing fits.
-        sentence = f"This routing overloads the network, and needs {joined(named)}."
         # These rates have no margin, and a search that cannot split freely may miss this routing.
-        reuse = "keep this routing by solving with `--previous` and this result"
+        reuse = "Keep this routing by solving with `--previous` and this result."
         rows.append(("after upgrading", Aside(reuse)))
-    return sentence, rows
+    return replace(summary, decision=decision, reason=reason, details=[*summary.details, *rows])

@@ -16,7 +16,7 @@ INSTANCES = Path(__file__).parents[2] / "instances" / "flow_splitting"
         ("all_to_all_65536",
          "1,024 leaves, 64 spines, 65,536 NICs; 4,294,901,760 flows in 1 step"),
         ("ring_all_reduce_256", "16 leaves, 16 spines, 256 NICs; 130,560 flows in 510 steps"),
-        ("sndlib_polska", "12 nodes, 36 arcs; 66 flows in 1 step"),
+        ("sndlib_polska", "12 nodes, 18 links; 66 flows in 1 step"),
     ],
 )  # fmt: skip
 def test_check_counts_what_is_there(planner, name: str, counts: str) -> None:

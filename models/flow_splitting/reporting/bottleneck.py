@@ -16,6 +16,7 @@ from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.bounds import arc_metric_bound
+from planner.models.flow_splitting.caveats import format_percentage
 from planner.models.flow_splitting.certificate import (
     ArcMetricProof,
     BudgetProof,
@@ -43,6 +44,7 @@ MIN_LENGTH = 1e-6
 """Dual length, relative to the largest, above which a link belongs to the cut."""
 MAX_NAMED = 4
 """Links that are named one by one."""
+_FULL_CUT = "No routing can take load off all of these links at once"
 
 
 End = tuple[str, int]
@@ -80,7 +82,9 @@ def find_cause(
             or _dual_cut_cause(instance, proof)
         )
         if cause is not None and _needs_pins(instance.view, step, proof):
-            return Cause("pin", cause.where, f"{cause.message} Pinned flows cannot avoid them.")
+            return Cause(
+                "pin", cause.where, f"{cause.message} Pinned flows cannot avoid the links."
+            )
         return cause
     busy = [(side, end) for side in sides for end in side.busy(longest)]
     if len({end for _, end in busy}) == 1:
@@ -114,11 +118,14 @@ class _DirectionLoads:
 
 def _single_end_cause(instance: FlowSplitting, side: _DirectionLoads, end: int) -> Cause:
     """Describe a single bottleneck leaf or node by its load and capacity."""
-    qualifier = " in unsplittable flows" if instance.view.splitting == "whole" else ""
+    load, rate = side.load[end], side.rate[end]
     message = (
-        f"It has to {side.verb} {_format_load(instance, side.load[end])}{qualifier}, "
-        f"and its links carry {_format_rate(instance, side.rate[end])} together"
+        f"It has to {side.verb} {_format_load(instance, load)} "
+        f"over links of {_format_rate(instance, rate)} in all"
     )
+    if side.time[end] > load / rate * (1 + COMBINATORIAL):
+        excess = format_percentage(side.time[end] * rate / load - 1)
+        message += f". Since flows are not split, one link carries {excess} more than an even share"
     return _with_degraded_links(instance, Labels(instance).ends[end], message, [(side.name, end)])
 
 
@@ -126,7 +133,9 @@ def _tied_ends_cause(instance: FlowSplitting, busy: Sequence[End]) -> Cause:
     """Describe several leaves or nodes that tie as the bottleneck."""
     labels, ends = Labels(instance), sorted({end for _, end in busy})
     where = _format_names([labels.ends[end] for end in ends[:MAX_NAMED]], len(ends))
-    message = "The total capacity of each one's links limits what it can send or receive"
+    message = "Each of them sends or receives as much as its links allow"
+    if instance.view.splitting == "whole":
+        message += " without splitting flows"
     return _with_degraded_links(
         instance, where, message, [(side, end) for side, end in busy if end in ends[:MAX_NAMED]]
     )
@@ -176,8 +185,8 @@ def _pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause 
         return None
     ends = Labels(instance).ends
     message = (
-        f"The first has to send {_format_load(instance, demand[source, target])} to the second, "
-        f"and the spines carry {_format_rate(instance, cuts[source, target])} between them"
+        f"The first leaf has to send {_format_load(instance, demand[source, target])} "
+        f"to the second over paths of {_format_rate(instance, cuts[source, target])} in all"
     )
     where = f"{ends[int(source)]} -> {ends[int(target)]}"
     return _with_degraded_links(
@@ -201,7 +210,7 @@ def _tier_cause(
     if isinstance(proof, ArcMetricProof):
         links = routes.first[0] + np.flatnonzero(proof.length > MIN_LENGTH * proof.length.max())
     names = [" -> ".join(labels.link(routes, link)[:2]) for link in links[:MAX_NAMED].tolist()]
-    message = "These links form the bottleneck cut."
+    message = f"{_FULL_CUT}."
     return Cause("topology", _format_names(names, len(links)), message) if names else None
 
 
@@ -226,9 +235,8 @@ def _dual_cut_cause(instance: FlowSplitting, proof: StepProof | None) -> Cause |
         count = len(up) + len(down)
     else:
         return None
-    message = "These links form the bottleneck cut"
     return _with_degraded_links(
-        instance, _format_names(names[:MAX_NAMED], count), message, ends[:MAX_NAMED]
+        instance, _format_names(names[:MAX_NAMED], count), _FULL_CUT, ends[:MAX_NAMED]
     )
 
 
@@ -241,7 +249,8 @@ def _with_degraded_links(
     if not lost:
         return Cause(_rate_field(instance), where, f"{message}.")
     field = min(field for field, _ in lost)
-    return Cause(field, where, f"{message}: {'; '.join(words for _, words in lost)}.")
+    damage = "; ".join(words for _, words in lost)
+    return Cause(field, where, f"{message}. {damage[0].upper()}{damage[1:]}.")
 
 
 def _rate_field(instance: FlowSplitting) -> str:

@@ -16,8 +16,8 @@ from planner.models.flow_splitting.certificate import BoundsCertificate, Unreach
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
-from planner.models.flow_splitting.reporting.bottleneck import Cause, find_cause
-from planner.models.flow_splitting.timing import host_times, nic_time
+from planner.models.flow_splitting.reporting.bottleneck import TOLERANCE, Cause, find_cause
+from planner.models.flow_splitting.timing import host_limit, host_times, nic_time
 from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
@@ -29,6 +29,8 @@ class _LinkBoundStep(NamedTuple):
     cause: Cause
     step: Step
     time: float
+    is_uneven: bool
+    """Whether hashing keeps that time above the bound, which the cause explains."""
 
 
 def explain(
@@ -48,7 +50,7 @@ def explain(
         return []
     reasons = []
     if isinstance(nic, float) and 0 < nic >= theta * (1 - COMBINATORIAL):
-        reasons.append(_nic_reason(instance, theta, nic))
+        reasons.append(_nic_reason(instance, evaluation.objective.value or nic, theta, nic))
         # On a graph, methods fill links up to the NICs' time, so a tie shows nothing.
         if nic <= theta * (1 + COMBINATORIAL) and instance.view.hosts is None:
             reasons += _link_reason(evaluation)
@@ -71,58 +73,60 @@ def _causes(
         if time <= (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL):
             continue
         # Hashing stays above the bound, but is limited by the same links.
-        cause = find_cause(instance, step, proof, proof.value if view.may_hash and proof else time)
+        explained = proof.value if view.may_hash and proof else time
+        cause = find_cause(instance, step, proof, explained)
         if cause is not None:
             group = causes.setdefault((cause.constraint, cause.where), [])
-            group.append(_LinkBoundStep(cause, step, time))
+            group.append(_LinkBoundStep(cause, step, time, time > explained * (1 + TOLERANCE)))
     for (constraint, where), steps in causes.items():
-        cause, step, _ = max(steps, key=lambda each: each.step.repeat * each.time)
-        repeated = f" This step runs {step.repeat:,} times." if step.repeat > 1 else ""
-        comparison = _compare_with_nics(view, [(each.step, each.time) for each in steps])
-        message = f"{cause.message}{repeated}{comparison}"
-        yield Reason(code="busiest", constraint=constraint, where=where, message=message)
+        cause, step, _, is_uneven = max(steps, key=lambda each: each.step.repeat * each.time)
+        sentences = [cause.message]
+        if step.repeat > 1:
+            sentences.append(f"This holds in each of {step.repeat:,} equal steps.")
+        if is_uneven:
+            sentences.append("The plan loses time because it loads these links unevenly.")
+        sentences += _compare_with_nics(view, [(each.step, each.time) for each in steps])
+        yield Reason(
+            code="busiest", constraint=constraint, where=where, message=" ".join(sentences)
+        )
 
 
-def _compare_with_nics(view: View, steps: Sequence[tuple[Step, float]]) -> str:
-    """Return a sentence that compares the link time of these steps with their NIC time."""
+def _compare_with_nics(view: View, steps: Sequence[tuple[Step, float]]) -> Iterator[str]:
+    """Yield how much of the time these steps take, and how much of it faster links could save."""
     count = sum(step.repeat for step, _ in steps)
     total = sum(step.repeat for step in view.steps)
     links = math.fsum(step.repeat * time for step, time in steps)
     nics = math.fsum(step.repeat * (nic_time(view, step) or 0.0) for step, _ in steps)
-    if count == total and not nics:
-        return ""
-    which = "The" if count == total else f"In {count} of {total} steps the"
-    hosts = (
-        "NICs and intra-server links" if any(step.scale_up_time for step, _ in steps) else "NICs"
-    )
-    than = f", the {hosts} {_format_time(view, nics)}" if nics else ""
-    return f" {which} links need {_format_time(view, links)}{than}."
+    if count < total:
+        time = _format_time(view, links)
+        yield f"These links limit {count:,} of the workload's {total:,} steps, or {time} in all."
+    if nics:
+        hosts = host_limit(view, [step for step, _ in steps])
+        saving = _format_time(view, links - nics)
+        yield f"Faster links could save up to {saving}; then {hosts} would be the limit."
 
 
 def _format_time(view: View, time: float) -> str:
     return readable(time, DURATION) if view.unit == "s" else f"{time:.4g}"
 
 
-def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
+def _nic_reason(instance: FlowSplitting, time: float, theta: float, nic: float) -> Reason:
     """Describe a bottleneck at the hosts: intra-server links, one slow NIC, or all NICs."""
-    nic_text, link_text = _format_time(instance.view, nic), _format_time(instance.view, theta)
-    if sum(step.repeat * step.scale_up_time for step in instance.view.steps) >= nic * (
-        1 - COMBINATORIAL
-    ):
-        return Reason(
-            code="busiest",
-            constraint=scale_up_field(instance.topology),
-            where="servers",
-            message=(
-                f"Intra-server traffic is the bottleneck: it needs {nic_text}, the fabric "
-                f"{link_text}."
-            ),
-        )
+    view = instance.view
+    needed = _format_time(view, nic)
+    within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
+    if within_servers >= nic * (1 - COMBINATORIAL):
+        saving = _saving(view, time, theta)
+        message = f"The links within servers need {needed} for the transfer.{saving}"
+        field = scale_up_field(instance.topology)
+        return Reason(code="busiest", constraint=field, where="servers", message=message)
+
     hosts = _busiest_hosts(instance)
-    message = f"The NICs are the bottleneck: they need {nic_text}, the fabric {link_text}."
-    topology, rates = instance.topology, instance.view.nic_rates
-    if instance.view.hosts is not None:
-        message = f"The NICs are the bottleneck: they need {nic_text}; no routing is faster."
+    saving = _saving(view, time, max(theta, within_servers))
+    message = f"The NICs need {needed} for the transfer.{saving}"
+    topology, rates = instance.topology, view.nic_rates
+    if view.hosts is not None:
+        message = f"The NICs need {needed} for the transfer, under any routing."
         if rates is not None and np.isfinite(rates).any():
             median = np.median(rates[np.isfinite(rates)])
             share = rates[topology.host_names().find(hosts[0])] / median
@@ -143,6 +147,16 @@ def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
     return Reason(code="busiest", constraint=f"topology.{field}", where=where, message=message)
 
 
+def _saving(view: View, time: float, next_limit: float) -> str:
+    """Return a sentence on what it saves to remove a bottleneck, if there is another limit."""
+    if not next_limit:
+        return ""
+    if time <= next_limit * (1 + COMBINATORIAL):
+        return " With these routes, faster ones alone would save nothing."
+    most = _format_time(view, time - next_limit)
+    return f" With these routes, faster ones would save at most {most}."
+
+
 def _link_reason(evaluation: Evaluation) -> list[Reason]:
     link = evaluation.metrics.get("busiest_link")
     if link is None:
@@ -152,7 +166,7 @@ def _link_reason(evaluation: Evaluation) -> list[Reason]:
             code="busiest",
             constraint="metrics.busiest_link",
             where=str(link),
-            message="This link is also a bottleneck: it needs as long as the NICs.",
+            message="This link needs as long as the NICs, so both must be faster to save time.",
         )
     ]
 

@@ -53,18 +53,21 @@ class JobFabric:
         return [port for ports in self.servers.values() for port in ports]
 
 
-def topology_of(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]) -> JobFabric:
+def topology_of(
+    expansion: Expansion, cluster: Cluster, given: Mapping[str, Any], *, notes_rate: bool = True
+) -> JobFabric:
     """Add `topology` to the expansion, and the `hosts` of a `workload.training` that has none.
 
-    Raises `ExpansionError` unless one fabric connects the job's nodes.
+    `notes_rate` adds a note on `payload_share`. Raises `ExpansionError` unless one fabric connects
+    the job's nodes.
     """
     pools = working_pools(cluster)
     nic = _common_nic(expansion, cluster, pools)
     fabric = cluster.fabrics.get(nic.fabric) or _non_blocking(expansion, nic)
-    efficiency = min(each.large_efficiency for each in cluster.nics_on(nic.fabric).values())
+    efficiency = payload_share(cluster)
     topology = _achieved(fabric.model_dump(mode="json", exclude_defaults=True), efficiency)
     topology |= {"protocol": "ib"} if nic.protocol == "ib" else {}
-    if efficiency < 1:
+    if efficiency < 1 and notes_rate:
         expansion.notes.append(
             f"NICs and links of `{nic.fabric}` carry {efficiency:.0%} of their line "
             "rate: the NICs' `efficiency` for large transfers."
@@ -109,6 +112,12 @@ def topology_of(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]
 def job_nodes(cluster: Cluster) -> list[str]:
     """Return the names of the job's nodes: in the order of `hosts`, else pool by pool."""
     return list(cluster.hosts) or [host for pool in cluster.selected for host in pool.host_names]
+
+
+def payload_share(cluster: Cluster) -> float:
+    """Return the share of their line rate that the NICs and links of the job's fabric carry."""
+    fabric = _common_nic(Expansion(), cluster, working_pools(cluster)).fabric
+    return min(each.large_efficiency for each in cluster.nics_on(fabric).values())
 
 
 def job_domains(cluster: Cluster) -> dict[str, list[str]]:

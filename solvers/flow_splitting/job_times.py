@@ -1,0 +1,79 @@
+"""The completion time of each concurrent job, under a plan and under tuned ECMP."""
+
+from typing import NamedTuple
+
+from planner.models.base.readable import Aside
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, format_time, job_startups
+from planner.solvers.headline import Outcome, joined
+
+MAX_JOB_ROWS = 8
+"""Jobs that a short answer lists."""
+NOTABLE_SLOWDOWN = 1.005
+"""A job's transfer time over its time alone, from which it is said to be slowed."""
+
+
+class JobTimes(NamedTuple):
+    """The completion time of one job under the plan, and under tuned ECMP if that is known."""
+
+    name: str
+    planned: float
+    hashed: float | None
+
+    @property
+    def gain(self) -> float:
+        """The ratio of the two, above 1 if the plan is faster; 1 if they cannot be compared."""
+        return self.hashed / self.planned if self.hashed and self.planned else 1.0
+
+
+def job_times(instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None) -> list[JobTimes]:
+    """Return the times of the jobs with their start-up; none if the plan's were not simulated."""
+    if not (transfers := outcome.metrics.get("job_times")):
+        return []
+    startups = job_startups(instance)
+    planned = (transfers + startups).tolist()
+    hashed = [None] * len(planned)
+    if tuning is not None and tuning.job_times is not None:
+        hashed = (tuning.job_times + startups).tolist()
+    names = [job.name for job in instance.workload.jobs]
+    return list(map(JobTimes, names, planned, hashed))
+
+
+def job_rows(
+    instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None = None
+) -> list[tuple[str, str]]:
+    """Return a row for each job; a short answer keeps those that differ most from ECMP."""
+    jobs = job_times(instance, outcome, tuning)
+    if not jobs:
+        return []
+
+    listed = sorted(jobs, key=lambda job: min(job.gain, 1 / job.gain))[:MAX_JOB_ROWS]
+    baseline = "random static routes" if instance.is_infiniband else "tuned ECMP"
+    rows = []
+    for job in jobs:
+        text = format_time(instance, job.planned)
+        if job.hashed is not None:
+            text += f"; about {format_time(instance, job.hashed)} with {baseline}"
+        rows.append((f"job {job.name}", text if job in listed else Aside(text)))
+
+    method = "their times include start-up and fair sharing, so they may exceed the table's"
+    if len(jobs) > len(listed):
+        method += f"; `planner explain` lists the other {len(jobs) - len(listed):,}"
+    return [*rows, ("jobs", method), *_slowdown_rows(jobs, outcome)]
+
+
+def _slowdown_rows(jobs: list[JobTimes], outcome: Outcome) -> list[tuple[str, str]]:
+    """Return how much the jobs slow each other."""
+    slowdowns = outcome.metrics.get("job_slowdowns")
+    if not slowdowns or len(jobs) == 1:
+        return []
+
+    slowed = [
+        f"`{job.name}` takes {slowdown:.2f}x as long"
+        for job, slowdown in zip(jobs, slowdowns, strict=True)
+        if slowdown >= NOTABLE_SLOWDOWN
+    ]
+    text = "Every job transfers as fast as it would alone on the same paths."
+    if slowed:
+        text = f"Compared with its transfer alone on the same paths, {joined(slowed)}."
+    return [("sharing", Aside(text))]
