@@ -92,12 +92,14 @@ def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator
         changes.append(
             f"the rate of {counted(len(links) - MAX_NAMED_LINKS, 'more overloaded link')}"
         )
+    if len(changes) > 2:
+        changes = [", ".join(changes[:-1]), changes[-1]]
 
     # The factor is that of this plan's paths, so it is also true of a plan that is not optimal.
     peak = links[0].load / links[0].rate
     message = (
         f"{busiest.link} is at {format_percentage(peak)}, overloaded. "
-        f"Raise {', '.join(changes)}; "
+        f"Raise {' and '.join(changes)}, "
         f"or scale all demands to about {format_percentage(1 / peak)}."
     )
     yield PlanWarning(code="link-overloaded", field=links[0].field, message=message)

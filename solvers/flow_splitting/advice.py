@@ -79,17 +79,12 @@ def on_infiniband(summary: Headline, outcome: Outcome) -> Headline:
 
 def _ecmp_baselines(instance: FlowSplitting, tuning: Tuning) -> list[Baseline]:
     """Return tuned ECMP, and then the simpler settings that are no faster."""
-    notes = [counted(tuning.count, "queue pair")]
-    if tuning.count == 1:
-        notes = ["1 queue pair, NCCL's default"]
+    name = "bandwidth-weighted ECMP" if tuning.is_weighted else "tuned ECMP"
     if instance.pin:
-        notes.append("ignores `pin`")
+        name += " without `pin`"
+    note = f"{tuning.count} queue pairs" if tuning.count > 1 else "1 queue pair, NCCL's default"
     tuned = Baseline(
-        name="bandwidth-weighted ECMP" if tuning.is_weighted else "tuned ECMP",
-        short="tuned ECMP",
-        note="; ".join(notes),
-        method="ecmp_tuned",
-        value=tuning.time,
+        name=name, short="tuned ECMP", note=note, method="ecmp_tuned", value=tuning.time
     )
 
     plain, simpler = tuning.plain, {}

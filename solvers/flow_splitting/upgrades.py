@@ -29,13 +29,13 @@ def with_upgrades(
     links = overloads(instance, arc_loads(network, plan))
     nodes = Labels(instance).ends
 
-    def ends(link: Overload) -> str:
-        return f"{nodes[int(network.tail[link.arc])]} - {nodes[int(network.head[link.arc])]}"
+    def ends(link: Overload) -> tuple[str, str]:
+        return nodes[int(network.tail[link.arc])], nodes[int(network.head[link.arc])]
 
     def rate(value: float) -> str:
         return f"{value:.3g}" if instance.is_normalised else readable(value, LINK_RATE)
 
-    named = [f"`{ends(link)}`" for link in links[:MAX_NAMED_LINKS]]
+    named = ["`{}`-`{}`".format(*ends(link)) for link in links[:MAX_NAMED_LINKS]]
     if (others := len(links) - len(named)) > 0:
         named.append(counted(others, "other link"))
 
@@ -48,7 +48,7 @@ def with_upgrades(
     rows: list[tuple[str, str]] = []
     for link in links:
         change = f"`{link.field}` from {rate(link.rate)} to {sufficient_rate(instance, link)}"
-        rows.append((f"upgrade {ends(link)}", Aside(change)))
+        rows.append((f"upgrade {' - '.join(ends(link))}", Aside(change)))
     if instance.view.splitting != "free":
         # These rates have no margin, and a search that cannot split freely may miss this routing.
         reuse = "Keep this routing by solving with `--previous` and this result."

@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 import pytest
+from answer_text import said
 
 import planner as pl
 
@@ -53,7 +54,8 @@ def test_ecmp_is_recommended_where_it_beats_routes_per_target():
         pl.new("flow_splitting"), "pinned", overrides={"cluster.fabrics.eth.spines": 7}
     )
     assert result.headline.startswith("Set `NCCL_IB_QPS_PER_CONNECTION=16` instead of pinning")
-    assert "1.3x slower than ECMP" in result.headline
+    assert result.headline.endswith("the plan is 1.3x slower.")
+    assert "best possible 167 GB/s 11.9 ms verified, with one next hop per target" in said(result)
 
 
 def test_the_page_names_every_family_of_constraints():

@@ -3,6 +3,7 @@
 from collections import Counter
 
 import pytest
+from answer_text import said
 from repeats import ALL, repeated
 
 import planner as pl
@@ -129,28 +130,53 @@ def test_a_list_of_counts_is_not_silently_a_list_of_names(version):
 @repeated("spines", [8, 32], quick=1, in_ci=ALL)
 def test_an_answer_for_one_step_says_so(spines):
     instance = changed({f"{COLLECTIVE}.step": 0, f"{FABRIC}.spines": spines})
-    assert "for step 0 of the collective alone" in pl.solve(instance).headline
+    assert "for step 0 of the collective alone" in said(pl.solve(instance))
     assert dict(instance._question())["traffic"].endswith("step 0 only")
 
 
 def test_the_question_names_the_traffic_and_its_default():
     rows = dict(changed({f"{POOL}.nics[0].count": 4})._question())
-    rings = "4 rings over 16 servers, one per NIC (default)"
+    rings = "4 rings over 16 servers, one per NIC"
+    assert rows["traffic"] == "all-reduce of 1 GB on 128 ranks"
+    assert rings in rows["assumed"]
+    assert rows["per leaf"] == "up to 8 NICs, and uplinks of 3.2 Tbit/s in all"
+
+    rows = dict(
+        changed({f"{POOL}.nics[0].count": 4, f"{COLLECTIVE}.algorithm": "ring"})._question()
+    )
     assert rows["traffic"] == f"all-reduce of 1 GB on 128 ranks: {rings}"
-    assert rows["per leaf"] == "up to 8 NICs of 360 Gbit/s, uplinks 2.88 Tbit/s in all"
+    assert rings not in rows["assumed"]
 
 
-@pytest.mark.parametrize(("rate", "limit", "busy"), [(200, "links", 100), (800, "NICs", 50)])
-def test_the_overview_names_the_bottleneck(rate, limit, busy):
-    instance = changed({f"{FABRIC}.link_rate": f"{rate} Gbit/s"})
-    rows = dict(headline_parts(pl.solve(instance)).overview)
-    assert rows["bottleneck"].startswith(f"the {limit}")
-    assert f"{busy} %" in rows["fabric"]
+@pytest.mark.parametrize(
+    ("changes", "rate", "assumed"),
+    [
+        ({}, 400, "90 % of the line rate"),
+        ({f"{POOL}.nics[0].efficiency": 0.8}, 400, "80 % of the line rate"),
+        ({"topology.nic_rate": "300 Gbit/s"}, 300, "rates count only payload"),
+    ],
+)
+def test_the_question_has_the_rate_that_the_user_wrote(changes, rate, assumed):
+    instance = changed(changes)
+    rows = dict(instance._question())
+    assert f"128 NICs of {rate} Gbit/s" in rows["network"]
+    assert assumed in rows["assumed"]
+    assert not any("line rate" in note for note in instance.origin.notes)
+
+
+@pytest.mark.parametrize(
+    ("rate", "limit", "saving"), [(200, "the links,", "5.51 ms"), (800, "the NICs;", "2.76 ms")]
+)
+def test_the_overview_names_the_bottleneck(rate, limit, saving):
+    result = pl.solve(changed({f"{FABRIC}.link_rate": f"{rate} Gbit/s"}))
+    assert dict(headline_parts(result).overview)["limit"].startswith(limit)
+    (reason,) = pl.explain(result).reasons
+    assert saving in reason.message.partition("save")[2]
 
 
 def test_a_small_collective_warns_that_latency_dominates():
     small = {f"{COLLECTIVE}.size": "1 MB"}
-    assert "total time 386 us" in pl.solve(changed(small)).headline
+    assert "this plan 5.14 GB/s 386 us" in said(pl.solve(changed(small)))
     (warning,) = pl.solve(changed(small | {"topology.latency": "1us"})).warnings
     assert "Expect 1.02 ms" in warning.message  # 254 steps over 4 links.
 

@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from answer_text import said
 from repeats import repeated
 
 import planner as pl
@@ -46,8 +47,8 @@ def test_a_short_job_decides_the_routes_the_queue_pairs_and_the_advice(routes):
     fullest_bin = np.random.default_rng(0).multinomial(64, [0.25] * 4, 10_000).max(axis=1).mean()
     assert tuning.job_times == pytest.approx([100, fullest_bin / 16], rel=0.06)
     assert not result.performance.baseline.is_advised
-    assert "which makes the job `short` 1.3x as fast" in result.headline
-    assert f"{tuning.job_times[1]:.2f} s under" in dict(answer_of(result).metrics)["job short"]
+    assert "the job `short` is 1.3x faster than with tuned ECMP" in result.headline
+    assert f"{tuning.job_times[1]:.2f} s with" in dict(answer_of(result).metrics)["job short"]
 
 
 def test_jobs_that_never_collide_keep_one_queue_pair():
@@ -67,7 +68,7 @@ def test_a_job_that_is_all_start_up_gains_nothing():
 def test_a_job_that_loses_is_named():
     five_on_four_links = job("short", 1, *((k, 8 + k) for k in range(5)))
     result = pl.solve(load(LONG, five_on_four_links, routes="per_target"))
-    assert "The job `short` takes 1.3x as long as under ECMP" in result.headline
+    assert "the job `short` takes 1.3x as long as with tuned ECMP" in said(result)
     assert result.performance.baseline.is_advised
 
 
@@ -184,9 +185,19 @@ def test_a_listed_ring_has_the_two_connections_of_any_ring(is_job):
     assert hashed({"flows": {"shards": ring}}, counts_connections=False) == 1
 
 
-def test_three_tiers_lead_with_what_stock_nccl_can_do():
+def test_three_tiers_say_what_stock_nccl_can_do():
     tree = {"kind": "fat_tree", "pods": 2, "cores_per_spine": 1, "core_rate": "0.5 GB/s"}
     result = pl.solve(load(SHORT, topology=tree, routes="per_flow", splitting="whole"))
-    assert result.headline.startswith("Set `NCCL_IB_QPS_PER_CONNECTION=16` for stock NCCL. If you")
-    wiring = dict(answer_of(result).question)["wiring"]
-    assert wiring == "leaves oversubscribed 2:1, core oversubscribed 4:1"
+    assert result.headline.startswith("If you can choose paths, pin")
+    assert "cannot follow the plan, set `NCCL_IB_QPS_PER_CONNECTION=16`." in said(result)
+    network = dict(answer_of(result).question)["network"]
+    assert network.endswith("leaves oversubscribed 2:1, core oversubscribed 4:1")
+
+
+def test_a_slowdown_is_relative_to_the_job_alone():
+    """Both jobs send from one NIC: the short one gets half of it until it ends."""
+    result = pl.solve(load(job("long", 4, (0, 8)), job("short", 1, (0, 9))))
+    assert dict(pl.explain(result).details)["sharing"] == (
+        "Compared with its transfer alone on the same paths, `long` takes 1.25x as long and "
+        "`short` takes 2.00x as long."
+    )

@@ -25,7 +25,7 @@ def solved(changes=()):
         ({}, "Pin ", "frr-policy"),
         ({SPINES: 7}, "Pin 56 of", "frr-policy"),
         ({SPINES: 7, "workload.routes": "per_target"}, "Set `NCCL_IB_QPS", "nccl-env"),
-        ({"cluster.pools[0].nics[0].profile": "NDR"}, "Pin ", "plan-csv"),
+        ({"cluster.pools[0].nics[0].profile": "NDR"}, "If you can choose paths, pin ", "plan-csv"),
     ],
 )
 def test_the_export_follows_the_decision(changes, decision, export):

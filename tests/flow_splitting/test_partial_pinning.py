@@ -7,6 +7,7 @@ import itertools
 import numpy as np
 import pytest
 import yaml
+from answer_text import said
 from repeats import repeated
 
 import planner as pl
@@ -135,7 +136,7 @@ def test_a_failure_keeps_the_running_routes_which_fall_back_to_ecmp():
     assert kept.value == pytest.approx(6.94e-3, rel=0.005)
     assert kept.metrics["changed_parts"] == 0
     assert kept.headline.startswith("Pin 62 of the 64")
-    assert "2 whose pinned link is down" in kept.headline
+    assert "2 whose pinned link is down" in said(kept)
     assert pl.verify(kept)
     assert "leaf2" in str(pl.explain(kept))
     repaired = pl.solve(template(), previous=kept)
@@ -174,6 +175,7 @@ def test_the_exports_deliver_the_value_and_beat_ecmp(seed):
 def test_plain_ecmp_wins_on_thin_links_and_its_export_clears_old_routes(tmp_path):
     result = pl.solve(small(spines=32, link_rate="0.5 GB/s"))
     assert result.headline.startswith("Leave all flows to ECMP")
+    assert result.performance.baseline is None
     for name in ("frr", "frr-policy"):
         pl.export(result, name, tmp_path / "r.txt", options={"example": True})
         commands = (tmp_path / "r.leaf0.load.conf").read_text()
@@ -281,21 +283,26 @@ def test_per_target_keeps_its_time_and_names_the_value_only_where_it_gains():
 @pytest.mark.parametrize(
     ("overrides", "wiring"),
     [
-        ({}, "no rails (default), oversubscribed 2:1"),
-        (FAILED, "no rails (default), oversubscribed up to 2.29:1"),
-        ({"cluster.fabrics.eth.spines": 16}, "no rails (default), leaves not oversubscribed"),
-        ({"cluster.fabrics.eth.rails.count": 8}, "8 rails, oversubscribed 2:1"),
+        ({}, "oversubscribed 2:1"),
+        (FAILED, "oversubscribed up to 2.29:1"),
+        ({"cluster.fabrics.eth.spines": 16}, "not oversubscribed"),
+        (
+            {"cluster.fabrics.eth.rails.count": 8},
+            "8 rails, 128 NICs of 400 Gbit/s, oversubscribed 2:1",
+        ),
     ],
 )
 def test_the_answer_names_the_wiring(overrides, wiring):
-    assert dict(template(**overrides)._question())["wiring"] == wiring
+    rows = dict(template(**overrides)._question())
+    assert rows["network"].endswith(f", {wiring}")
+    assert ("no rails" in rows["assumed"]) == ("rails" not in wiring)
 
 
 def test_no_routes_are_advised_for_flows_that_end_at_a_leaf():
     data = small()
-    assert "frr-policy" in pl.evaluate(data, plan([0, 1, -1], 64)).headline
+    assert "frr-policy" in said(pl.evaluate(data, plan([0, 1, -1], 64)))
     data["workload"]["flows"][0]["to"] = "leaf1"
-    assert "frr-policy" not in pl.evaluate(data, plan([0, 1, -1], 64)).headline
+    assert "frr-policy" not in said(pl.evaluate(data, plan([0, 1, -1], 64)))
 
 
 def test_routes_over_a_failed_link_ask_for_a_new_export_after_its_repair(tmp_path):

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from answer_text import said
 
 import planner as pl
 
@@ -187,4 +188,6 @@ def test_traffic_that_differs_from_nccls_is_noted(data, words, is_noted):
 
 
 def test_the_headline_says_that_infiniband_cannot_pin():
-    assert "No export pins flows on InfiniBand" in pl.solve(typed(RING, protocol="ib")).headline
+    result = pl.solve(typed(RING, protocol="ib"))
+    assert result.headline.startswith("If you can choose paths, pin")
+    assert "No export pins flows on InfiniBand" in said(result)

@@ -96,7 +96,8 @@ def test_choosing_ports_relieves_a_weak_plane_and_spraying_does_not():
 def test_pins_choose_ports_and_plans_that_do_are_still_scored():
     pinned = pl.solve(load(pin={"f": "spine1"}))
     assert pinned.value == pytest.approx(6)
-    assert "which ignores `pin` (3 s)" in pinned.headline
+    assert pinned.headline.endswith("slower than tuned ECMP without `pin`.")
+    assert pinned.performance.baseline.value == pytest.approx(3)
     assert pl.evaluate(load(), pinned).objective.value == pytest.approx(6)
     with pytest.raises(pl.InputError, match="striped: false"):
         pl.evaluate(load(), pinned.to_frame())
@@ -123,7 +124,8 @@ def test_the_answer_says_how_ports_are_used():
     assert "NCCL stripes" in dict(load()._question())["ports"]
     assert "4 NICs, 1 failed port" in load(failed_ports=ports((0, 0))).summary()
     assert "a bond hashes" in dict(load(striped=False)._question())["ports"]
-    assert "2 NIC ports of 16 Gbit/s" in dict(load()._question())["per leaf"]
+    assert "4 NICs with ports of 16 Gbit/s" in dict(load()._question())["network"]
+    assert "2 NIC ports" in dict(load()._question())["per leaf"]
 
 
 def test_parallel_links_need_stripes_and_the_suggested_fix_works():

@@ -8,6 +8,7 @@ from collections import Counter
 
 import numpy as np
 import pytest
+from answer_text import said
 from repeats import ALL, all_but, repeated
 
 import planner as pl
@@ -158,7 +159,7 @@ def test_racks_need_a_variable_and_no_pinning(tmp_path):
     assert [times[n].mean for n in (1, 2, 4)] == pytest.approx([0.078, 0.056, 0.045], rel=0.015)
     result = pl.solve(instance)
     assert result.headline.startswith("Set `NCCL_IB_QPS_PER_CONNECTION=4` instead of pinning")
-    assert re.search(r"NCCL's default of 1 takes 7[78]\.\d ms", result.headline)
+    assert re.search(r"default ECMP .*7[78]\.\d ms 1 queue pair", said(result))
     text = exported(result, tmp_path)
     assert re.search(r"4: 4[45]\.\d ms \(.*\), set below", text)
     assert "The plan's transfer takes 44.4 ms" in text
@@ -176,20 +177,20 @@ def commands(text):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
-    ("topology", "workload", "start", "end"),
+    ("topology", "workload", "start", "text"),
     [
-        (FABRIC, {}, "Pin 16 flows", "default of 1 takes 4.36 s."),
-        (FAILED, {}, "Pin 16 flows to paths, splitting", "_or_ecmp`, which may gain less."),
-        (FAILED, {"splitting": "whole"}, "Set `NCCL_IB_QPS_PER_CONNECTION=16`", "takes 4.72 s."),
-        (FABRIC, {"collective": RING}, "Keep ECMP instead of", "That is NCCL's default."),
-        (FABRIC | {"protocol": "ib"}, {}, "Pin 16 flows", "orders nodes for its tables."),
+        (FABRIC, {}, "Pin 16 flows", "4.36 s 1 queue pair"),
+        (FAILED, {}, "Pin 16 flows to paths, splitting", "_or_ecmp`; it may gain less."),
+        (FAILED, {"splitting": "whole"}, "Set `NCCL_IB_QPS_PER_CONNECTION=16`", "4.72 s 1 queue"),
+        (FABRIC, {"collective": RING}, "Keep ECMP instead of", "1 queue pair, NCCL's default"),
+        (FABRIC | {"protocol": "ib"}, {}, "If you can choose paths", "`rank_placement`"),
     ],
 )
-def test_the_headline_says_what_to_do(topology, workload, start, end):
-    headline = pl.solve(load(topology, **{"collective": STRIPED} | workload)).headline
-    assert headline.startswith(start)
-    assert headline.endswith(end)
-    assert ("slower than ECMP" in headline) == (workload.get("splitting") == "whole")
+def test_the_headline_says_what_to_do(topology, workload, start, text):
+    result = pl.solve(load(topology, **{"collective": STRIPED} | workload))
+    assert result.headline.startswith(start)
+    assert text in said(result)
+    assert ("slower" in result.headline) == (workload.get("splitting") == "whole")
 
 
 def test_a_plan_with_several_next_hops_per_target_names_the_setting():
@@ -197,9 +198,7 @@ def test_a_plan_with_several_next_hops_per_target_names_the_setting():
     flows = [{"from": f"host{n}", "to": "host4", "size": "5 MB"} for n in range(2)]
     flows += [{"from": f"host{n}", "to": f"host{n + 4}", "size": "5 MB"} for n in (2, 3)]
     result = pl.solve(load(FABRIC | {"nic_rate": "1 Gbit/s"}, flows=flows))
-    assert result.headline.endswith(
-        "solve with `--set workload.routes=per_target_or_ecmp`, which may gain less."
-    )
+    assert "`--set workload.routes=per_target_or_ecmp`; it may gain less." in said(result)
 
 
 def test_infiniband_gets_no_variable_and_no_row(tmp_path):
@@ -231,7 +230,7 @@ def test_an_all_to_all_of_4096_nics_is_sampled_without_listing_it():
 def test_too_many_flows_are_named(tmp_path, monkeypatch):
     monkeypatch.setattr(queue_pairs, "MAX_WORK", 1)
     result = pl.solve(load(FABRIC, collective=STRIPED))
-    assert result.headline.endswith("too large to compare with every baseline.")
+    assert "large to compare with every baseline." in said(result)
     assert result.performance.skipped == "too_large"
     with pytest.raises(CapabilityError, match="cannot be sampled"):
         exported(result, tmp_path)

@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 import yaml
+from answer_text import said
 
 import planner as pl
 from planner.formats.applicable import main_export
@@ -30,15 +31,15 @@ def study(instance, **fields):
 
 
 @pytest.mark.exhaustive
-def test_compare_shows_the_schemes_with_the_times_of_solve_and_its_headline():
+def test_compare_shows_the_schemes_with_the_times_of_solve_and_its_answer():
     rows = {row.method: row.objective.value for row in pl.compare(template()).rows}
     assert list(rows) == SCHEMES
     assert list(rows.values()) == [balls_in_bins(2), balls_in_bins(32), *[pytest.approx(ALONE)] * 3]
     assert rows == pytest.approx(
         {name: pl.solve(template(), name).value for name in SCHEMES}, rel=1e-12
     )
-    headline = pl.solve(template()).headline
-    assert all(f"{1e3 * (rows[name] + 254 * 3.4e-6):.3g} ms" in headline for name in SCHEMES)
+    answer = said(pl.solve(template()))
+    assert all(f"{1e3 * (rows[name] + 254 * 3.4e-6):.3g} ms" in answer for name in SCHEMES)
 
 
 @pytest.mark.exhaustive

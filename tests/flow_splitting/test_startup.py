@@ -6,6 +6,7 @@ import re
 import numpy as np
 import pytest
 import yaml
+from answer_text import said
 from click.testing import CliRunner
 from repeats import repeated
 
@@ -48,12 +49,15 @@ def test_the_startup_of_each_algorithm_is_independent_of_routing(collective, exp
 
 def test_the_gain_on_a_small_message_counts_the_startup():
     result = pl.solve(template(operation="all_gather", size="64 MiB"))
-    assert "total time 617 us, bus bandwidth 108 GB/s, 1.2x faster" in result.headline
-    assert "(725 us, 91.8 GB/s). NCCL's default of 1 takes 947 us" in result.headline
-    assert "185 us of transfer, and 432 us of start-up" in str(result)
+    answer = said(result)
+    assert "1.2x faster" in result.headline
+    assert "this plan 108 GB/s 617 us optimal best possible 108 GB/s 617 us" in answer
+    assert "tuned ECMP 91.8 GB/s 725 us" in answer
+    assert "947 us 1 queue pair" in answer
+    assert "start-up 432 us of the total time" in answer
     assert not result.warnings
-    assert "Routes gain under 5 %" in pl.solve(template(size="1 MB")).headline
-    assert "start-up" not in pl.solve(template()).headline
+    assert "Routes gain under 5 %" in said(pl.solve(template(size="1 MB")))
+    assert "start-up" not in said(pl.solve(template()))
 
 
 @repeated("seed", range(40), quick=2, in_ci=8)
@@ -68,9 +72,9 @@ def test_every_time_beside_a_bus_bandwidth_converts_into_it(seed):
     bus_bytes = size * 31 / 32 * (2 if operation == "all_reduce" else 1)  # As in nccl-tests.
     total = result.performance.others[0]
     assert total.value * result.performance.figure.value == pytest.approx(bus_bytes)
-    pairs = re.findall(r"([\d.]+) ([um])s\b.*?([\d.]+) GB/s", result.headline)
+    pairs = re.findall(r"([\d.]+) GB/s ([\d.]+) ([um])s\b", said(result))
     assert pairs
-    for time, prefix, rate in pairs:
+    for rate, time, prefix in pairs:
         moved = float(time) * float(rate) * {"u": 1e3, "m": 1e6}[prefix]
         assert moved == pytest.approx(bus_bytes, rel=0.01)
 

@@ -166,8 +166,23 @@ def test_only_the_link_that_no_routing_relieves_is_to_be_upgraded(splitting):
     result = pl.solve(wan(DETOUR, AROUND_A_SPUR, splitting))
     assert result.value == pytest.approx(2)
     assert result.metrics["excess_traffic"] == pytest.approx(10e9 / 8)
-    assert result.headline.endswith(" needs 10 Gbit/s more on c - spur.")
-    assert ("The network is overloaded" in result.headline) == (splitting == "free")
+    verdict = "The demands do not fit" + (" on one path each" if splitting == "whole" else "")
+    assert result.headline == f"{verdict}: the plan needs more capacity on `c`-`spur`."
+    assert "20 Gbit/s" in result.warnings[0].message
+
+
+def test_an_overloaded_routing_does_not_blame_demands_that_fit():
+    result = pl.solve(wan(DETOUR, [("a", "c", 150)]), "ecmp")
+    assert result.value > 1
+    assert result.headline.startswith("This routing overloads the network:")
+
+
+def test_the_bottleneck_of_unsplit_demands_says_why_it_exceeds_an_even_split():
+    links = [("a", "b", 100, 0), ("a", "c", 100, 0), ("b", "c", 400, 0), ("b", "d", 400, 0)]
+    result = pl.solve(wan(links, [("a", "b", 82), ("a", "c", 70), ("a", "d", 68)], "whole"))
+    assert result.value == pytest.approx(1.38)
+    (reason,) = pl.explain(result).reasons
+    assert reason.message.endswith("would load them to only 110 %, but flows are not split.")
 
 
 def test_a_demand_is_split_for_less_excess_although_one_path_has_the_least_utilisation():
@@ -260,8 +275,8 @@ def test_explain_lists_every_upgrade_and_together_they_suffice():
     demands = [(leaf, "hub", 11 + number) for number, leaf in enumerate(leaves)]
     instance = wan([("hub", leaf, 10, 0) for leaf in leaves], [*demands, ("hub", "n4", 12)])
     result = pl.solve(instance, "ecmp")
-    assert "needs 5 Gbit/s more on n4 - hub, 4 Gbit/s more on n3 - hub, " in result.headline
-    assert "and more on 2 other links (see `planner explain`)" in result.headline
+    assert result.headline.endswith("capacity on `n4`-`hub`, `n3`-`hub` and 3 other links.")
+    assert result.warnings[0].message.count(" and ") == 1
     assert result.metrics["excess_traffic"] == pytest.approx(17e9 / 8)
 
     upgrades = re.findall(r"`(\S+)` from 10 Gbit/s to (\d+ Gbit/s)", str(pl.explain(result)))

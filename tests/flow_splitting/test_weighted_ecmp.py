@@ -81,8 +81,11 @@ def test_the_answer_names_the_weights_and_its_baseline_can_be_solved():
     instance = load([1, 3], [2, 2, 2, 2])
     result, tuning = pl.solve(instance), tune_queue_pairs(instance)
     assert result.value == pytest.approx(2)
-    assert "than bandwidth-weighted ECMP on average with 16 queue pairs" in result.headline
-    assert f"Without weights, ECMP takes {tuning.plain.time:.2f} s" in result.headline
+    assert "than bandwidth-weighted ECMP" in result.headline
+    assert result.performance.baseline.note == "16 queue pairs"
+    others = {each.name: each.value for each in result.performance.other_baselines}
+    plain = tuning.plain
+    assert others == {"unweighted ECMP": plain.time, "default ECMP": plain.times[1].mean}
     assert not result.performance.baseline.is_advised
 
     tuned = pl.solve(instance, result.performance.baseline.method)

@@ -12,7 +12,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
-from planner.models.base.quantities import LINK_RATE
+from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.bounds import arc_metric_bound
@@ -124,8 +124,10 @@ def _single_end_cause(instance: FlowSplitting, side: _DirectionLoads, end: int) 
         f"over links of {_format_rate(instance, rate)} in all"
     )
     if side.time[end] > load / rate * (1 + COMBINATORIAL):
-        excess = format_percentage(side.time[end] * rate / load - 1)
-        message += f". Since flows are not split, one link carries {excess} more than an even share"
+        effect = f"take only {format_time(instance.view, load / rate)}"
+        if instance.workload.is_steady:
+            effect = f"load them to only {format_percentage(load / rate)}"
+        message += f". An even split would {effect}, but flows are not split"
     return _with_degraded_links(instance, Labels(instance).ends[end], message, [(side.name, end)])
 
 
@@ -296,6 +298,11 @@ def _degraded_links(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tu
 def _format_names(names: Sequence[str], count: int) -> str:
     more = f" and {count - len(names)} more" if count > len(names) else ""
     return ", ".join(names) + more
+
+
+def format_time(view: View, time: float) -> str:
+    """Return a time with its unit, or in four digits if it has none."""
+    return readable(time, DURATION) if view.unit == "s" else f"{time:.4g}"
 
 
 def _format_load(instance: FlowSplitting, load: float) -> str:

@@ -8,15 +8,18 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Reason
-from planner.models.base.quantities import DURATION
-from planner.models.base.readable import readable
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.caveats import scale_up_field
 from planner.models.flow_splitting.certificate import BoundsCertificate, UnreachableCertificate
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
-from planner.models.flow_splitting.reporting.bottleneck import TOLERANCE, Cause, find_cause
+from planner.models.flow_splitting.reporting.bottleneck import (
+    TOLERANCE,
+    Cause,
+    find_cause,
+    format_time,
+)
 from planner.models.flow_splitting.timing import host_limit, host_times, nic_time
 from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
@@ -81,8 +84,9 @@ def _causes(
     for (constraint, where), steps in causes.items():
         cause, step, _, is_uneven = max(steps, key=lambda each: each.step.repeat * each.time)
         sentences = [cause.message]
-        if step.repeat > 1:
-            sentences.append(f"This holds in each of {step.repeat:,} equal steps.")
+        if step.repeat > 1 or len(view.steps) > 1:
+            when = "In every step" if len(view.steps) == 1 else "In one step"
+            sentences = [f"{when}, {cause.message[0].lower()}{cause.message[1:]}"]
         if is_uneven:
             sentences.append("The plan loses time because it loads these links unevenly.")
         sentences += _compare_with_nics(view, [(each.step, each.time) for each in steps])
@@ -98,22 +102,18 @@ def _compare_with_nics(view: View, steps: Sequence[tuple[Step, float]]) -> Itera
     links = math.fsum(step.repeat * time for step, time in steps)
     nics = math.fsum(step.repeat * (nic_time(view, step) or 0.0) for step, _ in steps)
     if count < total:
-        time = _format_time(view, links)
-        yield f"These links limit {count:,} of the workload's {total:,} steps, or {time} in all."
+        time = format_time(view, links)
+        yield f"These links limit {count:,} of all {total:,} steps, which take {time} together."
     if nics:
         hosts = host_limit(view, [step for step, _ in steps])
-        saving = _format_time(view, links - nics)
+        saving = format_time(view, links - nics)
         yield f"Faster links could save up to {saving}; then {hosts} would be the limit."
-
-
-def _format_time(view: View, time: float) -> str:
-    return readable(time, DURATION) if view.unit == "s" else f"{time:.4g}"
 
 
 def _nic_reason(instance: FlowSplitting, time: float, theta: float, nic: float) -> Reason:
     """Describe a bottleneck at the hosts: intra-server links, one slow NIC, or all NICs."""
     view = instance.view
-    needed = _format_time(view, nic)
+    needed = format_time(view, nic)
     within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
     if within_servers >= nic * (1 - COMBINATORIAL):
         saving = _saving(view, time, theta)
@@ -153,7 +153,7 @@ def _saving(view: View, time: float, next_limit: float) -> str:
         return ""
     if time <= next_limit * (1 + COMBINATORIAL):
         return " With these routes, faster ones alone would save nothing."
-    most = _format_time(view, time - next_limit)
+    most = format_time(view, time - next_limit)
     return f" With these routes, faster ones would save at most {most}."
 
 

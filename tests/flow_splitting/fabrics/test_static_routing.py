@@ -100,10 +100,12 @@ def test_each_row_of_the_comparison_has_a_bound_that_is_valid_for_it():
 
 @repeated("topology", [fabric, graph], quick=1, in_ci=ALL)
 def test_the_headline_prefers_tables_until_a_failure_outdates_them(topology):
-    assert "than the fabric's forwarding tables (18)" in pl.solve(load(topology())).headline
+    intact = pl.solve(load(topology()))
+    assert "than the fabric's forwarding tables" in intact.headline
+    assert intact.performance.baseline.value == pytest.approx(18)
     down = {"leaf": "b", "spine": "s0"} if topology is fabric else {"a": "b", "b": "s0"}
     failed = load(topology(failed_links=[down]))
-    assert "than random static routes on average" in pl.solve(failed).headline
+    assert "than random static routes" in pl.solve(failed).headline
     with pytest.raises(pl.CapabilityError, match="`b` sends traffic for `a0` over a link to `s0`"):
         pl.solve(failed, "tables")
 
