@@ -1,5 +1,6 @@
 """The table of an answer: the plan, the best possible and current practice, in the same figures."""
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -139,7 +140,13 @@ def _column(
 
 def _plan_note(result: ResultRecord, figure: Figure) -> str:
     parts = headline_parts(result)
-    notes = ["optimal"] if result.is_optimal else []
+    notes = []
+    if result.is_optimal:
+        notes.append("optimal")
+    elif result.bound is None:
+        notes.append("feasible")
+    if not result.verified:
+        notes.append("not verified")
     notes.append(parts.plan_note if parts else "")
     notes.append(shown.likely_words(result.problem, figure, result.metrics))
     return "; ".join(filter(None, notes))
@@ -182,6 +189,8 @@ def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
     """Yield what the table cannot hold, and the headline has not said."""
     if comparison.best is None:
         yield _bound_sentence(result)
+    if result.solver_bound is not None and not result.is_optimal:
+        yield _solver_sentence(result)
 
     parts, performance = headline_parts(result), performance_of(result)
     if parts is None or parts.outcome or performance is None:
@@ -213,6 +222,18 @@ def _bound_sentence(result: ResultRecord) -> str:
         return "The bound is too weak to tell how much better a plan could be."
     share = shown.number(100 * abs(result.bound / objective.value - 1), 2)
     return f"No plan can {verb} the {quantity} by more than {share} % ({_validity(result)})."
+
+
+def _solver_sentence(result: ResultRecord) -> str:
+    """Return what a solver claims beyond the verified bound."""
+    assert result.solver_bound is not None
+    assert result.value is not None
+    claim = "a tighter bound"
+    if math.isclose(result.solver_bound, result.value, rel_tol=CONTINUOUS):
+        claim = "that the plan is optimal"
+    elif difference := difference_text(result.solver_bound, result.value):
+        claim = f"that a plan can be at most {difference.removeprefix('under ')} better"
+    return f"{result.solver_bound_by or 'The solver'} reports {claim}, which is not verified."
 
 
 def _as_sentence(clause: str) -> str:

@@ -77,10 +77,12 @@ def _with_values(result: ResultRecord, performance: Performance, parts: Headline
     figure_value = shown.figure_text(result.problem, figure, figure.value)
     outcome = parts.outcome.replace("{figure}", figure_value).replace("{}", value, 1)
 
-    if baseline := performance.baseline:
-        outcome += f", {gain_words(baseline, parts, figure.sense)}"
-    if baseline and not baseline.is_tie:
-        outcome += f" ({shown.figure_text(result.problem, figure, baseline.value)})"
+    baseline = performance.baseline
+    if baseline and baseline.is_tie:
+        outcome += f", the same as {baseline.description}"
+    elif baseline:
+        usual = shown.figure_text(result.problem, figure, baseline.value)
+        outcome += f", {gain_words(baseline, parts, figure.sense)} ({usual})"
     if performance.infeasible_baseline:
         outcome += f"; {performance.infeasible_baseline}"
     if performance.skipped:

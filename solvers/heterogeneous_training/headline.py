@@ -31,6 +31,7 @@ from planner.solvers.heterogeneous_training.pipeline_methods import (
 from planner.solvers.heterogeneous_training.profiles.baselines import best_pool_plan
 
 LISTED_STAGES = 8
+NO_BASELINE = "The plan is one of the usual layouts, so there is no separate baseline."
 
 _ZERO_STAGES = ("none", "optimizer", "gradients", "parameters")
 _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": "FSDP, ZeRO-3"}
@@ -55,12 +56,15 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         "network": _sockets(iteration),
     }
     baselines, is_too_large = _baselines(instance, plan, outcome)
+    remarks = [_measurements(outcome), _old_gpus(instance, outcome)]
+    if not (baselines or is_too_large):
+        remarks.append(NO_BASELINE)
     return Headline(
         decision=_decision(instance, plan),
         baselines=baselines,
         is_too_large=is_too_large,
         failures={"memory-over-limit": "does not fit in memory"},
-        remark=f"{_measurements(outcome)} {_old_gpus(instance, outcome)}".strip(),
+        remark=" ".join(filter(None, remarks)),
         plan_note="measured" if outcome.metrics.get("time_source") == "measured" else "",
         bound_note="at these degrees" if instance.search.is_pinned else "",
         details=[(label, text) for label, text in details.items() if text],
@@ -69,7 +73,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
 
 
 def _decision(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
-    available = instance.view.gpus
+    available = sum(pool.gpus for pool in instance.clusters)
     if plan.gpus < available:
         gpus = f"{plan.gpus:,} of the {available:,} GPUs"
     elif available > 2:

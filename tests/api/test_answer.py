@@ -13,8 +13,11 @@ def project(count, **fields):
 def test_a_short_plan_is_listed_whole_and_a_long_one_summarised():
     assert len(answer_of(project(32)).plan.rows) == 32
     plan = answer_of(project(33)).plan
-    assert dict(plan.rows) == {"start (periods)": "0", "end (periods)": "1 to 33"}
-    assert "33 activities" in plan.note
+    assert dict(plan.rows) == {
+        "start (periods)": "0",
+        "end (periods)": "1 to 33",
+        "whole plan": "The export `table` lists 33 activities.",
+    }
 
 
 def test_only_a_value_that_was_not_given_is_marked_as_a_default():

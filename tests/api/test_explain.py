@@ -13,7 +13,7 @@ def test_optimal_plan(data: dict[str, Any]) -> None:
     """Headline, proof, and the entity the metrics call busiest."""
     found = pl.explain(pl.solve(data))
     assert found.headline == "The plan of `sort` has total 8."
-    assert found.proof.startswith("The plan is optimal: the bound is 8 (certificate, verified")
+    assert found.proof == "The plan is optimal (certificate, verified without a solver)."
     assert [(reason.constraint, reason.where) for reason in found.reasons] == [
         ("metrics.busiest_number", "number 0")
     ]
@@ -47,7 +47,7 @@ def test_how_far_a_proof_reaches(data: dict[str, Any]) -> None:
     assert "solver-reported by oracle, not verified" in word.proof
     sorted_out = pl.solve(data)
     worse = sorted_out.model_copy(update={"gap": 0.25, "status": "feasible"})
-    assert pl.explain(worse).proof.endswith("The gap is 25 %.")
+    assert pl.explain(worse).proof.startswith("No plan brings the total below 8 (certificate")
 
 
 def test_broken_plan(data: dict[str, Any]) -> None:

@@ -23,7 +23,7 @@ def test_stdout_has_the_result_alone(planner, instance: Path) -> None:
     """Where the file went is a note on stderr."""
     done = planner("solve", instance)
     assert done.stdout.startswith("The plan of `sort` has total 8.\n")
-    assert "\nquestion  five numbers\n" in done.stdout
+    assert re.search("\nquestion +five numbers\n", done.stdout)
     assert done.stderr == SAVED
 
 
@@ -31,8 +31,7 @@ def test_result_says_what_was_chosen_and_who_vouches(planner, instance: Path) ->
     """Objective, bound with its source, the choice of `auto` and verification are all shown."""
     done = planner("solve", instance)
     facts = dict(re.findall(r"^(\w+)  +(.+)$", done.stdout, re.MULTILINE))
-    bound = "bound 8 (certificate, verified without a solver)"
-    assert facts["proof"] == f"optimal, verified: total 8, {bound}"
+    assert "this plan           8   optimal\nbest possible       8   verified\n" in done.stdout
     assert "by built-in code (`sort`), " in facts["method"]
 
 
@@ -115,5 +114,5 @@ def test_names_cannot_steer_the_terminal(planner, instance: Path) -> None:
     """Control characters in a file do not reach the terminal."""
     name = json.dumps("five \x1b[2J numbers")
     done = planner("solve", instance, "--set", f"name={name}")
-    assert "question  five ?[2J numbers" in done.stdout
+    assert "  five ?[2J numbers" in done.stdout
     assert "\x1b" not in done.stdout

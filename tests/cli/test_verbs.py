@@ -214,7 +214,7 @@ def test_export_writes_a_plan_that_evaluates(planner, instance: Path, result: Pa
     done = planner("export", "plan-json", result, "-o", "plan.json")
     assert done.exit_code == 0
     assert done.stdout == "wrote plan.json\n"
-    assert "verified: total 8" in planner("evaluate", instance, "plan.json").stdout
+    assert "this plan       8   feasible" in planner("evaluate", instance, "plan.json").stdout
 
 
 RING = {

@@ -6,7 +6,7 @@ import pytest
 from suite import KINDS, PROBLEMS, SOLVES, result_of, run_with
 
 import planner as pl
-from planner.results.performance import headline_parts
+from planner.results.performance import declares_figures, headline_parts
 
 OURS = {each.name for each in PROBLEMS if each.models.startswith("planner.")}
 """Our own problems must have the hook, those of other packages may."""
@@ -25,9 +25,12 @@ def check(result):
     assert headline.startswith("The plan is not feasible") == bool(result.violations)
     if result.status in ("optimal", "feasible") and result.problem in OURS:
         parts = headline_parts(result)
-        assert headline.startswith(f"{parts.decision}: ")
-        assert "{}" in parts.outcome or "{figure}" in parts.outcome
+        assert headline.startswith(parts.decision)
         assert len(headline) <= LONGEST
+        if declares_figures(result.problem):
+            assert not parts.outcome
+            assert ". " not in headline
+            assert len(headline.split()) <= 30
     return headline
 
 

@@ -248,7 +248,7 @@ def test_hybrids_and_mixed_gpus_are_named_among_the_assumptions(table):
     instance = pl.load(values)
     assert not evaluate(instance, type(run.plan).model_validate(plan)).warnings
     text = " ".join(assumptions(instance))
-    assert "No published run mixes recent GPUs" in text
+    assert "comes from clusters with one GPU type" in text
     assert "No run behind the likely range has Mamba-2 layers." in text
     assert not any("likely range" in each for each in assumptions(run.instance))
 

@@ -8,6 +8,7 @@ from narrow_search import NARROW
 import planner as pl
 from planner.api.training.diagnosis_text import training_instance
 from planner.models.heterogeneous_training.machines import has_few_old_gpus
+from planner.results.comparison import comparison_table
 from planner.solvers.headline import Outcome
 from planner.solvers.heterogeneous_training.headline import headline
 from planner.solvers.heterogeneous_training.layouts import best_first, method
@@ -36,13 +37,17 @@ def short():
     return pl.solve(SHORT)
 
 
+def remark(result):
+    return comparison_table(result).note
+
+
 def test_old_gpus_stay_idle_where_flash_attention_gains_more(long):
     without = pl.solve(question(flash_attention=False))
     assert long.value == pytest.approx(pl.solve(question("A100-80G:2")).value)
     assert (long.plan.clusters, long.status) == ({"a100"}, "optimal")
     assert long.value < without.value
-    assert "The 1 V100-32G stay idle: they cannot run FlashAttention" in long.headline
-    assert f"without it a step takes {without.value:.3g} s, not {long.value:.3g}." in long.headline
+    assert "The 1 V100-32G stay idle: they cannot run FlashAttention" in remark(long)
+    assert f"without it a step takes {without.value:.3g} s, not {long.value:.3g}." in remark(long)
     assert pl.verify(long).ok
 
 
@@ -52,7 +57,7 @@ def test_all_gpus_run_without_it_where_that_is_faster(short):
     assert short.value == pytest.approx(given.value)
     assert short.baselines["with_flash_attention"].objective.value == pytest.approx(alone.value)
     assert "than the newer GPUs alone" in short.headline
-    assert "FlashAttention is off, because the 4 V100-32G cannot run it." in short.headline
+    assert "FlashAttention is off, because the 4 V100-32G cannot run it." in remark(short)
     assert pl.verify(short).ok
 
 
@@ -62,7 +67,8 @@ def test_a_few_old_gpus_get_no_search_of_their_own(long):
     # One V100 has 2.4 % of the FLOP/s and 2.4 % of the memory.
     result = pl.solve(question("A100-80G:16,V100-32G:1"))
     assert "without_flash_attention" not in result.baselines
-    assert "The 1 V100-32G stay idle: they cannot run FlashAttention." in result.headline
+    assert result.headline.startswith("Train on 16 of the 17 GPUs with ")
+    assert "The 1 V100-32G stay idle: they cannot run FlashAttention." in remark(result)
 
 
 def test_a_few_old_gpus_are_searched_if_the_others_have_no_plan():

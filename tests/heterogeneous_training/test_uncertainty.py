@@ -93,10 +93,11 @@ def test_a_wide_range_replaces_the_printed_warning(changes, ends, reason):
     assert shown.time_range(result.metrics) == pytest.approx(ends, abs=0.005)
     codes = [each.code for each in result.warnings if each.code != "gpu-lacks-bf16"]
     assert codes == ["outside-validated-range"] * bool(reason)
-    assert reason in result.headline if reason else "wide" not in result.headline
-    text = result._repr_html_()
-    assert "±" not in text
-    assert text.count("less certain") == bool(reason)
+    answer, explained = result._repr_html_(), str(pl.explain(result))
+    assert reason in explained if reason else "wide" not in explained
+    assert "±" not in answer
+    assert "less certain" not in answer
+    assert explained.count("less certain") == bool(reason)
 
 
 def test_tcp_does_not_matter_inside_one_node():

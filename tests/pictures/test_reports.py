@@ -92,7 +92,9 @@ def test_failing_picture_does_not_hide_the_plan(result, monkeypatch):
     report = pl.report(result)
     assert "could not be drawn: ZeroDivisionError" in report
     assert "<h2>Plan</h2>" in report
-    assert re.search(r'class="headline">.*</p>\s*</header>\s*<main>\s*<figure', report)
+    assert re.search(
+        r'(?s)class="headline">.*class="compared">.*</header>\s*<main>\s*<figure', report
+    )
     assert html.escape(report) in report._repr_html_()
 
 

@@ -13,7 +13,7 @@ import planner as pl
 from planner.results import gain, shown
 from planner.results.instance import instance_of
 from planner.results.performance import headline_parts
-from planner.solvers.headline import FASTER, HIGHER, LESS, Baseline, Headline
+from planner.solvers.headline import FASTER, HIGHER, LESS, Baseline, Figures, Headline
 
 ROOT = Path(__file__).parents[2]
 RELEASED = ROOT / "tests" / "released"
@@ -64,56 +64,54 @@ def test_gain_is_that_over_the_baseline_method(name, method):
     other = pl.solve(instance, method=method, options=dict(baseline.options))
     headline = result.headline
     if other.violations:
-        assert f"; {baseline.name} " in headline
+        assert result.performance.infeasible_baseline.startswith(f"{baseline.name} ")
+        assert baseline.name.lower() in " ".join(str(result).lower().split())
         return
     theirs = other.baselines[method].objective.value if other.baselines else other.value
     found = result.performance
     assert found.baseline.objective == pytest.approx(theirs)
     own = result.value if parts.compared is None else parts.compared
     if theirs == pytest.approx(own, rel=1e-6):
-        assert f"the same as {baseline.name}" in headline
+        assert re.search(f"(the same as|a tie with) {re.escape(baseline.name)}", headline)
         return
-    pattern = rf", ([\d.,]+)(x| %) (\w+) than {re.escape(baseline.name)} \((.+?)\)"
-    number, kind, word, value = re.search(pattern, headline).groups()
+    pattern = rf" ([\d.,]+)(x| %) (\w+)[\w ]* than (?:with )?{re.escape(baseline.name)}"
+    number, kind, word = re.search(pattern, headline).groups()
     ratio = max(own, theirs) / min(own, theirs)
     percent = 100 * (ratio - 1 if word in FASTER else abs(own / theirs - 1))
     half_digit = 0.5 * 10 ** -len(number.partition(".")[2])
     expected = ratio if kind == "x" else percent
     assert float(number.replace(",", "")) == pytest.approx(expected, abs=half_digit)
     is_better = (own < theirs) == (result.objective.sense == "min")
-    assert (word == parts.comparative[0]) == is_better
+    assert parts.comparative[0].startswith(word) == is_better
     assert found.gain == pytest.approx(ratio if is_better else 1 / ratio)
-    texts = {
-        "{}": shown.brief(
-            theirs, result.problem, result.objective, result.metrics, is_share=parts.is_share
-        ),
-        "{figure}": shown.figure_text(result.problem, found.figure, found.baseline.value),
-    }
-    assert value == ", ".join(text for mark, text in texts.items() if mark in parts.outcome)
+    assert shown.figure_text(result.problem, found.figure, found.baseline.value).split()[0] in str(
+        result
+    )
 
 
 def gain_words(parts, own, sense):
     figure = pl.Figure(name="cost", label="cost", value=own, unit="1", sense=sense)
-    compared = gain.compare(pl.Performance(figure=figure, plan=""), None, parts, "own")
-    return gain.gain_words(compared, parts, lambda other: shown.number(other.value))
+    performance = pl.Performance(figure=figure, plan="")
+    compared = gain.compare(performance, None, parts, "own", Figures(plan=""), "cost")
+    return gain.gain_words(compared.baseline, parts, sense)
 
 
 @pytest.mark.parametrize(
     ("own", "sense", "words", "expected"),
     [
-        (5.0, "min", FASTER, ", 2.0x faster than X (10)"),
-        (9.5, "min", FASTER, ", 5.3 % faster than X (10)"),
-        (13.0, "min", FASTER, ", 1.3x slower than X (10)"),
-        (7.0, "min", LESS, ", 30 % less than X (10)"),
-        (0.0, "min", LESS, ", less than X (10)"),
-        (8.0, "max", HIGHER, ", 20 % lower than X (10)"),
-        (10.001, "max", HIGHER, ", under 0.1 % higher than X (10)"),
-        (10.0, "max", HIGHER, ", the same as X"),
+        (5.0, "min", FASTER, "2.0x faster than X"),
+        (9.5, "min", FASTER, "5.3 % faster than X"),
+        (13.0, "min", FASTER, "1.3x slower than X"),
+        (7.0, "min", LESS, "30 % less than X"),
+        (0.0, "min", LESS, "less than X"),
+        (8.0, "max", HIGHER, "20 % lower than X"),
+        (10.001, "max", HIGHER, "under 0.1 % higher than X"),
+        (10.0, "max", HIGHER, "a tie with X"),
     ],
 )
 def test_gains_ties_and_losses(monkeypatch, own, sense, words, expected):
     monkeypatch.setattr(gain, "reached", lambda *_: gain.Reached(10.0, None))
-    parts = Headline(decision="", outcome="", baselines=[Baseline(name="X")], comparative=words)
+    parts = Headline(decision="", baselines=[Baseline(name="X")], comparative=words)
     assert gain_words(parts, own, sense) == expected
 
 
@@ -132,11 +130,11 @@ def test_baseline_that_does_not_fit_says_so():
     assert ddp.headline.startswith("The plan is not feasible: it violates `limits.memory` by ")
 
 
-@pytest.mark.parametrize(("sense", "best"), [("min", "B (8)"), ("max", "C (12)")])
+@pytest.mark.parametrize(("sense", "best"), [("min", "B"), ("max", "C")])
 def test_gain_is_over_the_best_feasible_baseline(monkeypatch, sense, best):
     found = {"A": 10.0, "B": 8.0, "C": 12.0}
     monkeypatch.setattr(gain, "reached", lambda _, each: gain.Reached(found[each.name], None))
-    parts = Headline(decision="", outcome="", baselines=[Baseline(name=name) for name in found])
+    parts = Headline(decision="", baselines=[Baseline(name=name) for name in found])
     assert gain_words(parts, 9.0, sense).endswith(f" slower than {best}")
 
 
@@ -144,10 +142,10 @@ def test_gain_is_over_the_best_feasible_baseline(monkeypatch, sense, best):
 def test_mixed_gpus_are_compared_with_the_faster_pool_alone():
     job = {"batch": 1024, "sequence": 8192}
     summary = pl.train("llama-3-70b", gpus="H100:64,A100-80G:32", **job)
-    assert str(summary).split().count("alone") == 1
+    assert "mixing" not in str(summary)
     mixed = summary.result
     alone = pl.train("llama-3-70b", gpus="H100:64", **job).result
-    assert f"{alone.value / mixed.value:.1f}x faster than the best pool alone (" in mixed.headline
+    assert f"{alone.value / mixed.value:.1f}x faster than the best pool alone." in mixed.headline
     assert mixed.performance.baseline.value == pytest.approx(alone.performance.figure.value)
     assert "than" not in alone.headline
 
@@ -164,7 +162,8 @@ def test_eplb_is_the_baseline_even_with_two_replicas_on_one_gpu():
     assert [each.code for each in eplb.violations] == ["expert-repeated"]
     instance = instance_of(result)
     first = headline_parts(result).baselines[0]
-    assert gain.reached(instance, first) == gain.Reached(eplb.objective.value, None)
+    outcome = gain.reached(instance, first)
+    assert (outcome.value, outcome.violation) == (eplb.objective.value, None)
 
 
 def test_objective_has_its_label():

@@ -1,5 +1,6 @@
 """How results show themselves: one line of text, tables in Jupyter."""
 
+import re
 from collections.abc import Callable
 
 import planner as pl
@@ -18,7 +19,7 @@ def test_tables_show_figures_violations_and_reasons(solved: Callable[..., pl.Res
     page = solved(name="<b>five</b>")._repr_html_()
     assert "&lt;b&gt;five&lt;/b&gt;" in page
     assert "<b>five" not in page
-    assert "optimal, verified: total 8, bound 8" in page
+    assert re.search(r">best possible</td><td>8</td><td[^>]*>verified<", page)
     assert "forbidden-number" in solved("blind", forbidden=[0])._repr_html_()
     assert "allow 1 more" in solved(choose=5)._repr_html_()
 

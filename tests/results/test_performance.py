@@ -4,6 +4,7 @@ import copy
 import json
 import math
 import pickle
+import re
 import signal
 
 import numpy as np
@@ -260,7 +261,7 @@ def test_print_gives_the_answer_and_repr_one_line(path_file):
     result = pl.solve(path_file)
     assert " ".join(str(result).split()).startswith(result.headline)
     assert max(map(len, str(result).splitlines())) <= 80
-    assert "optimal, verified" in str(result)
+    assert re.search(r"\nthis plan .* optimal\nbest possible .* verified", str(result))
     assert "\n" not in repr(result) + result.summary
 
 

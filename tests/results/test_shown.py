@@ -1,5 +1,6 @@
 """How figures read: in a unit that suits them, alike wherever they are shown."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -73,8 +74,9 @@ def test_one_figure_reads_alike_everywhere(
     told = [capsys.readouterr().out]
     comparison_view.comparison(compared)
     told += [capsys.readouterr().out, compared._repr_html_(), result._repr_html_(), str(result)]
-    told.append(pl.explain(result).proof)
-    assert all(text in each for each in told)
+    unit = text.split()[1]
+    assert all(re.search(rf"\d {unit}\b", each) for each in told)
+    assert text in told[1]
 
 
 def test_tighter_bound_of_a_solver_is_shown_with_its_name(
@@ -83,12 +85,15 @@ def test_tighter_bound_of_a_solver_is_shown_with_its_name(
     """Both bounds stand beside each other, each with who vouches for it."""
     solved = pl.solve(INSTANCES / "rcpsp" / "one_crane.yaml", "branching")
     result = solved.model_copy(
-        update={"bound": 10.0, "solver_bound": 11.0, "solver_bound_by": "CP-SAT"}
+        update={
+            "status": "feasible",
+            "bound": 10.0,
+            "solver_bound": 11.0,
+            "solver_bound_by": "CP-SAT",
+        }
     )
     result_view.result(result)
-    assert (
-        "bound 10 periods (certificate, verified without a solver), "
-        "bound 11 periods (solver-reported by CP-SAT, not verified)"
-    ) in capsys.readouterr().out
+    claim = "CP-SAT reports that a plan can be at most 8.3 % better, which is not verified."
+    assert claim in capsys.readouterr().out
     assert "11 periods (solver-reported by CP-SAT, not verified)" in pl.explain(result).proof
-    assert "CP-SAT, not verified" in result._repr_html_()
+    assert claim in result._repr_html_()

@@ -20,9 +20,9 @@ def test_terminal(tmp_path, monkeypatch):
         "recertify in.json r.json",
         "compare in.json -m ecmp",
     ):
-        second_line = CliRunner().invoke(main, command).stdout.splitlines()[1]
-        assert second_line.startswith("warning: ")
-        assert "150 %" in second_line
+        lines = CliRunner().invoke(main, command).stdout.splitlines()
+        (warning,) = (line for line in lines if line.startswith("warning: "))
+        assert "150 %" in warning
 
 
 def test_study_counts_overloaded_cases_and_shares_bounds():

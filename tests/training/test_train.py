@@ -72,11 +72,11 @@ def test_mfu_counts_masked_attention_and_flop_per_second_do_not(summary):
     executed = 51.47e9 * tokens_per_gpu / 989e12
     masked = 32 * 3 * 2 * 4096 * 8192 * tokens_per_gpu / 989e12
     text = str(pl.explain(summary.result))
-    teraflops = int(re.search(r"(\d+) TFLOP/s per GPU", text)[1])
+    teraflops = int(re.search(r"(\d+) TFLOP/s", text)[1])
     assert teraflops == pytest.approx(989 * executed, abs=5.5)
-    (mfu,) = map(int, re.findall(r"(\d+) % of bf16", text))
+    (mfu,) = map(int, re.findall(r"MFU of (\d+) %", str(summary)))
     assert mfu == pytest.approx(100 * (executed + masked), abs=0.55)
-    assert f"MFU {mfu} %" in str(summary)
+    assert "a share of the bf16 peak" in text
 
 
 def test_runners_up_differ_in_kind_and_have_the_stated_time(summary):
@@ -156,10 +156,12 @@ def test_a_prediction_has_the_digits_that_its_error_leaves(seconds, metrics, tex
 
 def test_every_view_of_a_result_shows_the_error(summary):
     result = summary.result
-    step = shown.predicted(result.objective, result.problem, result.metrics)
-    assert " (likely " in step
-    for view in (summary, result, result._repr_html_(), pl.explain(result)):
-        assert step in " ".join(str(view).split())
+    low, high = (
+        float(f"{16 * 8192 / result.value / ratio:.3g}")
+        for ratio in reversed(shown.time_range(result.metrics))
+    )
+    for view in (summary, result, result._repr_html_(), summary._repr_html_()):
+        assert f"likely {low:,.0f} to {high:,.0f} tokens/s" in " ".join(str(view).split())
 
 
 def test_a_cluster_without_nodes_has_no_plan():
@@ -251,7 +253,7 @@ def test_trainer_jobs_are_described_in_the_terms_of_the_trainer(framework, shard
     summary = pl.train(
         "gpt2", "H100:2", batch=12, sequence=512, framework=framework, overrides=fixed
     )
-    settings = f"{name}, batch 2 per device, gradient accumulation 3, gradient checkpointing:"
+    settings = f"{name}, batch 2 per device, gradient accumulation 3, gradient checkpointing."
     assert settings in summary.result.headline
     assert not re.search("TP|PP|Megatron|overlap_tensor|nics", str(summary))
 

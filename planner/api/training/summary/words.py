@@ -7,7 +7,6 @@ from typing import cast
 
 from planner.loading.changes.written import for_result
 from planner.loading.words import printable
-from planner.models.base.readable import counted
 from planner.models.costs import adapters
 from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.evaluate import cluster_names
@@ -198,8 +197,7 @@ def setting_rows(iteration: Iteration) -> Iterator[Row]:
         settings.append(f"optimizer sharded over {last.replicas}")
     if view.transformer.moe_layers and plan.expert * plan.stages[0].tensor > 1:
         settings.append(f"ETP {plan.expert_tensor}")
-    batches = counted(iteration.batches, "micro-batch", "micro-batches")
-    settings.append(f"{batches} of size {plan.micro_batch} per step")
+    settings.append(f"micro-batch size {plan.micro_batch} ({iteration.batches:,} per step)")
     settings.append(recomputation_words(plan))
     if last.follows_torchtitan and last.chunks_loss:
         settings.append("chunked loss")
