@@ -155,7 +155,7 @@ def _tiers(compared: Comparison) -> Picture:
     # The panels share their ticks, whose unit the last one has chosen.
     panels[0].set_ylabel(panels[-1].get_ylabel())
     panels[-1].label_outer()
-    caption = sentences(_busiest(links), compared.scope)
+    caption = sentences(_curves(compared), _busiest(links), compared.scope)
     return Picture("fabric", "Link loads by tier", caption, figure, links.table())
 
 
@@ -167,6 +167,11 @@ def _by_tier(links: Links) -> dict[str, FloatArray]:
         for at in range(0, len(routes.tiers), 2)
         if routes.tiers[at].any()
     }
+
+
+def _curves(compared: Comparison) -> str:
+    other = f" and with {compared.baseline.name}" if compared.baseline else ""
+    return f"The curves sort the links by {compared.plan.links.scale[0]}, with the plan{other}."
 
 
 def _busiest(links: Links) -> str:
@@ -195,6 +200,8 @@ def _map(compared: Comparison) -> Picture:
         network.mark(axes, overloaded, color=SKY, linestyle=":", linewidth=2, label="above 100 %")
     network.nodes(axes, place, names, weight)
     caption = sentences(_busiest(links), replace(compared, baseline=None).scope)
+    if compared.baseline:
+        caption += f" The map does not show {compared.baseline.name}; the sorted loads do."
     return Picture("map", "Link loads of the plan", caption, figure, links.table())
 
 
@@ -216,5 +223,5 @@ def _loads(compared: Comparison) -> Picture:
         | {name: text(np.nanpercentile(each, at), links.unit) for name, each in series.items()}
         for which, at in percentiles.items()
     ]
-    caption = sentences(f"Each curve sorts the directed links by {links.scale[0]}.", compared.scope)
+    caption = sentences(_curves(compared), compared.scope)
     return Picture("loads", "Link loads, sorted", caption, figure, table)

@@ -189,15 +189,15 @@ def test_choose_names_a_cheaper_case_under_current_practice(ring):
     # Seven spines carry two pinned rings on one link, while hashing spreads many queue pairs.
     run = decide([4, 7, 8], "200 GB/s")
     assert run.decision.chosen == 2
-    assert "meets the limits with less: 7 spines, using ECMP" in run.headline
-    assert decide([4, 7], "200 GB/s").headline.startswith("Use 7 spines, using ECMP")
-    assert "bus bandwidth is also met by ECMP" in run.headline
+    assert "meets the limits with less: 7 spines, using tuned ECMP" in run.headline
+    assert decide([4, 7], "200 GB/s").headline.startswith("Use 7 spines, using tuned ECMP")
+    assert "bus bandwidth is also met by tuned ECMP" in run.headline
     strict = decide([4, 7, 8], "350 GB/s").headline
-    assert "using ECMP" not in strict
-    assert "The limit is missed by ECMP" in strict
-    assert "using ECMP" not in decide([4, 7, 8], "100 GB/s").headline
+    assert "using tuned ECMP" not in strict
+    assert "The limit is missed by tuned ECMP" in strict
+    assert "using tuned ECMP" not in decide([4, 7, 8], "100 GB/s").headline
     largest = ring([7, 8], choose={"maximise": SPINES, "at_least": {"figure": "200 GB/s"}})
-    assert "using ECMP" not in largest.headline
+    assert "using tuned ECMP" not in largest.headline
     intact, down = ring([7], DOWN).series("baseline").values
     between = f"{(intact + down) / 2:.0f} B/s"
     assert "7 spines, using" in decide([7, 16], between).headline
