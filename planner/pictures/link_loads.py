@@ -124,13 +124,13 @@ class Comparison:
 
     @property
     def scope(self) -> str:
-        """A sentence on the round and the sample that are drawn; empty if there is no other."""
+        """A sentence on the step and the sample that are drawn; empty if there is no other."""
         step = self.plan.links.step
         parts = []
         if len(self.plan.links.view.steps) > 1:
             parts.append(f'the step "{step.label}"')
         if step.repeat > 1:
-            parts.append(f"one of {step.repeat:,} rounds")
+            parts.append(f"one of {step.repeat:,} equal steps")
         if any(each.is_sample for each in self.routings):
             parts.append("a typical random hash")
         return f"Loads are those of {joined(parts)}." if parts else ""

@@ -121,7 +121,8 @@ def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> st
 
 
 def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
-    split, all_flows = outcome.metrics["split_flows"], counted_flows(instance)
+    split = outcome.metrics["split_flows"]
+    all_flows = counted_flows(instance)
     if uses_ecmp(plan):
         to_ecmp = f"to ECMP with `NCCL_IB_QPS_PER_CONNECTION={plan.queue_pairs}`"
         if not (pinned := pinned_flows(instance, plan)):

@@ -171,7 +171,7 @@ def test_the_advice_comes_from_the_deciding_failure():
     for words in (
         "replanning",
         "deciding case (failure one)",
-        "missed by ECMP",
+        "missed by tuned ECMP",
         "--vary method=ecmp",
     ):
         assert words in planned
