@@ -25,7 +25,7 @@ from planner.models.flow_splitting.plans.hashing import MAX_SUBFLOWS, forwarding
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time, stated_startup
 from planner.pictures.comparison import baseline_of
-from planner.pictures.style import SHARE, text
+from planner.pictures.style import SHARE, sentences, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.solvers.contract import Run
@@ -116,6 +116,8 @@ class Comparison:
     """The lower bound on the time of the step."""
     totals: dict[str, str]
     """The answer's time of the whole workload, by the name of the routing."""
+    undrawn: str = ""
+    """The name of a baseline whose loads are not known."""
 
     @property
     def routings(self) -> list[Routing]:
@@ -124,7 +126,7 @@ class Comparison:
 
     @property
     def scope(self) -> str:
-        """A sentence on the step and the sample that are drawn; empty if there is no other."""
+        """Sentences on the step and the sample that are drawn, and on a baseline that is not."""
         step = self.plan.links.step
         parts = []
         if len(self.plan.links.view.steps) > 1:
@@ -133,7 +135,8 @@ class Comparison:
             parts.append(f"one of {step.repeat:,} equal steps")
         if any(each.is_sample for each in self.routings):
             parts.append("a typical random hash")
-        return f"Loads are those of {joined(parts)}." if parts else ""
+        loads = f"Loads are those of {joined(parts)}." if parts else ""
+        return sentences(loads, self.undrawn and f"Loads with {self.undrawn} are not drawn.")
 
 
 def compared_loads(result: Result) -> Comparison | None:
@@ -153,11 +156,13 @@ def compared_loads(result: Result) -> Comparison | None:
             int(hashed.subflows.sum()),
         )
     practice = baseline_of(result)
+    baseline = _baseline(instance, step, practice) if practice else None
     return Comparison(
         plan=Routing("plan", links, _setting(result), is_sample=uses_ecmp(plan)),
-        baseline=_baseline(instance, step, practice) if practice else None,
+        baseline=baseline,
         bound=_step_bound(result, links, step),
         totals=_totals(result, instance),
+        undrawn=practice.name if practice and baseline is None else "",
     )
 
 
