@@ -85,6 +85,8 @@ class Figures:
     """The name of the figure that the answer's table shows beside the first."""
     convert_second: Callable[[float], float] | None = None
     """The same as `convert` for that figure, if it follows from the objective."""
+    headings: Mapping[str, str] = field(default_factory=dict)
+    """By a figure's name, its heading in the answer's table, if plainer than its label."""
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
     conditions: Sequence[Condition] = ()
@@ -106,6 +108,8 @@ class Headline:
     """Whether the objective is shown as a percentage."""
     baselines: Sequence[Baseline] = ()
     """The best feasible one is compared with; the first is also named if it is infeasible."""
+    against: str | None = None
+    """The name of the baseline that the sentence compares with instead, such as the status quo."""
     names_all: bool = False
     baseline_words: str = "{}"
     overhead: float = 0.0
@@ -124,6 +128,8 @@ class Headline:
     """Sentences that qualify the gain. They stand below the table, or after an `outcome`."""
     plan_note: str = ""
     """What ends the plan's row of the table: `on 4 held-out steps`."""
+    scope_note: str = ""
+    """The bound's scope, if plainer than `for <scope>`: `if no link is dropped`."""
     bound_note: str = ""
     """For which plans the bound holds, beyond its scope: `for one path per flow`."""
     bounded: str = ""

@@ -45,17 +45,21 @@ def comparison_of(result: ResultRecord) -> Comparison | None:
     figures = (performance.figure, *second)
 
     baselines = []
-    for practice in practices_of(performance)[:MAX_BASELINES]:
+    for practice in practices_of(result, performance)[:MAX_BASELINES]:
         values = (practice.value, *(practice.others.get(each.name) for each in second))
         baselines.append((practice, values))
     return Comparison(figures, _converted_bound(result, declared, figures), tuple(baselines))
 
 
-def practices_of(performance: Performance) -> list[Practice]:
-    """Return the feasible baselines, the best first."""
+def practices_of(result: ResultRecord, performance: Performance) -> list[Practice]:
+    """Return the feasible baselines: the best, the one that the sentence names, and the rest."""
     if performance.baseline is None:
         return []
-    return [performance.baseline, *performance.other_baselines]
+
+    parts = headline_parts(result)
+    against = parts.against if parts else None
+    others = sorted(performance.other_baselines, key=lambda each: each.description != against)
+    return [performance.baseline, *others]
 
 
 def comparison_table(result: ResultRecord) -> Section:
@@ -129,6 +133,9 @@ def _column(
     figure = figures[at]
     cells = ["" if x is None else shown.figure_text(result.problem, figure, x) for x in values]
 
+    if heading := declared_figures(result).headings.get(figure.name):
+        return [heading, *cells]
+
     # A unit such as tokens/s names its quantity, so it can be the heading.
     is_own_unit = sum(each.unit == figure.unit for each in figures) == 1
     is_named_rate = figure.unit.endswith("/s") and figure.unit not in ("1/s", "B/s")
@@ -169,7 +176,8 @@ def _validity(result: ResultRecord, *, is_beaten: bool = False) -> str:
     parts = headline_parts(result)
     notes = ["verified" if result.bound_verified else reported_by(result.provenance.solver)]
     if result.bound_scope is not None:
-        notes.append(f"for {scope_words(result.bound_scope)}")
+        own_words = parts.scope_note if parts else ""
+        notes.append(own_words or f"for {scope_words(result.bound_scope)}")
     if parts and parts.bound_note:
         notes.append(parts.bound_note)
     if is_beaten and len(notes) == 1:

@@ -58,7 +58,8 @@ def _gain(performance: Performance, parts: Headline) -> str | None:
     if baseline is None:
         return performance.infeasible_baseline
     if not baseline.is_advised:
-        return gain_words(baseline, parts, sense)
+        named = (x for x in performance.other_baselines if x.description == parts.against)
+        return gain_words(next(named, baseline), parts, sense)
 
     # The decision names the advised baseline already.
     if baseline.is_tie:
