@@ -129,7 +129,7 @@ class Headline:
     plan_note: str = ""
     """What ends the plan's row of the table: `on 4 held-out steps`."""
     scope_note: str = ""
-    """The bound's scope, if plainer than `for <scope>`: `if no link is dropped`."""
+    """The bound's scope, if plainer than `for <scope>`: `keeping every link`."""
     bound_note: str = ""
     """For which plans the bound holds, beyond its scope: `for one path per flow`."""
     bounded: str = ""

@@ -41,7 +41,6 @@ VIOLATIONS = {
     "gpu-overfull": ("A GPU holds more experts than its limit.", "522 where 500 fit"),
     "moves-exceeded": ("The plan moves more replicas than allowed.", "120 moves with `moves: 100`"),
 }
-TRIAL = "Held-out figures are those of a trial plan made without the last steps; the plan uses all."
 
 
 class Excess(NamedTuple):
@@ -71,7 +70,7 @@ def evaluate(instance: ExpertPlacement, plan: Placement) -> Evaluation:
         objectives=objectives,
         metrics=metrics,
         violations=tuple(constraint_violations(view, plan.by_gpu(view))),
-        notes=(*view.notes, TRIAL) if pair and view.trial else view.notes,
+        notes=view.notes,
         warnings=tuple(find_warnings(view, plan, metrics)),
     )
 

@@ -6,6 +6,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
 from planner.models.expert_placement import costs
+from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import peak_to_average
 from planner.models.expert_placement.plan import Placement
@@ -26,42 +27,80 @@ def explain(
     instance: ExpertPlacement, plan: Placement, certificate: Certificate | None
 ) -> list[Reason]:
     """Return the least balanced layer with the field that would relieve it."""
-    view = instance.view
-    placed = plan.by_gpu(view)
+    view, placed = instance.view, plan.by_gpu(instance.view)
     load = costs.gpu_loads(view, view.profile, placed, plan.shares)
     shares = costs.shares_of(view, placed, plan.shares)
     peak = costs.step_loads(view, view.profile, placed, shares) if view.sums_steps else None
-    ratios, totals = peak_to_average(view, load, peak), peak_to_average(view, load)
+    ratios = peak_to_average(view, load, peak)
     layer = int(ratios.argmax())
-    gpu, mean = int((load[layer] / view.speed).argmax()), load[layer].mean()
-    slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
-    field = "limits.redundant_experts" if instance.balances else "objective"
-    fair_load = mean * view.speed[gpu] / view.speed.mean()
-    fair = "its share, by speed," if view.speed.min() < view.speed.max() else "the mean"
-    message = (
-        f"GPU {view.working[gpu]} receives {totals[layer]:.4g} times {fair} of {fair_load:.6g} "
-        f"tokens; its busiest replica, of expert {placed[layer, gpu, slots.argmax()]}, receives "
-        f"{slots.max():.6g}"
-    )
-    if view.sums_steps:
-        message = f"max/mean is {ratios[layer]:.4g} per step; over all steps, {message}"
     if instance.balances and ratios[layer] < BALANCED_RATIO:
-        field = "topology.gpus"
-        message = "no GPU is 0.5 % above the mean, so only more or faster GPUs would help"
-    elif instance.balances and _pins_are_binding(view, layer, placed[layer, gpu]):
-        field = "pin"
-        message += "; it holds pinned experts"
-    elif instance.limits.peak_to_average is not None:
-        field = "limits.peak_to_average"
-    elif view.counts_moves:
-        limit = "limits.moves_per_gpu" if instance.limits.moves is None else "limits.moves"
-        field = "migration.price" if view.price and instance.limits.moves is None else limit
-        message += f"; moves in this layer: {costs.moves(view, placed)[layer].sum()}"
-    elif view.groups and (node := load[layer, view.node == view.node[gpu]].mean()) > slots.max():
-        field = "limits.groups_on_nodes"
-        message += f"; the groups on its node average {node:.6g} per GPU"
-    where = f"MoE layer {layer}"
-    return [Reason(code="least-balanced-layer", constraint=field, where=where, message=message)]
+        return [_balanced(view, plan)]
+
+    gpu = int((load[layer] / view.speed).argmax())
+    slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
+    fair = "its share by speed" if view.speed.min() < view.speed.max() else "the mean load"
+    busiest = "the busiest GPU of a step" if view.sums_steps else f"GPU {view.working[gpu]}"
+    sentences = [
+        f"In this layer, the least balanced, {busiest} has {ratios[layer]:.4g} times {fair}."
+    ]
+    if not view.sums_steps and slots.any():
+        expert, share = placed[layer, gpu, slots.argmax()], 100 * slots.max() / slots.sum()
+        sentences.append(f"Expert {expert} receives {share:.0f} % of its tokens.")
+
+    node_load = load[layer, view.node == view.node[gpu]].mean()
+    are_groups_binding = bool(view.groups and node_load > slots.max())
+    field, change = _limit(view, placed, layer, gpu, are_groups_binding=are_groups_binding)
+    saving = 100 * (1 - 1 / ratios[layer])
+    sentences.append(f"{change} could lower that peak by at most {saving:.2g} %.")
+    return [_reason(field, f"MoE layer {layer}", " ".join(sentences))]
+
+
+def _limit(
+    view: View, placed: IntArray, layer: int, gpu: int, *, are_groups_binding: bool
+) -> tuple[str, str]:
+    """Return the field that keeps a GPU of a layer busy, and its change as a subject."""
+    limits = view.fields.limits
+    if view.fields.balances and _pins_are_binding(view, layer, placed[layer, gpu]):
+        return "pin", "Releasing the pinned experts"
+    if limits.peak_to_average is not None:
+        return "limits.peak_to_average", "A tighter cap on the load"
+    if view.counts_moves:
+        field = "limits.moves_per_gpu" if limits.moves is None else "limits.moves"
+        if view.price and limits.moves is None:
+            field = "migration.price"
+        return field, "More moves"
+    if are_groups_binding:
+        return "limits.groups_on_nodes", "Letting groups of experts span nodes"
+    if view.fields.balances:
+        return view.slots_field, "More slots for replicas"
+    return "objective", "Planning for load instead of traffic"
+
+
+def _balanced(view: View, plan: Placement) -> Reason:
+    """Return what limits a plan that balances the loads on which it was planned."""
+    earlier, scored = scored_pair(view, plan) or (view, plan)
+    placed = scored.by_gpu(view)
+    routing = earlier.evaluation or view.profile
+    peaks = costs.step_loads(view, routing, placed, costs.shares_of(view, placed, scored.shares))
+    if peaks.sum() <= BALANCED_RATIO * routing.loads.sum() / view.speed.sum():
+        message = "No GPU is 0.5 % above the mean load, so only more or faster GPUs would help."
+        return _reason("topology.gpus", "all layers", message)
+
+    if view.fields.objective == "load" and view.profile.step_count > 1:
+        message = (
+            "The summed load is balanced, but single steps are not. "
+            "`objective: step_load` balances each step."
+        )
+        return _reason("objective", "all layers", message)
+    message = (
+        "The planned steps are balanced, but the loads of the held-out steps differ. "
+        "A longer recording lets the plan anticipate more such changes."
+    )
+    return _reason("workload", "all layers", message)
+
+
+def _reason(field: str, where: str, message: str) -> Reason:
+    return Reason(code="least-balanced-layer", constraint=field, where=where, message=message)
 
 
 def _pins_are_binding(view: View, layer: int, experts: IntArray) -> bool:

@@ -37,6 +37,12 @@ def does_not_fit(view: View, expert_memory: object) -> str | None:
     """Return one sentence with the excess and its fix, or `None` unless there is an excess."""
     if missing_memory(view, expert_memory) is None:
         return None
+    taken = memory_taken(view, expert_memory)
+    return f"The experts do not fit, as they take {taken}: {memory_fix(view)}"
+
+
+def memory_taken(view: View, expert_memory: object) -> str:
+    """Return what the experts and the other weights take of a GPU whose memory is known."""
     memory = view.fields.topology.gpu_memory
     assert memory is not None
     assert isinstance(expert_memory, float)
@@ -44,8 +50,7 @@ def does_not_fit(view: View, expert_memory: object) -> str | None:
     taken = readable(expert_memory, SIZE)
     if others := other_weights(view, view.gpus):
         taken += f" and the other weights {readable(others, SIZE)}"
-    taken += f" of a GPU with {readable(memory, SIZE)}"
-    return f"The experts do not fit, as they take {taken}: {_fix(view)}"
+    return f"{taken} of a GPU with {readable(memory, SIZE)}"
 
 
 def other_weights(view: View, gpus: int) -> float | None:
@@ -94,7 +99,7 @@ def _other_tensors(name: str) -> tuple[Tensor, ...]:
     return tuple(tensor for tensor in model.tensors() if tensor.kind != "experts")
 
 
-def _fix(view: View) -> str:
+def memory_fix(view: View) -> str:
     """Return the advice, which starts with the published precision if that is narrower."""
     model = view.model
     family = family_of(model.name)

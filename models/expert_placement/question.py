@@ -3,53 +3,96 @@
 from collections.abc import Iterator
 
 from planner.models.base.quantities import SIZE
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement.fields import MOVE_PRICE, Fields
 from planner.models.expert_placement.layer_time import missing_fields
 from planner.models.expert_placement.view import View
 
 _SPLITS = {
-    "even": "share tokens evenly, as in vLLM, or SGLang without DeepEP",
-    "nearest": "serve the nearest ranks, as in SGLang with DeepEP",
-    "by_rank": "are selected by rank, as in vLLM-Ascend",
-    "uneven": "share tokens as the plan chooses",
+    "even": "replicas share tokens evenly (vLLM; SGLang without DeepEP)",
+    "nearest": "tokens go to the nearest replica (SGLang with DeepEP)",
+    "by_rank": "each rank uses one fixed replica (vLLM-Ascend)",
+    "uneven": "replicas share tokens as the plan chooses",
 }
-_PEAKS = {
-    "step_load": "the busiest GPU's tokens in every step; traffic does not count",
-    "load": "the busiest GPU's total tokens; traffic does not count",
+_OBJECTIVES = {
+    "step_load": "the fewest tokens on the busiest GPU of each step",
+    "load": "the fewest tokens on the busiest GPU, summed over the steps",
+    "activated_experts": "the fewest active experts on the busiest GPU, summed over the layers",
+    "affinity": "the least traffic from one layer's experts to the next",
+    "max_link": "the least traffic on the busiest link after each layer",
+    "fan_out": "the fewest destinations per token",
+    "distance": "the shortest paths between attention and experts",
+}
+_RUNTIMES = {
+    "dispatch_combine": "a token returns to its GPU after each layer",
+    "hierarchical": "a token crosses the network once per node, and returns",
+    "context_coherent": "a token stays where its last expert was",
 }
 
 
 def question(fields: Fields, view: View) -> Iterator[tuple[str, str]]:
-    """Yield the model, the GPUs, the routing, the objective and the replica rule."""
+    """Yield the model, the GPUs, the routing, the objective and the assumptions."""
     shape = f"{counted(view.layers, 'MoE layer')} of {counted(view.experts, 'expert')}"
     yield "model", f"{view.model.name}, {shape}" if view.model.name else shape
-    limit = "memory not limited (default)"
+
+    system = f"{counted(view.gpus, 'GPU')} on {counted(view.nodes, 'node')}"
+    system += f", each with {counted(view.slots, 'slot')} per layer"
     if fields.limits.memory:
-        limit = f"{readable(fields.limits.memory, SIZE)} for experts"
+        system += f" and {readable(fields.limits.memory, SIZE)} for experts"
     elif fields.topology.gpu_memory:
-        limit = f"{readable(fields.topology.gpu_memory, SIZE)} per GPU"
-    gpus = f"{counted(view.gpus, 'GPU')} on {counted(view.nodes, 'node')}"
-    yield "system", f"{gpus}, {counted(view.slots, 'slot')} per GPU and layer, {limit}"
-    steps = sum(part.step_count for part in (view.profile, view.evaluation) if part)
-    routing = counted(steps, "recorded step")
-    if fields.workload.is_synthetic and (spread := fields.workload.synthetic):
-        routing = f"{steps} synthetic steps, skew {spread.skew:g}, drift {spread.drift:g}"
-    elif view.profile.trace is not None:
-        batch = f" of {counted(fields.workload.batch_tokens, 'token')}"
-        routing += fields._marked(batch, "workload.batch_tokens")
-    yield "routing", routing
+        system += f" and {readable(fields.topology.gpu_memory, SIZE)}"
+    yield "system", system
+
+    yield "routing", _routing(fields, view)
+    if view.evaluation is not None:
+        yield "", Aside("`workload.held_back: 0` plans on the whole recording.")
     if fields.workload.tokens_per_pass or (fields.balances and fields.has_all_to_all):
         yield "pass", _forward_pass(fields, view)
-    meaning = _PEAKS.get(fields.objective, f"in a `{fields.runtime_model}` runtime")
-    yield "objective", f"{fields._marked(f'`{fields.objective}`', 'objective')}, {meaning}"
-    if view.has_replicas:
-        yield "replicas", fields._marked(_SPLITS[fields.split], "split")
+    yield "objective", f"{_OBJECTIVES[fields.objective]} (`{fields.objective}`)"
+
     if view.price:
         unit = "experts" if fields.objective == "activated_experts" else "tokens"
-        yield "moves", f"each costs {view.price:,g} {unit}; `migration.price: 0` makes them free"
+        saving = f"each must lower the peak by {view.price:,g} {unit}"
+        yield "moves", f"{saving}; `migration.price: 0` makes them free"
     elif fields.limits_moves:
         yield "moves", f"free up to the limit; `migration.relative_price: {MOVE_PRICE}` saves some"
+    if assumed := list(_assumptions(fields, view)):
+        yield "assumed", "; ".join(assumed)
+
+
+def _routing(fields: Fields, view: View) -> str:
+    """Return the size of the recording, and the part that the plan has not seen."""
+    parts = [part for part in (view.profile, view.evaluation) if part]
+    unit = "step" if view.profile.trace is None else "token"
+    count = sum(len(part.records) for part in parts)
+
+    routing = counted(count, f"recorded {unit}")
+    if fields.workload.is_synthetic and (spread := fields.workload.synthetic):
+        routing = f"{count} synthetic steps, skew {spread.skew:g}, drift {spread.drift:g}"
+    if view.evaluation is not None:
+        routing += f"; planned without the last {len(view.evaluation.records):,}"
+    return routing
+
+
+def _assumptions(fields: Fields, view: View) -> Iterator[str]:
+    if view.has_replicas:
+        yield _SPLITS[fields.split]
+    if view.expert_bytes:
+        yield f"{view.model.bytes_per_weight:g} B per weight"
+    if not (fields.limits.memory or fields.topology.gpu_memory):
+        yield "no memory limit"
+    if fields.balances and view.profile.trace is not None:
+        yield f"{counted(fields.workload.batch_tokens, 'token')} per step"
+    if fields.balances:
+        yield "the search ignores traffic"
+        return
+
+    yield _RUNTIMES[fields.runtime_model]
+    topology = fields.topology
+    counts_distance = fields.objective != "fan_out" or fields.runtime_model == "hierarchical"
+    if counts_distance and topology.distance is None:
+        cost = f"a hop costs {topology.intra_node_cost:g}"
+        yield f"{cost}, or {topology.inter_node_cost:g} between nodes" if view.nodes > 1 else cost
 
 
 def _forward_pass(fields: Fields, view: View) -> str:

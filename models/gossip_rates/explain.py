@@ -20,6 +20,10 @@ REASONS = {
         "Workers at their limit of concurrent exchanges, or of their NIC (`planner explain`).",
         "the hub of a star",
     ),
+    "binding-budget": (
+        "The exchanges use the whole of `budget.total`.",
+        "the default of one exchange per second",
+    ),
     "binding-edge": (
         "Edges at their maximum rate, or with the largest effective resistance.",
         "a bridge",
@@ -37,6 +41,8 @@ MIN_MULTIPLIER_SHARE = 0.01
 MAX_NAMED = 6
 """Entities that are named; the others are counted."""
 
+_SCALING = "Raising this limit speeds up averaging in proportion, until another one binds."
+
 
 def explain(
     instance: GossipRates, plan: GossipPlan, certificate: GossipCertificate | None
@@ -53,12 +59,36 @@ def explain(
     connectivity, vector = fiedler(view.nodes, view.ends[used], rate[used])
     if connectivity <= 0:
         return []
-    reasons = [_saturated_workers(instance, rate), _saturated_nics(instance, rate)]
-    reasons.append(_edges_at_limit(instance, rate))
+
+    checks = (_spent_budget, _saturated_workers, _saturated_nics, _edges_at_limit)
+    limits = [reason for check in checks if (reason := check(instance, rate))]
+    if len(limits) == 1 and _scales_all_rates(instance, limits[0].constraint):
+        limits[0] = limits[0].model_copy(update={"message": f"{limits[0].message} {_SCALING}"})
+
+    reasons: list[Reason | None] = [*limits]
     if view.objective in ("fewest_messages", "gradient_rate"):
         reasons.append(_most_resistive_edges(instance, rate, used, certificate))
     reasons.append(_fiedler_cut(instance, used, vector))
     return [reason for reason in reasons if reason is not None]
+
+
+def _scales_all_rates(instance: GossipRates, field: str) -> bool:
+    """Return whether all rates can rise in proportion to a field, if it alone is binding."""
+    if instance.objective == "edge_selection" or instance.budget.clock:
+        return False
+    workers = getattr(instance.topology, "workers", ())
+    has_own_limits = any(each.concurrency for each in workers)
+    return field == "budget.total" or (field == "budget.node" and not has_own_limits)
+
+
+def _spent_budget(instance: GossipRates, rate: FloatArray) -> Reason | None:
+    view = instance.view
+    if view.total is None or view.cost @ rate < view.total * (1 - BINDING_TOLERANCE):
+        return None
+    message = "The exchanges use the whole budget."
+    return Reason(
+        code="binding-budget", constraint="budget.total", where="all links", message=message
+    )
 
 
 def _saturated_workers(instance: GossipRates, rate: FloatArray) -> Reason | None:
@@ -72,7 +102,7 @@ def _saturated_workers(instance: GossipRates, rate: FloatArray) -> Reason | None
         code="binding-worker",
         constraint="budget.matching" if view.is_matching else "budget.node",
         where=_listed([names[node] for node in saturated.tolist()]),
-        message="These workers are at their limit of concurrent exchanges.",
+        message="These workers are always at their limit of concurrent exchanges.",
     )
 
 
@@ -96,7 +126,7 @@ def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
         code="binding-edge",
         constraint="budget.link" if instance.budget.link else "topology.edges",
         where=_listed(edge_names(instance, saturated)),
-        message="These edges are at their maximum rate.",
+        message="These links are at their maximum rate.",
     )
 
 
@@ -123,7 +153,10 @@ def _most_resistive_edges(
         code="binding-edge",
         constraint="topology.edges",
         where=_listed(edge_names(instance, used[binding])),
-        message=f"These edges have the largest effective resistance.{bridge_note}",
+        message=(
+            "These links join the neighbours with the weakest connection (the largest effective "
+            f"resistance), which limits the gradient steps.{bridge_note}"
+        ),
     )
 
 
@@ -138,8 +171,8 @@ def _fiedler_cut(instance: GossipRates, used: IntArray, vector: FloatArray) -> R
         constraint="topology.edges",
         where=_listed(edge_names(instance, crossing)),
         message=(
-            f"These edges are the bottleneck cut between {smaller} and "
-            f"{view.nodes - smaller} workers."
+            f"Only these links carry exchanges between the two groups that agree last, of "
+            f"{smaller} and {view.nodes - smaller} workers."
         ),
     )
 

@@ -6,7 +6,6 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.readable import counted
 from planner.models.base.timeline import Timeline
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.evaluate import malformations
@@ -17,10 +16,10 @@ from planner.pictures import charts
 from planner.pictures.comparison import baseline_of
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
-from planner.pictures.style import ORANGE, SHARE, SKY, canvas, name_axis, text
+from planner.pictures.style import ORANGE, SKY, canvas, name_axis, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
-from planner.solvers.expert_placement.headline import baseline_placement, scored_placement
+from planner.solvers.expert_placement.rivals import baseline_placement, scored_placement
 
 MOST_GPUS = 32
 """Rows of the placement."""
@@ -67,15 +66,14 @@ def _placement(view: View, placed: IntArray, copies: IntArray) -> Picture:
     name_axis(axes.xaxis, [str(each) for each in range(view.slots)], "expert slot")
     axes.set_ylabel("GPU" if view.gpus <= MOST_GPUS else f"first {MOST_GPUS} of {view.gpus} GPUs")
     axes.grid(visible=False)
-    which = f", the one of {view.layers} with the most skewed load," if view.layers > 1 else ""
-    replicas = counted(int(copies[layer].sum()) - view.experts, "replica")
-    content = f"{counted(view.experts, 'expert')} and {replicas} on {counted(view.gpus, 'GPU')}"
-    caption = f"MoE layer {layer}{which} has {content}."
+    caption = f"The numbers are the experts of MoE layer {layer}"
+    if view.layers > 1:
+        caption += f", which has the most skewed load of the {view.layers} layers"
     table = [
         {"GPU": name, "experts": ", ".join(map(str, row[row >= 0]))}
         for name, row in zip(names, slots, strict=True)
     ]
-    return Picture("placement", "The expert in each slot of each GPU", caption, figure, table)
+    return Picture("placement", "The expert in each slot of each GPU", f"{caption}.", figure, table)
 
 
 def _gpus(view: View) -> list[str] | None:
@@ -103,16 +101,16 @@ def _load(result: Result, view: View, plan: Placement) -> Picture:
     )
     peaks = {name: each.max(axis=1) for name, each in loads.items()}
     caption = (
-        f"Summed over the {'held-out' if earlier.evaluation else 'profiled'} tokens, the busiest "
-        f"GPU of a layer has on average {peaks['plan'].mean():.3f} times the mean load"
+        f"Each cell is a GPU's load in one layer, summed over the "
+        f"{'held-out' if earlier.evaluation else 'planned'} tokens and divided by the mean."
     )
-    if baseline:
-        caption += f" ({baseline.name}: {peaks[baseline.name].mean():.3f})"
+    if view.sums_steps:
+        caption += " Single steps are less even than their sum."
     table = [
         {"MoE layer": str(layer)} | {name: f"{each[layer]:.3f}" for name, each in peaks.items()}
         for layer in np.argsort(-peaks["plan"], kind="stable")[:MOST_ROWS]
     ]
-    return Picture("load", "GPU load by layer", f"{caption}.", figure, table)
+    return Picture("load", "GPU load by layer", caption, figure, table)
 
 
 def _side_by_side(
@@ -139,18 +137,18 @@ def _copies(view: View, copies: IntArray) -> Picture:
     ranked = np.take_along_axis(copies, np.argsort(-loads, axis=1, kind="stable"), axis=1)
     ranked = ranked[:, : np.flatnonzero(ranked.max(axis=0) > 1)[-1] + 5]
     figure, (axes,) = canvas()
-    columns, most = ("experts, busiest first", None), int(copies.max())
-    charts.heat_map(axes, ranked, ("MoE layer", None), columns, ("replicas", "1"), span=(1, most))
-    caption = (
-        f"Of {counted(copies.size, 'expert')} in all layers {text((copies > 1).mean(), SHARE)} "
-        f"have more than one replica, and none has more than {most}."
+    # As in the answer, an expert's first copy is not a replica.
+    columns, most = ("experts, busiest first", None), int(copies.max()) - 1
+    charts.heat_map(
+        axes, ranked - 1, ("MoE layer", None), columns, ("replicas", "1"), span=(0, most)
     )
+    caption = "Each cell counts the replicas of an expert: its copies beyond the first."
     order = np.lexsort((-loads.ravel(), -copies.ravel()))[: min(MOST_ROWS, (copies > 1).sum())]
     table = [
         {
             "MoE layer": str(at // view.experts),
             "expert": str(at % view.experts),
-            "replicas": str(copies.flat[at]),
+            "replicas": str(copies.flat[at] - 1),
             "tokens": text(loads.flat[at]),
         }
         for at in order
@@ -165,12 +163,11 @@ def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
         return np.where(np.eye(view.gpus), np.nan, tokens)
 
     planned = between_gpus(placed)
-    caption = f"In all layers {text(np.nansum(planned))} profiled tokens go from one GPU to another"
+    caption = "Each cell counts the planned tokens that go from one GPU to another, in all layers."
     links = {}
     if baseline := baseline_of(result):
         usual, _ = baseline_placement(view, view, result.method, baseline)
         links[baseline.name] = between_gpus(usual)
-        caption += f" ({baseline.name}: {text(np.nansum(links[baseline.name]))})"
     links["plan"] = planned
     figure = _side_by_side(links, ("from GPU", _gpus(view)), ("to GPU", _gpus(view)), "tokens")
     table = [
@@ -182,4 +179,4 @@ def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
         for at in np.argsort(-planned, axis=None, kind="stable")[:MOST_ROWS]
         if planned.flat[at] > 0
     ]
-    return Picture("traffic", "Token traffic between GPUs", f"{caption}.", figure, table)
+    return Picture("traffic", "Token traffic between GPUs", caption, figure, table)

@@ -50,13 +50,6 @@ def _link_rates(view: NetworkView, plan: GossipPlan) -> FloatArray:
     return matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
 
 
-def _in_use(rate: FloatArray, scale: charts.Scale) -> str:
-    used = rate[abs(rate) > 1e-6 * abs(rate).max()]
-    ends = dict.fromkeys(text(float(f"{x:.3g}"), scale[1]) for x in (used.min(), used.max()))
-    links = f"{len(used):,} of {counted(len(rate), 'link')}"
-    return f"The plan uses {links}, at a {scale[0]} of {' to '.join(ends)}."
-
-
 @guarded
 def _map(instance: GossipRates, rate: FloatArray, dropped: Any, scale: charts.Scale) -> Picture:
     view, names = instance.view, instance.topology.names()
@@ -75,7 +68,7 @@ def _map(instance: GossipRates, rate: FloatArray, dropped: Any, scale: charts.Sc
         }
         for edge in np.argsort(-rate, kind="stable")[:12]
     ]
-    caption = _in_use(rate, scale)
+    caption = f"The wider a link, the higher its {scale[0]}."
     return Picture("map", f"Gossip {scale[0]} of each link", caption, figure, table)
 
 
@@ -109,8 +102,7 @@ def _rates(
     tenth = math.ceil(len(rate) / 10)
     share = np.sort(abs(rate))[-tenth:].sum() / abs(rate).sum()
     caption = (
-        f"{_in_use(rate, scale)} Of the total, {text(share, SHARE)} is on the top "
-        f"{counted(tenth, 'link')}."
+        f"Of the total {scale[0]}, {text(share, SHARE)} is on the top {counted(tenth, 'link')}."
     )
     table = [{"links": name, "number": text(count)} for name, count in counts.items()]
     return Picture("rates", f"Gossip {scale[0]}s of the links, sorted", caption, figure, table)
@@ -142,10 +134,7 @@ def _error(instance: GossipRates, result: Result) -> Picture | None:
     axes.yaxis.set_major_formatter(lambda value, _: f"1e{math.log10(value):.0f}".removesuffix("e0"))
     kind = "accelerated" if view.objective in ACCELERATED else "plain"
     basis = f"At the guaranteed convergence rate of {kind} gossip"
-    against = list(needed)[-1]
-    caption = (
-        f"{'From random states' if is_synchronous else basis}, the squared error falls to 1e-6 in "
-        f"{f'; with {against} in '.join(text(each, x[1]) for each in needed.values())}."
-    )
-    table = [{"rates": name, "to reach 1e-6": text(each, x[1])} for name, each in needed.items()]
+    start = "From random states" if is_synchronous else basis
+    caption = f"{start}, the squared error falls until the workers agree, at a millionth."
+    table = [{"rates": name, "to agree": text(each, x[1])} for name, each in needed.items()]
     return Picture("error", "Convergence of the consensus error", caption, figure, table)

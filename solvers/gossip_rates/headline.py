@@ -1,23 +1,23 @@
-"""The one-sentence summary of a gossip plan, compared with uniform rates or Metropolis weights."""
+"""The decision of a gossip plan, against uniform or degree-based rates or Metropolis weights."""
+
+from collections.abc import Iterator
+from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import BoolArray
+from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.base.readable import counted
 from planner.models.gossip_rates import evaluate
-from planner.models.gossip_rates.evaluation.bandwidth import (
-    faster_all_reduce,
-    overload_warnings,
-    suggested_fix,
-)
+from planner.models.gossip_rates.evaluation.bandwidth import faster_all_reduce, overload_warnings
 from planner.models.gossip_rates.evaluation.constraints import node_loads
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
 from planner.models.gossip_rates.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.resistances import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
-from planner.models.gossip_rates.slow_links import edge_names, slow_sets, subgraph
+from planner.models.gossip_rates.slow_links import EVERY_EDGE, edge_names, slow_sets, subgraph
 from planner.models.gossip_rates.view import NetworkView
+from planner.solvers.formulation import ADDED, EXTENDED
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
 from planner.solvers.gossip_rates.matchings import greedy_pairs
 from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome, named
@@ -26,86 +26,215 @@ MAX_NODES = 1_000
 MAX_EDGES = 20_000
 """Sizes up to which the eigenvalues of the baseline are computed."""
 
-_OUTCOMES = {
-    "fastest_mixing": ("algebraic connectivity {}, 1e-6 MSE after {figure}", FASTER),
-    "edge_selection": ("algebraic connectivity {}, 1e-6 MSE after {figure}", FASTER),
-    "gradient_rate": ("sustainable gradient rate {}, 1e-6 MSE after {figure}", FASTER),
-    "fewest_messages": ("communication cost {} per gradient round", LOWER),
-    "total_resistance": ("total effective resistance {}", LOWER),
+_TIME, _ROUNDS = "consensus_time", "rounds_to_1e-6"
+_AGREEMENT = "the workers agree {difference} than with {baseline}"
+_COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
+"""The objectives that are compared instead of the time to agree."""
+_HEADINGS = {
+    _TIME: "time to agree",
+    "fmmc": "convergence factor",
+    _ROUNDS: "rounds to agree",
+    "gradient_rate": "gradient steps",
+    "fastest_mixing": "connectivity",
+    "edge_selection": "connectivity",
+    "fewest_messages": "cost per gradient step",
 }
 
 
 def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headline:
-    """Return which edges gossip, and how fast the workers then agree."""
-    view = instance.view
+    """Return which links exchange, and how much sooner the workers then agree."""
+    rate = matching_rates(instance.view, plan) if isinstance(plan, MatchingPlan) else plan.rate
     if outcome.objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
-        return _weights(instance, plan, outcome)
-    baseline = Baseline(name="uniform rates", method="uniform", plan=lambda: equal_plan(view))
-    tuned = Baseline(
-        name="degree-based rates", method="metropolis", plan=lambda: metropolis_plan(view)
-    )
-    if isinstance(plan, MatchingPlan):
-        decision = (
-            f"Gossip in {counted(len(plan.share), 'matching')} over {_edges(instance, outcome)}"
-        )
-    elif outcome.objective == "edge_selection":
-        decision = f"Select {_edges(instance, outcome)}"
+        parts = _weights(instance, plan, outcome)
     else:
-        unit = "/s" if view.unit == "1/s" else ""
-        highest = f"{float(f'{plan.rate.max():.3g}'):g}{unit}"
-        decision = f"Gossip on {_edges(instance, outcome)} at up to {highest}"
-    words, comparative = _OUTCOMES[outcome.objective]
-    is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
-    remarks = [faster_all_reduce(outcome.metrics) or _training_remark(instance, outcome)]
-    if isinstance(plan, RatesPlan) and outcome.objective == "gradient_rate":
-        remarks.insert(0, _dropped_remark(instance, plan))
-    rate = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
+        parts = _rates(instance, plan, rate, outcome)
+
+    parts = replace(parts, overview=list(_overview(instance, rate)))
+    if instance.algorithm and outcome.method != "metropolis_hastings":
+        parts = replace(parts, remark="Any gain is in averaging; training may gain less.")
+
     if any(overload_warnings(instance, rate)):
-        _, fix = suggested_fix(instance)
-        remarks.insert(0, f"These rates exceed the stated bandwidths. {fix}")
+        reason = "they exceed the stated bandwidths"
+        return replace(parts, decision="Do not use these rates", reason=reason)
+    # Advice knows the instance, but not the user's changes to its model.
+    if faster_all_reduce(outcome.metrics) and not outcome.options.get(EXTENDED):
+        decision = "Use an all-reduce if the workers can wait for each other"
+        return replace(parts, decision=decision, reason="it averages faster than this gossip plan")
+    return parts
+
+
+def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
+    """Return the time to average, or else the rounds; an objective that is a cost comes first."""
+    time, objective = outcome.metrics.get(_TIME), outcome.objective
+    if objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
+        short = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
+        second = None
+        if outcome.metrics.get(_ROUNDS):
+            second = objective if time is None else _ROUNDS
+        return Figures(plan=short, figures=[_TIME, _ROUNDS], second=second, headings=_HEADINGS)
+
+    short = f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"
+    headings = _HEADINGS
+    if instance.view.unit != "1/s":
+        headings = _HEADINGS | {_TIME: "time units to agree"}
+    if time is None or objective in _COSTS:
+        return Figures(plan=short, figures=[objective, _TIME], second=_TIME, headings=headings)
+    return Figures(
+        plan=short,
+        figures=[_TIME],
+        # The error decays at a rate that is proportional to these objectives.
+        convert=lambda rate: time * outcome.value / rate,
+        second=objective,
+        headings=headings,
+    )
+
+
+def _rates(instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: Outcome) -> Headline:
+    view, links = instance.view, _links(instance, rate)
+    if isinstance(plan, MatchingPlan):
+        decision = f"Exchange on {links}, in {counted(len(plan.share), 'set')} of disjoint pairs"
+    elif outcome.objective == "edge_selection":
+        decision = f"Select {links}"
+    else:
+        period = "second" if view.unit == "1/s" else "time unit"
+        decision = f"Exchange on {links}, {_span(rate)} times per {period}"
+
+    is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
+    baselines = [
+        Baseline(name="uniform rates", method="uniform", plan=lambda: equal_plan(view)),
+        Baseline(
+            name="degree-based rates", method="metropolis", plan=lambda: metropolis_plan(view)
+        ),
+    ]
+    cost = _COSTS.get(outcome.objective)
+
     # The constants of accelerated gossip hold only at the planned rates.
     is_greedy = outcome.objective not in ACCELERATED and greedy_pairs.refuses(view) is None
     return Headline(
         decision=decision,
-        outcome=words,
-        baselines=[baseline, tuned] if is_small else [],
+        baselines=baselines if is_small else [],
         is_too_large=not is_small,
-        comparative=comparative,
-        remark=" ".join(filter(None, remarks)),
-        overview=_overview(instance, plan),
+        comparative=LOWER if cost else FASTER,
+        gain=f"{{difference}} {cost} than with {{baseline}}" if cost else _AGREEMENT,
+        scope_note=_scope_note(outcome.bound_scope),
+        details=[*_dropped(instance, plan), *_unused(view, plan)],
         exports=["gossip-schedule"] if is_greedy else None,
         export_options={"pairs": "greedy"} if is_greedy else {},
     )
 
 
-def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
-    """Return the time to average, or else the rounds; an objective that is a cost comes first."""
-    time = outcome.metrics.get("consensus_time")
-    if outcome.objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
-        short = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
-        return Figures(plan=short, figures=["consensus_time", "rounds_to_1e-6"])
-    short = _edges(instance, outcome)
-    if time is None or _OUTCOMES[outcome.objective][1] != FASTER:
-        return Figures(plan=short, figures=[outcome.objective, "consensus_time"])
-    # The error decays at a rate that is proportional to these objectives.
-    return Figures(
-        plan=short, figures=["consensus_time"], convert=lambda rate: time * outcome.value / rate
+def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
+    metrics = dict(outcome.metrics)
+    if "metropolis_rounds" not in metrics:  # A result of an earlier version.
+        metrics |= evaluate(instance, plan).metrics
+    if not metrics[_ROUNDS]:
+        return Headline(decision="Do not use these weights", reason="the workers never agree")
+
+    # A round lasts as long as the exchanges of the busiest worker.
+    rounds, seconds = metrics["metropolis_rounds"], None
+    if rounds and _TIME in outcome.metrics:
+        seconds = rounds * float(node_loads(instance.view, 1.0 * instance.view.usable).max())
+    metropolis = Baseline(
+        name="Metropolis weights",
+        method="metropolis_hastings",
+        value=metrics["metropolis_radius"],
+        figure=seconds or rounds,
+        second=rounds if seconds else None,
+        is_advised=instance.algorithm == "gradient_tracking",
     )
 
+    details = []
+    if seconds:
+        factor = f"A round multiplies the error by at most {outcome.value:.3g}."
+        details.append(("convergence", factor))
+    parts = Headline(
+        decision=f"Average over {_links(instance, plan.rate)}, with weights of {_span(plan.rate)}",
+        baselines=[metropolis] if rounds else [],
+        gain=_AGREEMENT,
+        bounded="convergence factor",
+        details=details,
+    )
 
-def _dropped_remark(instance: GossipRates, plan: RatesPlan) -> str:
-    """Return which links the plan leaves out, and which are bridges only because of that."""
+    is_compared = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
+    if metropolis.is_advised and is_compared:
+        reason = "with stochastic gradients, gradient tracking trains as well with them"
+        return replace(parts, decision="Use Metropolis weights instead of this plan", reason=reason)
+    return parts
+
+
+def _links(instance: GossipRates, rate: FloatArray) -> str:
+    """Return how many links are in use: `all 14 links`, `9 of the 14 links`."""
+    used, available = np.count_nonzero(rate), instance.view.edges
+    noun = "route" if instance.overlay == "complete" else "link"
+    links = counted(available, noun)
+    if used < available:
+        return f"{used:,} of the {links}"
+    if available == 1:
+        return f"the only {noun}"
+    return f"both {noun}s" if available == 2 else f"all {links}"
+
+
+def _span(rate: FloatArray) -> str:
+    """Return the range of the rates or weights in use: `4.55 to 12.4`."""
+    used = rate[rate != 0]
+    return " to ".join(dict.fromkeys(_rounded(each) for each in (used.min(), used.max())))
+
+
+def _rounded(value: float) -> str:
+    return f"{float(f'{value:.3g}'):,g}"
+
+
+def _scope_note(scope: str | None) -> str:
+    """Return for which plans a bound holds that depends on the links that are kept."""
+    if scope is None or ADDED in scope:
+        return ""
+    return "keeping every link" if scope == EVERY_EDGE else "without the dropped links"
+
+
+def _overview(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str, str]]:
+    """Yield the selected links, or those with the highest and the lowest rate or weight."""
+    used = np.flatnonzero(rate)
+    if instance.objective == "edge_selection":
+        yield "selected", named(edge_names(instance, used))
+        return
+    if not len(used):
+        return
+
+    noun = "weights" if instance.objective in SYNCHRONOUS else "rates"
+    if _rounded(rate[used].min()) == _rounded(rate[used].max()):
+        yield noun, "the same on every link in use"
+        return
+    highest, lowest = edge_names(instance, used[[rate[used].argmax(), rate[used].argmin()]])
+    yield noun, f"highest on `{highest}`, lowest on `{lowest}`"
+
+
+def _dropped(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str]]:
+    """Yield which links the plan drops, and which are bridges only because of that."""
+    if isinstance(plan, MatchingPlan) or instance.objective != "gradient_rate":
+        return
     view = instance.view
     kept = subgraph(view, plan.dropped).usable
     if not len(dropped := np.flatnonzero(view.usable & ~kept)):
-        return ""
-    is_slow = any(slow[dropped].all() for slow in slow_sets(view))
-    links = "slow " * is_slow + ("link" if len(dropped) == 1 else "links")
-    remark = f"The plan leaves out the {links} {named(edge_names(instance, dropped))}"
+        return
+
+    links = "link" if len(dropped) == 1 else "links"
+    if any(slow[dropped].all() for slow in slow_sets(view)):
+        links = f"slow {links}"
+    text = f"the {links} {named(edge_names(instance, dropped))}"
+
     bridges = np.flatnonzero(_bridges(view, kept) & ~_bridges(view, view.usable))
     if len(bridges):
-        remark += f"; then {named(edge_names(instance, bridges))} would have no alternative path"
-    return f"{remark}."
+        text += f"; then {named(edge_names(instance, bridges))} would have no alternative path"
+    yield "dropped", text
+
+
+def _unused(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
+    """Yield the links without exchanges whose effective resistance still limits the objective."""
+    if isinstance(plan, MatchingPlan) or view.objective not in ACCELERATED:
+        return
+    kept = subgraph(view, plan.dropped).usable
+    if unused := np.count_nonzero(kept & (plan.rate == 0)):
+        yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
 
 
 def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
@@ -113,60 +242,3 @@ def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
     resistance = np.zeros(view.edges)
     resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))
     return resistance > 1 - 0.5 / view.nodes
-
-
-def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
-    metrics = dict(outcome.metrics)
-    if "metropolis_rounds" not in metrics:  # A result of an earlier version.
-        metrics |= evaluate(instance, plan).metrics
-    rounds, edges = metrics["rounds_to_1e-6"], counted(instance.view.edges, "edge")
-    speed = f"1e-6 MSE after {counted(rounds, 'round')}" if rounds else "no convergence"
-    theirs, is_timed = metrics["metropolis_rounds"], "consensus_time" in outcome.metrics
-    if theirs and is_timed:
-        theirs *= float(node_loads(instance.view, 1.0 * instance.view.usable).max())
-    baseline = Baseline(
-        name="Metropolis weights",
-        method="metropolis_hastings",
-        value=metrics["metropolis_radius"],
-        figure=theirs,
-        is_advised=instance.algorithm == "gradient_tracking",
-    )
-    return Headline(
-        decision=f"Average with weights on {(plan.rate != 0).sum():,} of {edges}",
-        outcome=f"convergence factor {outcome.value:.3g}, {speed}" + " in {figure}" * is_timed,
-        baselines=[baseline] if rounds and theirs else [],
-        comparative=FASTER if is_timed else ("fewer", "more"),
-        remark=f"{faster_all_reduce(metrics)} {_training_remark(instance, outcome)}".strip(),
-        overview=_overview(instance, plan),
-    )
-
-
-def _training_remark(instance: GossipRates, outcome: Outcome) -> str:
-    if instance.algorithm is None or outcome.method == "metropolis_hastings":
-        return ""
-    if instance.algorithm != "gradient_tracking":
-        return "Any gain is in averaging; training may gain less."
-    return (
-        "Any gain is in averaging: with stochastic gradients, Metropolis weights train as well "
-        "under gradient tracking, so prefer them (`--method metropolis_hastings`)."
-    )
-
-
-def _overview(instance: GossipRates, plan: GossipPlan) -> list[tuple[str, str]]:
-    """Return the edges in use that have the highest, the median and the lowest rate."""
-    view, names = instance.view, instance.topology.names()
-    rate = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
-    if not rate.any():
-        return []
-    noun = "weight" if view.objective in SYNCHRONOUS else "rate"
-    unit = view.unit.removeprefix("1") if noun == "rate" else ""
-    order = rate.argsort(kind="stable")
-    used, rows = order[rate[order] != 0], []
-    for label, rank in (("highest", -1), ("median", len(used) // 2), ("lowest", 0)):
-        ends = " - ".join(names[node] for node in view.ends[used[rank]].tolist())
-        rows.append((f"{label} {noun}", f"{rate[used[rank]]:.3g}{unit} on {ends}"))
-    return rows
-
-
-def _edges(instance: GossipRates, outcome: Outcome) -> str:
-    return f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"

@@ -144,11 +144,6 @@ def read_routing(fields: Fields, model: Model) -> tuple[Routing, TemporalSplit |
             fix,
         )
     kept = count - min(max(round(share * count), 1), count - 1)
-    if not by_step:
-        notes.append(
-            f"Planned on the first {kept} of {count} {entity} and evaluated on the rest; "
-            "`workload.held_back: 0` plans on all."
-        )
     earlier, held_out = (
         replace(recording, trace=part) if is_trace else replace(recording, steps=part)
         for part in np.split(recording.records, [kept])

@@ -119,8 +119,7 @@ def _on_whole_network(instance: GossipRates, dropped: IntArray, answer: Answer) 
     elif isinstance(proof, EmbeddingCertificate):
         proof = with_bound(instance.view, proof)
     plan = plan and plan.model_copy(update={"dropped": dropped})
-    notes = tuple(note for note in answer.notes if note != unfolding.NOTE)
-    return replace(answer, plan=plan, certificate=proof, notes=notes)
+    return replace(answer, plan=plan, certificate=proof)
 
 
 by_newton = partial(best_subgraph, newton.solve)

@@ -92,7 +92,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         plan = without_negligible(view, plan, run)
     notes: tuple[str, ...] = ()
     if view.objective == "fewest_messages":
-        notes = ("The method `prune` may find a better plan by dropping edges.",)
+        notes = ("The method `prune` may find a better plan by dropping links.",)
     if best.is_open(run.budget.gap) and _saves_too_few_rounds(view, best, run):
         notes = (NEGLIGIBLE_ROUNDS_NOTE,)
     return Answer(

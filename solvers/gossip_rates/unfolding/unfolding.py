@@ -10,11 +10,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.gossip_rates.certificate import (
-    EmbeddingCertificate,
-    MessagesCertificate,
-    ReferenceCertificate,
-)
+from planner.models.gossip_rates.certificate import EmbeddingCertificate, ReferenceCertificate
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill, is_unfactorisable
@@ -45,7 +41,6 @@ WARM_UP_STEPS, WARM_UP_SHARE = 14, 0.35
 """Steps with estimated resistances, and the share of the time that they may take."""
 EVALUATION_INTERVAL = 8
 """Minimum number of steps between two evaluations of a plan."""
-NOTE = "The bound is for plans that keep every edge."
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -218,5 +213,4 @@ class _ReweightingRun:
 
     def _answer(self) -> Answer:
         plan = RatesPlan(rate=self.rate, calls=self.calls, dropped=forbidden(self.view))
-        scope = (NOTE,) if isinstance(self.proof, MessagesCertificate) else ()
-        return Answer(plan=plan, certificate=self.proof, notes=(*scope, *self.notes))
+        return Answer(plan=plan, certificate=self.proof, notes=self.notes)
