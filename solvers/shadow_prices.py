@@ -35,7 +35,6 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
     """Yield the prices of the keyed rows, and of all that are not among the `built` ones."""
     families, internal = formulation.constraints, set(map(id, built))
     keys = {id(row): (name, key) for name, rows in families.items() for key, row in rows.items()}
-    measure = formulation.objective if formulation.unit == "1" else formulation.unit
     reduced = _reduced_costs(formulation, outcome)
     for row, label, dual in _duals(formulation, outcome):
         if id(row) in internal and id(row) not in keys:
@@ -47,7 +46,8 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
         for index, value in np.ndenumerate(dual):
             # Adding zero turns a negative zero into a plain one.
             price = (float(value) * limit.slack(key) + indirect) * formulation.scale + 0.0
-            yield name, (key, *index) if index else key, price, f"{measure} per {limit.unit}"
+            unit = f"{formulation.unit} per {limit.unit}"
+            yield name, (key, *index) if index else key, price, unit
 
 
 def _reduced_costs(formulation: Formulation, outcome: Outcome) -> dict[str, float]:

@@ -7,6 +7,7 @@ from planner.cli import show
 from planner.cli.result_view import warnings
 from planner.results import shown
 from planner.results.instance import known_instance
+from planner.results.messages import violations_of
 from planner.results.performance import figures_of
 from planner.results.wording import bound_source, plans_with, reported_by, status_words
 
@@ -135,7 +136,7 @@ def _with_overhead(result: "Result") -> dict[str, str]:
 
 
 def _remarks(found: "Comparison") -> Iterator[str]:
-    """Yield whose bound is another, which figures are means, and which methods did not run."""
+    """Yield whose bound is another, which figures are means, and which methods failed and why."""
     yield from (f"{row.method}: {row.meaning}" for row in found.rows if row.meaning)
     yield from (f"{mark} among {plans_with(scope)}" for scope, mark in _marks(found).items())
     yield from _other_bounds(found)
@@ -144,6 +145,10 @@ def _remarks(found: "Comparison") -> Iterator[str]:
         if result is not None and result.solver_bound is not None:
             value = shown.judged(result.solver_bound, found.problem, result.objective)
             yield f"{row.method}: tighter bound {value} ({reported_by(result.solver_bound_by)})"
+        if result is not None and result.violations:
+            first = violations_of(result)[0]
+            cause = first.code.replace("-", " ")
+            yield f"{row.method} violates `{first.constraint}`: {cause} ({first.where})"
         if row.message is not None:
             yield f"{row.method} did not run: {show.plain(row.message)}"
     drawn = [x.method for x in found.rows if any(name.endswith("_draws") for name in x.metrics)]

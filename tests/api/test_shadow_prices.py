@@ -104,7 +104,7 @@ def test_the_links_of_the_bottleneck_cut_are_priced_by_name():
     prices = {key: row for (_, key), row in table(formulation).items() if row.price}
     assert prices.keys() == {("fra", "mil"), ("par", "mil")}
     for row in prices.values():
-        assert (row.price, row.unit) == (pytest.approx(-30 / 50**2), "max_utilisation per Gbit/s")
+        assert (row.price, row.unit) == (pytest.approx(-30 / 50**2), "max utilisation per Gbit/s")
     assert formulation.constraints["capacity"]["fra", "mil"].name == "capacity(fra,mil)"
 
 

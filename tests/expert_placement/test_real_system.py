@@ -12,6 +12,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.cli.comparison_view import comparison
 from planner.models.expert_placement.proofs.packings import is_lower_bound
 from planner.solvers.expert_placement.load.replica_layout import swap_ranges
 
@@ -63,7 +64,9 @@ def three_replicas(make):
 def test_two_of_four_ranks_share_one_of_three_replicas(three_replicas, split):
     result = pl.solve(three_replicas(split=split), "balance")
     assert (result.status, result.value, result.bound) == ("optimal", 45, 45)
-    assert ("higher than EPLB split evenly (1.00)" in result.headline) == (split == "nearest")
+    eplb = result.performance.baseline
+    assert ((eplb.value, eplb.note) == (1, "splits tokens evenly")) == (split == "nearest")
+    assert ("higher peak load than EPLB" in result.headline) == (split == "nearest")
 
 
 @pytest.mark.parametrize(
@@ -80,9 +83,9 @@ def test_an_export_names_the_split_of_its_engine(three_replicas, tmp_path, caplo
 @pytest.mark.parametrize("split", ["even", "nearest"])
 def test_the_answer_explains_a_worse_balance_with_deepep(split):
     overrides = {"split": split, "cluster.nodes": 2, "objective": "load"}
-    answer = pl.solve(pl.new("expert_placement"), "quick", overrides=overrides)._repr_html_()
-    assert ("--set split=nearest" in answer) == (split == "even")
-    assert f"{48 * 16} layer-GPU pairs" in answer
+    result = pl.solve(pl.new("expert_placement"), "quick", overrides=overrides)
+    assert ("--set split=nearest" in result._repr_html_()) == (split == "even")
+    assert f"{48 * 16} layer-GPU pairs" in str(pl.explain(result))
 
 
 def test_the_snapshot_of_vllm_ascend(three_replicas, tmp_path, caplog):
@@ -328,3 +331,8 @@ def test_a_warning_goes_when_its_field_is_changed(make, topology, fields, field,
     assert text in warning.message
     fixed = pl.replace(instance, field, fix)
     assert not pl.solve(fixed, "quick").warnings
+
+
+def test_compare_says_why_eplb_violates_the_limits(shipped, capsys):
+    comparison(pl.compare(shipped("duplicate_copy"), ["eplb"]))
+    assert "eplb violates `limits.distinct_gpus`: expert repeated" in capsys.readouterr().out
