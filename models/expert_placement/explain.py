@@ -7,6 +7,7 @@ from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.evaluate import scored_pair
+from planner.models.expert_placement.inputs.routing import Routing
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import peak_to_average
 from planner.models.expert_placement.plan import Placement
@@ -78,25 +79,29 @@ def _limit(
 
 def _balanced(view: View, plan: Placement) -> Reason:
     """Return what limits a plan that balances the loads on which it was planned."""
-    earlier, scored = scored_pair(view, plan) or (view, plan)
-    placed = scored.by_gpu(view)
-    routing = earlier.evaluation or view.profile
-    peaks = costs.step_loads(view, routing, placed, costs.shares_of(view, placed, scored.shares))
-    if peaks.sum() <= BALANCED_RATIO * routing.loads.sum() / view.speed.sum():
-        message = "No GPU is 0.5 % above the mean load, so only more or faster GPUs would help."
-        return _reason("topology.gpus", "all layers", message)
-
-    if view.fields.objective == "load" and view.profile.step_count > 1:
+    if not _are_steps_balanced(view, view.profile, plan):
         message = (
             "The summed load is balanced, but single steps are not. "
             "`objective: step_load` balances each step."
         )
         return _reason("objective", "all layers", message)
-    message = (
-        "The planned steps are balanced, but the loads of the held-out steps differ. "
-        "A longer recording lets the plan anticipate more such changes."
-    )
-    return _reason("workload", "all layers", message)
+
+    earlier, scored = scored_pair(view, plan) or (view, plan)
+    if earlier.evaluation and not _are_steps_balanced(view, earlier.evaluation, scored):
+        message = (
+            "The planned steps are balanced, but the loads of the held-out steps differ. "
+            "A longer recording lets the plan anticipate more such changes."
+        )
+        return _reason("workload", "all layers", message)
+
+    message = "No GPU is 0.5 % above the mean load, so only more or faster GPUs would help."
+    return _reason("topology.gpus", "all layers", message)
+
+
+def _are_steps_balanced(view: View, routing: Routing, plan: Placement) -> bool:
+    placed = plan.by_gpu(view)
+    peaks = costs.step_loads(view, routing, placed, costs.shares_of(view, placed, plan.shares))
+    return bool(peaks.sum() <= BALANCED_RATIO * routing.loads.sum() / view.speed.sum())
 
 
 def _reason(field: str, where: str, message: str) -> Reason:

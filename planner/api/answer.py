@@ -209,7 +209,7 @@ def _further_baselines(result: Result) -> list[Row]:
     if (performance := result.performance) is None:
         return []
     texts = []
-    for practice in practices_of(result, performance)[MAX_BASELINES:]:
+    for practice in practices_of(performance, headline_parts(result))[MAX_BASELINES:]:
         value = shown.figure_text(result.problem, performance.figure, practice.value)
         texts.append(Aside(f"{practice.description}: {value}"))
     return under("baselines", texts)

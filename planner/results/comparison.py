@@ -12,7 +12,7 @@ from planner.results.outline import Section
 from planner.results.performance import declared_figures, headline_parts, performance_of
 from planner.results.records import ResultRecord
 from planner.results.wording import NO_BOUND, reported_by, scope_words
-from planner.solvers.headline import Figures
+from planner.solvers.headline import Figures, Headline
 
 PLAN = "this plan"
 BEST = "best possible"
@@ -46,18 +46,17 @@ def comparison_of(result: ResultRecord) -> Comparison | None:
     figures = (performance.figure, *second)
 
     baselines = []
-    for practice in practices_of(result, performance)[:MAX_BASELINES]:
+    for practice in practices_of(performance, headline_parts(result))[:MAX_BASELINES]:
         values = (practice.value, *(practice.others.get(each.name) for each in second))
         baselines.append((practice, values))
     return Comparison(figures, _converted_bound(result, declared, figures), tuple(baselines))
 
 
-def practices_of(result: ResultRecord, performance: Performance) -> list[Practice]:
+def practices_of(performance: Performance, parts: Headline | None = None) -> list[Practice]:
     """Return the feasible baselines: the best, the one that the sentence names, and the rest."""
     if performance.baseline is None:
         return []
 
-    parts = headline_parts(result)
     against = parts.against if parts else None
     others = sorted(performance.other_baselines, key=lambda each: each.description != against)
     return [performance.baseline, *others]

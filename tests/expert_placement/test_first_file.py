@@ -6,8 +6,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.results.gain import gain_words
-from planner.solvers.headline import Headline
+from planner.results.comparison import comparison_table
 
 TEMPLATE = Path(__file__).parents[2] / "models/expert_placement/template.yaml"
 STEPS = np.random.default_rng(0).integers(1, 50, (4, 2, 8))
@@ -66,7 +65,7 @@ def test_synthetic_loads_never_change_and_have_the_stated_spread():
 
 def test_answer_and_export_say_that_loads_are_synthetic(tmp_path, caplog):
     result = pl.solve(TEMPLATE, method="contiguous")
-    assert "synthetic" in result.headline
+    assert "The loads are synthetic" in comparison_table(result).note
     assert pl.verify(result).ok
     pl.export(result, "sglang", tmp_path / "map.json")
     assert "synthetic" in caplog.text
@@ -99,21 +98,8 @@ def test_counters_get_a_warning_and_can_be_differenced():
 def test_a_plan_that_spreads_groups_is_also_compared_with_global_eplb(are_kept):
     fields = {"model": {"groups": 2}, "topology": {"gpus": 4, "nodes": 2}}
     instance = small(fields=fields | {"limits": {"groups_on_nodes": are_kept}})
-    assert ("global EPLB" in pl.solve(instance, method="quick").headline) != are_kept
-
-
-def test_two_ties_share_one_clause():
-    steps = [[[4, 3, 2, 1]]] * 8 + [[[900, 97, 1, 100]]] * 2
-    fields = {"model": {"groups": 2}, "topology": {"gpus": 4, "nodes": 2}, "objective": "load"}
-    performance = pl.solve(small(np.array(steps), fields), method="contiguous").performance
-    tie = {"is_tie": True, "value": 9.0}
-    both = {
-        "baseline": performance.baseline.model_copy(update=tie),
-        "other_baselines": (performance.other_baselines[0].model_copy(update=tie),),
-    }
-    parts = Headline(decision="", outcome="", names_all=True)
-    words = gain_words(performance.model_copy(update=both), parts, lambda _: "9")
-    assert words == ", a tie within noise with hierarchical EPLB (9) and global EPLB (9)"
+    rows = comparison_table(pl.solve(instance, method="quick")).rows
+    assert ("global EPLB" in [row[0] for row in rows]) != are_kept
 
 
 @pytest.mark.parametrize(
@@ -137,3 +123,4 @@ def test_eplb_is_advised_if_it_clearly_wins_on_held_out_steps(losses, is_advised
     steps = [[[4, 3, 2, 1]]] * 8 + [[[900, 100 + loss, 0, 100]] for loss in losses]
     result = pl.solve(small(np.array(steps), {"objective": "load"}), method="contiguous")
     assert result.performance.baseline.is_advised == is_advised
+    assert result.headline.startswith("Use EPLB instead of this plan") == is_advised

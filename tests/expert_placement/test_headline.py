@@ -10,11 +10,22 @@ import planner as pl
 from planner.formats.applicable import main_export
 from planner.models.expert_placement import explain, table
 from planner.models.expert_placement.plan import Placement, Trial
+from planner.results.comparison import comparison_table
+from planner.results.performance import headline_parts
 from planner.solvers.expert_placement.load.greedy import eplb
 
 TWO_WINDOWS = {"loads": [[[100, 80, 10, 10]], [[10, 10, 120, 60]]]}
 """EPLB pairs {0, 3} and {1, 2} for the first window alone, and {0, 1} and {2, 3} for the total."""
-UNTESTED = "This holds for these loads only; record more windows to test it."
+UNTESTED = "This holds for these loads only; record more steps to test it."
+
+
+def table_of(result):
+    """Return the cells of each row of the answer's table by its label."""
+    return {label: cells for label, *cells in comparison_table(result).rows}
+
+
+def below_table(result):
+    return comparison_table(result).note
 
 
 def plan_of(instance, rows, trial=None):
@@ -49,7 +60,8 @@ def test_step_balance_divides_the_sums_over_steps_and_layers(make):
 
 def test_balanced_total_of_unbalanced_steps_gets_a_warning(make):
     result = judged(make(2, TWO_WINDOWS), [[0, 1, 2, 3]])
-    assert "max/mean load 1.80 per step, the same as EPLB" in result.headline
+    assert result.headline.endswith(": a tie with EPLB.")
+    assert table_of(result) == {"this plan": ["1.80", "feasible"], "EPLB": ["1.80", ""]}
     assert result.metrics["peak_to_average"] == 1
     (message,) = messages(result, "placement-unbalanced")
     assert "1.80 per step" in message
@@ -62,22 +74,26 @@ def test_trial_plan_is_compared_with_eplb_planned_on_the_same_steps(make):
     """In the second window the trial plan's peak is 180, and that of EPLB 10 + 120."""
     result = judged(make(2, TWO_WINDOWS, "step_load"), [[0, 3, 1, 2]], trial=[[0, 1, 2, 3]])
     assert result.headline == (
-        "Place 4 experts per layer on 2 GPUs: max/mean load 1.80 per step on 1 held-out step, "
-        "38 % higher than EPLB (1.30). One step is a noisy test. In sample, on all steps, the plan "
-        "is 33 % lower than EPLB."
+        "Place 4 experts per layer on 2 GPUs: 38 % higher peak load than EPLB."
     )
+    assert table_of(result) == {
+        "this plan": ["1.80", "feasible; on 1 held-out step"],
+        "EPLB": ["1.30", ""],
+    }
+    assert below_table(result).endswith("planned steps, the peak load is 33 % lower than EPLB's.")
     assert (result.value, result.performance.baseline.objective) == (240, None)
     assert result.metrics["evaluation_objective"] == 180
     assert result.metrics["evaluation_step_peak_to_average"] == pytest.approx(1.8)
-    assert any("trial plan" in note for note in result.provenance.notes)
+    assert "trial plan" in dict(pl.explain(result).details)["held-out steps"]
 
 
 @pytest.mark.parametrize("trial", [None, [[0, 1, 2]], [[0, 1, 2, 2]], [[0, 1, 2, 9]]])
 def test_missing_or_malformed_trial_leaves_no_held_out_figure(make, trial):
     result = judged(make(2, TWO_WINDOWS, "step_load"), [[0, 3, 1, 2]], trial)
     assert not any(name.startswith("evaluation_") for name in result.metrics)
-    assert "1.20 per step, 33 % lower than EPLB (1.80). This holds" in result.headline
-    assert result.headline.endswith("no trial plan was scored on held-out steps.")
+    assert result.headline.endswith("33 % lower peak load than EPLB.")
+    assert table_of(result) == {"this plan": ["1.20", "feasible"], "EPLB": ["1.80", ""]}
+    assert below_table(result).endswith("the plan was not tested on held-out steps.")
 
 
 def test_one_window_gives_the_sum_over_layers_with_its_half(make):
@@ -86,7 +102,7 @@ def test_one_window_gives_the_sum_over_layers_with_its_half(make):
     result = judged(make(2, loads, limits={"redundant_experts": 1}), [[0, 1, 0, 2]] * 2)
     assert "peak GPU load 114.5 tokens" in result.summary
     assert result.performance.figure.value == pytest.approx(114.5 / 109)
-    assert result.headline.endswith(UNTESTED)
+    assert below_table(result).endswith(UNTESTED)
 
 
 SKEWED = np.random.default_rng(0).integers(1, 30, (2, 16)) ** 2
@@ -95,8 +111,9 @@ SKEWED = np.random.default_rng(0).integers(1, 30, (2, 16)) ** 2
 def stated_eplb(result):
     found = result.performance
     (eplb,) = (x for x in (found.baseline, *found.other_baselines) if x.method == "eplb")
-    assert f"than {eplb.description} ({eplb.value:.2f})" in result.headline
-    return eplb.description, pytest.approx(eplb.objective, abs=0.5)
+    value, note = table_of(result)[eplb.description]
+    assert value == f"{eplb.value:.2f}"
+    return f"{eplb.description} {note}".strip(), pytest.approx(eplb.objective, abs=0.5)
 
 
 @pytest.mark.parametrize(
@@ -105,7 +122,7 @@ def stated_eplb(result):
         ("even", 4, "hierarchical EPLB", (4, 2)),
         ("even", 1, "EPLB", ()),
         ("even", 6, "EPLB", ()),
-        ("nearest", None, "EPLB split evenly", ()),
+        ("nearest", None, "EPLB splits tokens evenly", ()),
     ],
 )
 def test_baseline_is_the_eplb_of_sglang_and_vllm(make, split, groups, name, hierarchy):
@@ -135,11 +152,53 @@ def test_current_placement_and_eplb_are_both_named_with_their_moves(make):
         "migration": {"placement": [[0, 1, 2, 3]]},
     }
     result = judged(make(2, {"loads": [[100, 80, 20, 10]]}, **fields), [[0, 2, 1, 3]])
-    assert "with 2 moves (12 MB)" in result.headline
-    assert (
-        "1.14, 9.1 % higher than EPLB with 2 moves (1.05) and 33 % lower than the current "
-        "placement (1.71)."
-    ) in result.headline
+    assert result.headline.endswith("2 moves: 33 % lower peak load than the current placement.")
+    assert dict(headline_parts(result).details)["to copy"] == "12 MB of weights"
+    assert table_of(result) == {
+        "this plan": ["1.14", "feasible"],
+        "EPLB": ["1.05", "2 moves"],
+        "current placement": ["1.71", ""],
+    }
+
+
+def test_the_current_placement_is_listed_even_behind_two_other_baselines(make):
+    fields = {"model": {"groups": 2}, "migration": {"placement": [list(range(8))]}}
+    loads = {"loads": [[90, 80, 2, 1, 70, 60, 4, 3]]}
+    result = judged(make({"gpus": 4, "nodes": 2}, loads, **fields), [[0, 2, 1, 3, 4, 5, 6, 7]])
+    assert list(table_of(result)) == ["this plan", "hierarchical EPLB", "current placement"]
+    assert dict(pl.explain(result).details)["baselines"].startswith("global EPLB")
+
+
+def test_the_sentence_says_that_a_better_eplb_violates_a_limit(make):
+    pins = {"expert_0": "gpu_0", "expert_1": "gpu_0"}
+    result = judged(make(2, {"loads": [[100, 80, 20, 10]]}, pin=pins), [[0, 1, 2, 3]])
+    assert result.headline.endswith("higher peak load than EPLB, which violates your limits.")
+    assert table_of(result)["EPLB"] == ["1.05", "violates `pin`"]
+
+
+def test_the_bound_is_a_row_only_where_the_figure_follows_from_it(make):
+    """The best pairs carry 110 and 100, and the mean is 105."""
+    one_step = pl.solve(make(2, {"loads": [[100, 80, 20, 10]]}))
+    assert table_of(one_step)["best possible"] == ["1.05", "verified"]
+
+    held_out = pl.solve(make(2, TWO_WINDOWS, "step_load"))
+    assert "best possible" not in table_of(held_out)
+    assert below_table(held_out).startswith("No plan can lower the peak load on the planned steps")
+
+
+@pytest.mark.parametrize(
+    ("steps", "field"),
+    [
+        ([[3, 1, 2, 2]] * 5, "topology.gpus"),
+        ([[3, 1, 2, 2]] * 4 + [[3, 3, 1, 1]], "workload"),
+        ([[3, 3, 1, 1], [1, 1, 3, 3]], "objective"),
+    ],
+)
+def test_only_more_gpus_help_if_every_step_is_balanced(make, steps, field):
+    instance = make(2, {"loads": [[step] for step in steps]})
+    (reason,) = explain(instance, plan_of(instance, [[0, 1, 2, 3]]), None)
+    assert reason.constraint == field
+    assert ("only more or faster GPUs" in reason.message) == (field == "topology.gpus")
 
 
 def test_pause_is_set_by_the_gpu_that_receives_most_in_each_layer(make):
@@ -167,12 +226,14 @@ def test_affinity_says_that_it_counts_first_experts_and_gives_the_cost_of_all(ma
     ]
     fields = {"model": {"experts": 4}, "runtime_model": "context_coherent"}
     rows = [[0, 1, 2, 3], [2, 3, 0, 1]]
-    headline = judged(make(2, {"trace": trace}, "affinity", **fields), rows).headline
-    assert "cost 0 for each token's first expert" in headline
-    assert "all 2 experts it is 50 % lower than contiguous placement (8 against 16)" in headline
-    assert "`workload.pairs: all`" in headline
+    result = judged(make(2, {"trace": trace}, "affinity", **fields), rows)
+    remark = below_table(result)
+    assert result.value == 0
+    assert "counts only a token's first expert" in remark
+    assert "all 2 experts of each token, the cost is 50 % lower than that of contiguous" in remark
+    assert "`workload.pairs: all`" in remark
     every_pair = make(2, {"trace": trace, "pairs": "all"}, "affinity", **fields)
-    assert "first expert" not in judged(every_pair, rows).headline
+    assert "first expert" not in below_table(judged(every_pair, rows))
 
 
 def remote_nodes(result):
@@ -237,7 +298,9 @@ def test_counts_of_one_rank_look_incomplete(make, loads, is_partial):
 def test_explanation_table_and_export_show_steps_behind_a_balanced_total(make, tmp_path, caplog):
     instance = make(2, TWO_WINDOWS, "step_load")
     plan = plan_of(instance, [[0, 1, 2, 3]])
-    assert explain(instance, plan, None)[0].message.startswith("max/mean is 1.8 per step")
+    (reason,) = explain(instance, plan, None)
+    assert "the busiest GPU of a step has 1.8 times the mean load" in reason.message
+    assert reason.message.endswith("by at most 44 %.")
     assert "each step" in table(instance, plan).unlisted
     with caplog.at_level(logging.WARNING):
         pl.export(pl.evaluate(instance, plan), "eplb", tmp_path / "map.json")

@@ -7,6 +7,8 @@ import pytest
 
 import planner as pl
 from planner.models.expert_placement.layer_time import kernel_time
+from planner.results.comparison import comparison_table
+from planner.results.performance import headline_parts
 
 MODEL = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
 RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "gpu_bandwidth": "4 GB/s"}
@@ -93,8 +95,8 @@ def test_spare_slots_slow_decoding_and_speed_up_a_skewed_prefill(tokens, skew, h
     loads = np.random.default_rng(0).lognormal(0, skew, (2, 256))
     none, two = (pl.solve(deepseek(loads, tokens, spare), "quick") for spare in (0, 2))
     assert (two.metrics["layer_time"] < none.metrics["layer_time"]) == helps
-    assert ("Without spare slots" in two.headline) != helps
-    assert "per MoE layer" in two.headline
+    assert ("faster" in dict(headline_parts(two).details)) != helps
+    assert comparison_table(two).head[1:3] == ("time per MoE layer", "max/mean load")
     assert two.performance.baseline.name == "EPLB"
     assert two.metrics["replica_memory"] == 2 * 2 * 3 * 7168 * 2048
     assert pl.verify(two).ok
@@ -124,8 +126,8 @@ def test_the_published_exchange():
 def test_the_headline_gives_the_time_of_eplb():
     data = deepseek([np.arange(256) + 0.5], 65536)
     own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
-    times = (1e3 * result.metrics["layer_time"] for result in (own, eplb))
-    assert (
-        "about {:.1f} ms per MoE layer, 1.9x slower than EPLB ({:.1f} ms)".format(*times)
-        in own.headline
-    )
+    rows = comparison_table(own).rows
+    assert own.headline.endswith("1.9x slower than EPLB.")
+    for row, result in zip(rows, (own, eplb), strict=True):
+        assert row[1] == f"{1e3 * result.metrics['layer_time']:.1f} ms"
+        assert row[2] == f"{result.metrics['peak_to_average']:.2f}"

@@ -14,6 +14,7 @@ from planner.loading.shared.expand import descriptions_in
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.fields import named_sizes
 from planner.models.expert_placement.memory import does_not_fit, other_weights
+from planner.results.comparison import comparison_table
 
 GB = 1e9
 
@@ -30,6 +31,10 @@ def placed(make, gpus, slots, memory, bytes_per_weight=2):
     return pl.solve(instance, "contiguous")
 
 
+def remark(result):
+    return comparison_table(result).note
+
+
 @pytest.mark.parametrize(
     ("slots", "memory", "fix"),
     [
@@ -38,15 +43,15 @@ def placed(make, gpus, slots, memory, bytes_per_weight=2):
         (8, 3, "use GPUs with more memory"),
     ],
 )
-def test_the_first_sentence_says_what_would_fit(make, slots, memory, fix):
-    sentence = placed(make, 2, slots, memory).headline.split(". ")[0]
-    assert sentence.startswith(f"The experts do not fit, as they take {3 * slots}")
-    assert fix in sentence
-    assert "`model.bytes_per_weight`" in sentence
+def test_the_answer_says_what_would_fit(make, slots, memory, fix):
+    result = placed(make, 2, slots, memory)
+    assert result.headline.startswith(f"The experts do not fit: they take {3 * slots}")
+    assert fix in remark(result)
+    assert "`model.bytes_per_weight`" in remark(result)
 
 
 def test_fp4_weights_cannot_shrink(make):
-    assert "bytes_per_weight" not in placed(make, 2, 8, 5, bytes_per_weight=0.5).headline
+    assert "bytes_per_weight" not in remark(placed(make, 2, 8, 5, bytes_per_weight=0.5))
 
 
 def test_such_a_plan_verifies_but_is_not_exported(make, tmp_path):
@@ -64,7 +69,7 @@ def test_following_the_advice_makes_the_experts_fit(make, seed):
     draw = random.Random(seed)
     slots, memory = draw.randint(8, 11), draw.randint(4, 23)
     advice = re.search(
-        r"use (\d+) GPUs in \d+ nodes with \S+ (\d+)`", placed(make, 2, slots, memory).headline
+        r"use (\d+) GPUs in \d+ nodes with \S+ (\d+)`", remark(placed(make, 2, slots, memory))
     )
     result = placed(make, int(advice[1]), int(advice[2]), memory)
     assert result.metrics["memory_per_gpu"] <= 0.8 * memory * GB
@@ -123,7 +128,7 @@ def test_experts_that_fit_only_without_the_other_weights_are_not_exported(make):
     assert str(warning) == (
         "A GPU lacks 15.1 GB at `model.bytes_per_weight: 2`, without counting the KV cache."
     )
-    assert "13 slots per GPU and layer, 85.5 GB per GPU" in str(result)
+    assert "each with 13 slots per layer and 85.5 GB" in str(result)
 
 
 @pytest.mark.parametrize(

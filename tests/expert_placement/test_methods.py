@@ -205,9 +205,11 @@ def test_pictures(shipped):
     from planner.pictures.expert_placement import pictures
 
     _, load, copies = pictures(pl.solve(shipped("duplicate_copy"), "quick"))
-    assert "1.000 times" in load.caption
+    assert {row["plan"] for row in load.table} == {"1.000"}
     assert [row["expert"] for row in copies.table] == ["0", "1"]
-    assert " 3 profiled tokens" in pictures(pl.solve(shipped("tiny_chain")))[1].caption
+    assert [row["replicas"] for row in copies.table] == ["1", "1"]
+    traffic = pictures(pl.solve(shipped("tiny_chain")))[1]
+    assert sum(float(row["plan"]) for row in traffic.table) == 3
 
 
 @pytest.mark.exhaustive

@@ -5,6 +5,7 @@ import pytest
 
 import planner as pl
 from planner.models.expert_placement.fields import MOVE_PRICE
+from planner.results.performance import headline_parts
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.load.migration import plan_migration
 from planner.solvers.rebalancing import policy
@@ -73,7 +74,7 @@ def test_a_failed_gpu_moves_few_replicas():
     priced, free = pl.solve(failed), pl.solve(failed, overrides=["migration.price=0"])
     assert priced.metrics["moves"] < free.metrics["moves"] / 4
     assert priced.metrics["peak_to_average"] < 1.01 * free.metrics["peak_to_average"]
-    assert "GB, a pause of " in priced.headline
+    assert "GB of weights, a pause of " in dict(headline_parts(priced).details)["to copy"]
 
 
 def test_a_stopped_descent_does_not_fall_back_on_a_fresh_placement():

@@ -12,6 +12,7 @@ import planner as pl
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
 from planner.models.gossip_rates.plan import RatesPlan
+from planner.results.comparison import comparison_table
 from planner.results.instance import instance_of
 
 INSTANCES = Path(__file__).parents[2] / "instances" / "gossip_rates"
@@ -190,8 +191,10 @@ def test_the_headline_counts_the_rounds_that_both_matrices_need():
 
     data = network(algorithm="dsgd")
     result = pl.solve(data)
-    assert f"1e-6 MSE after {rounds(planned(data, result.plan))} rounds" in result.headline
-    assert f"fewer than Metropolis weights ({rounds(metropolis(KITE))})" in result.headline
+    own, usual = comparison_table(result).rows
+    assert own[:2] == ("this plan", str(rounds(planned(data, result.plan))))
+    assert usual[:2] == ("Metropolis weights", str(rounds(metropolis(KITE))))
+    assert result.headline.endswith("faster than with Metropolis weights.")
     radius = np.linalg.eigvalsh(metropolis(KITE))[-2]
     assert result.metrics["metropolis_radius"] == pytest.approx(radius)
 
@@ -199,7 +202,7 @@ def test_the_headline_counts_the_rounds_that_both_matrices_need():
 def test_weights_that_oscillate_have_no_rounds():
     result = pl.solve(network(nx.cycle_graph(4), algorithm="dsgd"), "metropolis")
     assert result.metrics["rounds_to_1e-6"] is None
-    assert "no convergence" in result.headline
+    assert result.headline == "Do not use these weights: the workers never agree."
 
 
 def test_the_spectrum_of_a_large_cycle():
@@ -224,7 +227,7 @@ def test_edges_that_the_optimum_avoids_are_not_counted(objective):
     result = pl.solve(network(nx.karate_club_graph(), objective=objective))
     used = (result.plan.rate > 1e-6 * result.plan.rate.max()).sum()
     assert used < 78
-    assert f" {used} of 78 edges" in result.headline
+    assert f" {used} of the 78 links" in result.headline
 
 
 def test_decentralised_sgd_says_which_order_of_steps_is_stable():

@@ -88,8 +88,9 @@ def test_the_ring_is_one_that_exists_and_mostly_the_best():
 def test_a_faster_all_reduce_is_in_headline_and_warning(fields, seconds):
     result = pl.solve(sites(**fields))
     assert result.metrics["seconds_to_1e-6"] == pytest.approx(seconds, rel=1e-4)
-    assert "A ring all-reduce averages faster: 2.1 s against" in result.headline
-    assert "gossip-all-reduce-faster" in [each.code for each in result.warnings]
+    assert result.headline.startswith("Use an all-reduce if")
+    (warning,) = (each for each in result.warnings if each.code == "gossip-all-reduce-faster")
+    assert "A ring all-reduce averages faster: 2.1 s against" in warning.message
 
 
 def test_no_warning_where_gossip_is_faster():
@@ -106,4 +107,4 @@ def test_all_reduces_avoid_a_forbidden_edge():
 
 def test_idle_workers_are_compared_at_capacity():
     result = pl.solve(sites(objective="fastest_mixing", budget={"total": 0.01}))
-    assert "2.1 s against 22.8 s with the rates scaled to capacity" in result.headline
+    assert "2.1 s against 22.8 s with the rates scaled to capacity" in str(result.warnings)

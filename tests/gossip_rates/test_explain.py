@@ -1,5 +1,7 @@
 """What `explain` names: busy workers, edges that bind, bridges, the slowest cut, the pieces."""
 
+import pytest
+
 import planner as pl
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
@@ -21,6 +23,20 @@ def test_hub_of_a_star_is_busy():
     found = reasons(family("star", 5, budget={"node": 1}, objective="fastest_mixing"), "newton")
     assert found["binding-worker"].where == "node0"
     assert found["binding-worker"].constraint == "budget.node"
+
+
+@pytest.mark.parametrize(
+    ("name", "code"), [("node", "binding-worker"), ("total", "binding-budget")]
+)
+def test_the_only_binding_limit_has_the_stated_effect(name, code):
+    def star(limit, **more):
+        return family("star", 5, budget={name: limit, **more}, objective="fastest_mixing")
+
+    assert "in proportion" in reasons(star(1), "newton")[code].message
+    assert pl.solve(star(1.5)).value == pytest.approx(1.5 * pl.solve(star(1)).value, rel=1e-5)
+
+    # At a limit of 4, each of the four links is also at its own.
+    assert "in proportion" not in reasons(star(4, link=True), "uniform")[code].message
 
 
 def test_bridge_of_a_barbell_is_the_slowest_cut():

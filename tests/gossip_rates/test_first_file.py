@@ -11,6 +11,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.models.gossip_rates.fields import OBJECTIVES_OF
 from planner.pictures.gossip_rates import pictures
+from planner.results.comparison import comparison_table
 from planner.results.performance import headline_parts
 from planner.solvers.gossip_rates.baselines.rules import metropolis_plan
 
@@ -27,8 +28,10 @@ def test_only_the_algorithm_has_to_change(algorithm):
     result = pl.solve(pl.load(TEMPLATE.read_text(encoding="utf-8").replace("a2cid2", algorithm)))
     assert result.status == "optimal"
     assert result.value == solve({"algorithm": algorithm}).value
-    assert "gain is in averaging" in result.headline
-    assert ("metropolis_hastings" in result.headline) == (algorithm == "gradient_tracking")
+    assert "gain is in averaging" in comparison_table(result).note
+    is_advised = algorithm == "gradient_tracking"
+    assert result.headline.startswith("Use Metropolis weights") == is_advised
+    assert ("metropolis_hastings" in " ".join(answer_of(result).warnings)) == is_advised
 
 
 @repeated(
@@ -69,8 +72,8 @@ def test_the_time_is_that_of_the_named_algorithm():
 )
 def test_the_plot_has_the_time_of_the_answer(algorithm, time):
     result = solve({"algorithm": algorithm})
-    assert time in f"{result.headline} {result.metrics['consensus_time']:.2f} s"
-    assert f"1e-6 in {time}" in pictures(result)[-1].caption
+    assert time.removesuffix(" rounds") in comparison_table(result).rows[0]
+    assert pictures(result)[-1].table[0]["to agree"] == time
 
 
 def test_degree_based_rates_share_out_each_workers_time():
@@ -89,14 +92,33 @@ def test_the_baseline_slows_down_only_a_capped_edge():
 
 def test_the_overview_ranks_the_edges():
     result = solve({})
+    rate = result.plan.rate
+    assert f"all 14 links, {rate.min():.3g} to {rate.max():.3g} times per second" in result.headline
     rows = dict(headline_parts(result).overview)
-    assert rows["highest rate"].startswith(f"{result.plan.rate.max():.3g}/s")
-    assert rows["lowest rate"].startswith(f"{result.plan.rate.min():.3g}/s")
+    assert rows["rates"] == "highest on `snv - lax`, lowest on `snv - den`"
+
+
+def test_the_table_has_the_time_and_the_gradient_steps_of_every_row():
+    table = comparison_table(solve({}))
+    assert table.head == ("", "time to agree", "gradient steps", "")
+    assert table.rows[1] == ("best possible", "3.45 s", "5.66/s", "verified, keeping every link")
+    assert table.rows[2] == ("degree-based rates", "4.03 s", "4.85/s", "")
+
+
+def test_timed_weights_are_compared_in_seconds_and_rounds():
+    _, metropolis = comparison_table(solve({"algorithm": "dsgd"})).rows
+    assert metropolis == ("Metropolis weights", "9.15 s", "68", "")
+
+
+@pytest.mark.parametrize(("budget", "row"), [({}, "assumed"), ({"total": 1}, "budget")])
+def test_a_default_budget_is_an_assumption(budget, row):
+    rows = dict(pl.load(PATH | {"budget": budget})._question())
+    assert [label for label, text in rows.items() if "1 exchange per time unit" in text] == [row]
 
 
 @pytest.mark.parametrize(("algorithm", "is_stated"), [("dsgd", True), ("dadao", False)])
 def test_the_answer_says_that_synchronous_exchanges_take_turns(algorithm, is_stated):
     topology = PATH["topology"] | {"bandwidth": "1 Gbit/s"}
     data = PATH | {"topology": topology, "message_size": "1 MB", "algorithm": algorithm}
-    exchange = dict(answer_of(pl.solve(data)).question)["exchange"]
-    assert exchange.endswith("a worker makes one at a time") == is_stated
+    assumed = dict(answer_of(pl.solve(data)).question)["assumed"]
+    assert ("a worker makes one exchange at a time" in assumed) == is_stated

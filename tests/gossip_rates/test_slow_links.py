@@ -8,6 +8,7 @@ import yaml
 import planner as pl
 from planner.models.gossip_rates import check_certificate
 from planner.models.gossip_rates.slow_links import edge_scope, slow_sets
+from planner.results.performance import headline_parts
 from planner.studies.running.offers import Offer
 
 
@@ -33,7 +34,7 @@ def solved():
 def test_the_plan_is_as_good_as_without_the_link(solved, tmp_path):
     assert solved.value == pytest.approx(pl.solve(pl.new("gossip_rates")).value, rel=1e-6)
     assert (solved.status, solved.bound_scope) == ("optimal", "every edge but nyc - sea")
-    assert "the slow link `nyc - sea`." in solved.headline
+    assert dict(headline_parts(solved).details)["dropped"] == "the slow link `nyc - sea`"
     solved.save(tmp_path / "result.json")
     assert pl.verify(tmp_path / "result.json").ok
 
@@ -86,7 +87,8 @@ def test_a_link_with_a_minimum_rate_stays():
 
 def test_new_bridges_are_named():
     result = pl.solve(network(nx.path_graph(4), [(0, 2, 1)]))
-    assert "the slow link `0 - 2`; then `0 - 1` and `1 - 2` would have no" in result.headline
+    dropped = dict(headline_parts(result).details)["dropped"]
+    assert dropped.startswith("the slow link `0 - 2`; then `0 - 1` and `1 - 2` would have no")
 
 
 @pytest.mark.exhaustive
@@ -109,7 +111,10 @@ def test_a_round_waits_only_for_usable_links():
 @pytest.mark.parametrize("algorithm", ["a2cid2", None])
 def test_the_lead_says_how_to_fit_the_bandwidths(algorithm):
     data = network(nx.path_graph(2), [(1, 2, 1)], budget={}, algorithm=algorithm)
-    _, advice = pl.solve(data).headline.split("exceed the stated bandwidths. Set ")
+    result = pl.solve(data)
+    assert result.headline == "Do not use these rates: they exceed the stated bandwidths."
+    (warning,) = (each for each in result.warnings if each.code == "gossip-over-capacity")
+    _, advice = warning.message.split(". Set ")
     lines = advice.split("`")[1::2]
     assert len(lines) == (1 if algorithm else 2)
     fitted = pl.solve(data, overrides=[line.replace(": ", "=") for line in lines])
