@@ -28,7 +28,8 @@ def explain(
     instance: ExpertPlacement, plan: Placement, certificate: Certificate | None
 ) -> list[Reason]:
     """Return the least balanced layer with the field that would relieve it."""
-    view, placed = instance.view, plan.by_gpu(instance.view)
+    view = instance.view
+    placed = plan.by_gpu(view)
     load = costs.gpu_loads(view, view.profile, placed, plan.shares)
     shares = costs.shares_of(view, placed, plan.shares)
     peak = costs.step_loads(view, view.profile, placed, shares) if view.sums_steps else None
@@ -45,7 +46,8 @@ def explain(
         f"In this layer, the least balanced, {busiest} has {ratios[layer]:.4g} times {fair}."
     ]
     if not view.sums_steps and slots.any():
-        expert, share = placed[layer, gpu, slots.argmax()], 100 * slots.max() / slots.sum()
+        expert = placed[layer, gpu, slots.argmax()]
+        share = 100 * slots.max() / slots.sum()
         sentences.append(f"Expert {expert} receives {share:.0f} % of its tokens.")
 
     node_load = load[layer, view.node == view.node[gpu]].mean()

@@ -138,7 +138,8 @@ def _copies(view: View, copies: IntArray) -> Picture:
     ranked = ranked[:, : np.flatnonzero(ranked.max(axis=0) > 1)[-1] + 5]
     figure, (axes,) = canvas()
     # As in the answer, an expert's first copy is not a replica.
-    columns, most = ("experts, busiest first", None), int(copies.max()) - 1
+    most = int(copies.max()) - 1
+    columns = ("experts, busiest first", None)
     charts.heat_map(
         axes, ranked - 1, ("MoE layer", None), columns, ("replicas", "1"), span=(0, most)
     )

@@ -65,7 +65,8 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
 def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
     """Return the time to average, or else the rounds; an objective that is a cost comes first."""
-    time, objective = outcome.metrics.get(_TIME), outcome.objective
+    objective = outcome.objective
+    time = outcome.metrics.get(_TIME)
     if objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
         short = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
         second = None
@@ -90,7 +91,8 @@ def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figure
 
 
 def _rates(instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: Outcome) -> Headline:
-    view, links = instance.view, _links(instance, rate)
+    view = instance.view
+    links = _links(instance, rate)
     if isinstance(plan, MatchingPlan):
         decision = f"Exchange on {links}, in {counted(len(plan.share), 'set')} of disjoint pairs"
     elif outcome.objective == "edge_selection":
@@ -147,9 +149,12 @@ def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headli
     if seconds:
         factor = f"A round multiplies the error by at most {outcome.value:.3g}."
         details.append(("convergence", factor))
+
+    # Without stored rounds the figure is the objective, with which rounds cannot be compared.
+    is_comparable = rounds and _ROUNDS in outcome.metrics
     parts = Headline(
         decision=f"Average over {_links(instance, plan.rate)}, with weights of {_span(plan.rate)}",
-        baselines=[metropolis] if rounds else [],
+        baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
         bounded="convergence factor",
         details=details,
@@ -164,7 +169,8 @@ def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headli
 
 def _links(instance: GossipRates, rate: FloatArray) -> str:
     """Return how many links are in use: `all 14 links`, `9 of the 14 links`."""
-    used, available = np.count_nonzero(rate), instance.view.edges
+    used = np.count_nonzero(rate)
+    available = instance.view.edges
     noun = "route" if instance.overlay == "complete" else "link"
     links = counted(available, noun)
     if used < available:
@@ -233,7 +239,7 @@ def _unused(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
     if isinstance(plan, MatchingPlan) or view.objective not in ACCELERATED:
         return
     kept = subgraph(view, plan.dropped).usable
-    if unused := np.count_nonzero(kept & (plan.rate == 0)):
+    if unused := int((kept & (plan.rate == 0)).sum()):
         yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
 
 

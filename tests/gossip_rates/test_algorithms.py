@@ -9,6 +9,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
 from planner.models.gossip_rates.plan import RatesPlan
@@ -228,6 +229,8 @@ def test_edges_that_the_optimum_avoids_are_not_counted(objective):
     used = (result.plan.rate > 1e-6 * result.plan.rate.max()).sum()
     assert used < 78
     assert f" {used} of the 78 links" in result.headline
+    unused = dict(answer_of(result).metrics).get("unused", "")
+    assert unused.startswith(f"{78 - used} links") == (objective == "fewest_messages")
 
 
 def test_decentralised_sgd_says_which_order_of_steps_is_stable():
