@@ -176,10 +176,15 @@ def test_the_sentence_says_that_a_better_eplb_violates_a_limit(make):
     assert table_of(result)["EPLB"] == ["1.05", "violates `pin`"]
 
 
-def test_the_bound_is_a_row_only_where_the_figure_follows_from_it(make):
+def test_the_bound_is_a_row_only_where_the_figure_follows_from_it(make, shipped):
     """The best pairs carry 110 and 100, and the mean is 105."""
     one_step = pl.solve(make(2, {"loads": [[100, 80, 20, 10]]}))
     assert table_of(one_step)["best possible"] == ["1.05", "verified"]
+
+    with_gap = pl.solve(shipped("eplb_two_nodes"), "quick")
+    per_token = with_gap.metrics["peak_to_average_weighted"] / with_gap.value
+    assert with_gap.bound < 0.99 * with_gap.value
+    assert table_of(with_gap)["best possible"][0] == f"{with_gap.bound * per_token:.2f}"
 
     held_out = pl.solve(make(2, TWO_WINDOWS, "step_load"))
     assert "best possible" not in table_of(held_out)
