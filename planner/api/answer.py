@@ -76,7 +76,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
         metrics=metrics if is_current else [],
         question=question,
         proof=proof_rows(result, result._memo.seconds if is_new else 0.0),
-        notes=[note for note in result.provenance.notes if not note.startswith("auto picked")],
+        notes=_notes(result),
         fixes=() if is_new else fixes_of(result),
         faster=faster_layout(result) if is_current and not is_new else None,
     )
@@ -111,7 +111,7 @@ def closing_rows(answer: Answer) -> list[Row]:
 def left_out(result: Result) -> list[Row]:
     """Return the rows that the short answer leaves to `explain`, apart from the proof."""
     answer = answer_of(result, is_new=True)
-    return asides(closing_rows(replace(answer, proof=(), notes=())))
+    return asides(closing_rows(replace(answer, proof=())))
 
 
 def next_commands(
@@ -187,7 +187,14 @@ def _shortened(answer: Answer) -> Answer:
         metrics=without_asides(answer.metrics),
         question=without_asides(answer.question),
         proof=without_asides(answer.proof),
+        notes=[note for note in answer.notes if not isinstance(note, Aside)],
     )
+
+
+def _notes(result: Result) -> list[str]:
+    """Return the method's notes; a variant that lost cannot change the decision."""
+    notes = [note for note in result.provenance.notes if not note.startswith("auto picked")]
+    return [Aside(note) if note.startswith("auto also tried") else note for note in notes]
 
 
 def _own_rows(result: Result) -> tuple[list[Row], list[Row]]:
