@@ -3,7 +3,8 @@
 import numpy as np
 
 from planner.models.base.evaluation import Reason
-from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
+from planner.models.entanglement_scheduling.evaluation.allocation import with_allocation
+from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
 from planner.models.entanglement_scheduling.evaluation.rates import rate_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
@@ -17,6 +18,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     UtilisationCertificate,
 )
 from planner.models.entanglement_scheduling.reasons.alone import is_thorough
+from planner.models.entanglement_scheduling.reasons.causes import mean_use
 from planner.models.entanglement_scheduling.reasons.rejected import rejection_reasons
 from planner.models.entanglement_scheduling.requests.evaluate import explain_allocation
 from planner.models.entanglement_scheduling.reservations.output import (
@@ -54,11 +56,39 @@ def explain(
     rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
     has_both = instance._allows_reservations and is_thorough(view)
     unserved = (j for j in rejected if has_both and not view.candidates_of(j))
-    return _outdated_reasons(view, plan) or [
+    reasons = _outdated_reasons(view, plan) or [
         *_binding_constraints(view, certificate),
         *rejection_reasons(view, plan),
         *(rejection(view, demand, np.zeros_like(view.network.minimum)) for demand in unserved),
     ]
+    return _without_repeats(reasons) or _busiest(view, plan)
+
+
+def _without_repeats(reasons: list[Reason]) -> list[Reason]:
+    """Return the reasons with each text once; a later one refers to the first that has it."""
+    first: dict[str, Reason] = {}
+    shortened = []
+    for reason in reasons:
+        original = first.setdefault(reason.message, reason)
+        message = f"The same holds as for {original.where}."
+        is_repeat = original is not reason and reason.code == "demand-rejected"
+        shortened.append(reason.model_copy(update={"message": message}) if is_repeat else reason)
+    return shortened
+
+
+def _busiest(view: View, plan: EntanglementPlan) -> list[Reason]:
+    """Return the qubits that would run out first, for a plan that no constraint limits."""
+    rows = parse_plan(view, plan).rows
+    if rows is None or not len(rows.demand):
+        return []
+
+    share = mean_use(view, plan).sum(axis=0) / np.maximum(with_allocation(view, rows).capacity, 1)
+    pool = int(share.argmax())
+    message = f"The highest load is {100 * share[pool]:.0f} %, on {pool_words(view, pool)}."
+    if len(rows.demand) == len(view.demands) and view.instance.objective != "latency":
+        message = f"Every demand is served, so more qubits would gain nothing. {message}"
+    field = pool_field(view, pool)
+    return [Reason(code="busiest", constraint=field, where=view.pools[pool], message=message)]
 
 
 def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
@@ -78,19 +108,24 @@ def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
 def _binding_constraints(view: View, certificate: EntanglementCertificate | None) -> list[Reason]:
     """Return the pools or nodes with the largest dual variables in a certificate."""
     if isinstance(certificate, KnapsackCertificate) and certificate.pool < len(view.pools):
-        message = "With these periods and protocols, no better set of demands fits these qubits."
-        return [Reason(code="pools-bind", constraint=pool_field(view, certificate.pool),
-                       where=view.pools[certificate.pool], message=message)]  # fmt: skip
+        pool = certificate.pool
+        qubits = pool_words(view, pool)
+        message = f"With these periods and protocols, no better set of demands fits on {qubits}."
+        field = pool_field(view, pool)
+        return [
+            Reason(code="pools-bind", constraint=field, where=view.pools[pool], message=message)
+        ]
     if isinstance(certificate, BranchingCertificate):
         return _binding_in_tree(view, certificate)
     if isinstance(certificate, NodeUseCertificate):
         names, duals = view.network.names, certificate.price
-        message = "Any protocol on any route needs the communication qubits of these nodes."
+        message = "The communication qubits of these nodes limit any protocol on any route."
         field = "topology.communication_qubits"
     elif isinstance(certificate, UtilisationCertificate):
         names, duals = view.pools, certificate.price
         message = (
-            "Their shadow prices in the LP relaxation are {}; one more qubit may gain nothing."
+            "These qubits limit the plan. One more would raise the best possible value by at most "
+            "{}, and the plan may gain less."
         )
         field = "topology"
     else:
@@ -99,7 +134,7 @@ def _binding_constraints(view: View, certificate: EntanglementCertificate | None
                   key=lambda pool: -duals[pool])[:_SHOWN]  # fmt: skip
     if not binding:
         return []
-    shadow_prices = ", ".join(f"{names[pool]} {duals[pool]:.4g}" for pool in binding)
+    shadow_prices = ", ".join(f"{duals[pool]:.3g} at {names[pool]}" for pool in binding)
     where = ", ".join(names[pool] for pool in binding)
     if isinstance(certificate, UtilisationCertificate):
         field = pool_field(view, binding[0])
@@ -112,7 +147,6 @@ def _binding_constraints(view: View, certificate: EntanglementCertificate | None
 
 def _binding_in_tree(view: View, certificate: BranchingCertificate) -> list[Reason]:
     """Return the pools with a positive dual at the most leaves, and the conflict sets."""
-    leaves = len(certificate.admitted)
     binding_leaves = (np.atleast_2d(certificate.price) > 0).sum(axis=0)[: len(view.pools)]
     binding = [
         int(pool)
@@ -124,13 +158,13 @@ def _binding_in_tree(view: View, certificate: BranchingCertificate) -> list[Reas
             code="demands-exclude",
             constraint="workload",
             where=", ".join(view.described(j) for j in members if j < len(view.demands)),
-            message="These demands cannot all be admitted: all start times were enumerated.",
+            message="These demands cannot all be served, whatever their start times.",
         )
         for members in certificate.crowds[:_SHOWN]
     ]
     if binding:
-        how = "the dual variables of these qubits bound each leaf"
-        message = f"The branch-and-bound tree over admissions has {leaves} leaves, and {how}."
+        qubits = ", ".join(pool_words(view, pool) for pool in binding)
+        message = f"No better set of demands fits into the time of {qubits}."
         where = ", ".join(view.pools[pool] for pool in binding)
         reasons.insert(0, Reason(code="pools-bind", constraint=pool_field(view, binding[0]),
                                where=where, message=message))  # fmt: skip

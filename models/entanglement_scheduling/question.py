@@ -1,59 +1,123 @@
 """The question that an instance asks, and the fields that its model ignores."""
 
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 from planner.models.base.quantities import DURATION
-from planner.models.base.readable import counted, readable
+from planner.models.base.readable import Aside, counted, readable
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Callers, Requests
 from planner.models.entanglement_scheduling.network import Network, qubit_counts
 from planner.models.entanglement_scheduling.view import View
 
+_GOALS = {
+    "throughput": "the highest total rate",
+    "goodput": "the most delivered pairs",
+    "latency": "the lowest total latency",
+    "demands": "as many as possible",
+    "weight": "the highest total weight",
+}
+
+
+class Setting(NamedTuple):
+    """A value in words, and the fields with which the user can give it."""
+
+    text: str
+    paths: tuple[str, ...]
+
 
 def question(view: View) -> Iterator[tuple[str, str]]:
-    """Yield the network, its physics and the workload, with the defaults marked."""
+    """Yield the network and the workload, then the settings that were given and those assumed."""
     instance, network = view.instance, view.network
-    hardware, marked = instance.hardware, instance._marked
+    workload = instance.workload
 
-    def duration(field: str) -> str:
-        return marked(readable(getattr(hardware, field), DURATION), f"hardware.{field}")
+    nodes = counted(len(network.names), "node")
+    if network.spare:
+        nodes += f" with {counted(network.spare, 'more qubit')} to allocate"
+    has_physics = workload.kind not in ("requests", "tasks")
+    yield "network", f"{nodes}; {_links(instance, network)}" if has_physics else nodes
 
-    def qubits(kind: str, counts: Iterable[int]) -> str:
-        paths = f"topology.{kind}_qubits", f"topology.nodes[*].{kind}_qubits"
-        return marked(f"{span(counts)} {kind}", *paths)
-
-    pools = qubits("communication", network.minimum)
-    if instance.workload.kind != "requests":
-        pools += f" and {qubits('storage', network.storage)}"
-    spare = f", and {network.spare:,} more to allocate" if network.spare else ""
-    yield "nodes", f"{len(network.names):,} with {pools} qubits each{spare}"
-    if instance.workload.kind == "requests":
-        yield from (("callers", _callers(group)) for group in instance.workload.callers)
-        return
-    count, goal = len(view.demands), marked(f"objective {instance.objective}", "objective")
-    if instance.workload.kind == "tasks":
-        yield "tasks", f"{count:,} in slots of {duration('slot')}; {goal}"
-        return
-    yield "links", _links(instance, network)
-    coherence = f"{duration('communication_time')}, in storage {duration('storage_time')}"
-    success = marked(f"{hardware.swap_success:g}", "hardware.swap_success")
-    error = marked(f"{hardware.swap_error:g}", "hardware.swap_error")
-    yield "noise", f"coherence time {coherence}; swap success {success}, error {error}"
-    generation = f"link success {hardware.link_success or 'after the mean wait'}"
-    generation = "generations fitted to periods" if view.is_fitted else generation
-    generation = marked(generation, "hardware.link_success")
-    most = instance.protocols.routes
-    if instance.mode == "reservations" or view.is_fitted:
-        most = instance.protocols.reservation_routes or most
-    if instance.mode == "reservations":
-        yield "fidelity", "a mean; give SeQUeNCe's RequestApp a low target, or it can stall"
-        yield "timing", f"standing reservations on communication qubits, swap {duration('swap')}"
+    if workload.kind == "requests":
+        yield from (("callers", _callers(group)) for group in workload.callers)
+    elif workload.kind == "tasks":
+        yield "tasks", f"{len(view.demands):,}; the goal is {_GOALS[instance.objective]}"
     else:
-        yield "timing", f"slot {duration('slot')}, swap {duration('swap')}, {generation}"
-    rates = "delivered pairs" if instance.limits.rates == "delivered" else "attempts"
-    pairs = marked(f"{rates} at their {instance.protocols.fidelity} fidelity", "protocols.fidelity")
-    routes = "alternative routes" if most == "auto" else f"{counted(most, 'route')} each"
-    yield "demands", f"{count:,} for {pairs}, {marked(routes, 'protocols.routes')}; {goal}"
+        yield "demands", _demands(view)
+
+    rows: dict[str, list[str]] = {"given": [], "assumed": []}
+    for setting in _settings(view):
+        is_given = any(map(instance._is_written, setting.paths))
+        rows["given" if is_given else "assumed"].append(setting.text)
+    yield from ((label, ", ".join(texts)) for label, texts in rows.items() if texts)
+
+    if has_physics:
+        yield _generation(view)
+
+
+def _demands(view: View) -> str:
+    instance = view.instance
+    rates = "pairs" if instance.limits.rates == "delivered" else "attempts"
+    total = span([sum(demand.requested_rate for demand in view.demands)])
+    goal = _GOALS[instance.objective]
+    return f"{len(view.demands):,}, for {total} {rates}/s in all; the goal is {goal}"
+
+
+def _settings(view: View) -> Iterator[Setting]:
+    """Yield the settings that decide a plan for this kind of workload."""
+    instance, network = view.instance, view.network
+    hardware, kind = instance.hardware, instance.workload.kind
+
+    def qubits(use: str, counts: Iterable[int]) -> Setting:
+        count = span(counts)
+        noun = "qubit" if count == "1" else "qubits"
+        paths = f"topology.{use}_qubits", f"topology.nodes[*].{use}_qubits"
+        return Setting(f"{count} {use} {noun} per node", paths)
+
+    def duration(words: str, field: str) -> Setting:
+        text = words.format(readable(getattr(hardware, field), DURATION))
+        return Setting(text, (f"hardware.{field}",))
+
+    yield qubits("communication", network.minimum)
+    if kind == "requests":
+        return
+    # Reservations hold only communication qubits, and have no slots.
+    is_timetable = instance.mode != "reservations"
+    if is_timetable:
+        yield qubits("storage", network.storage)
+        yield duration("slots of {}", "slot")
+    if kind == "tasks":
+        return
+
+    yield duration("coherence time {}", "communication_time")
+    if is_timetable:
+        yield duration("coherence time {} in storage", "storage_time")
+    yield duration("swaps of {}", "swap")
+    yield Setting(f"swap success {100 * hardware.swap_success:g} %", ("hardware.swap_success",))
+    yield Setting(f"swap error {hardware.swap_error:g}", ("hardware.swap_error",))
+
+    most = instance.protocols.routes
+    if view.is_fitted or not is_timetable:
+        most = instance.protocols.reservation_routes or most
+    routes = "alternative routes" if most == "auto" else f"{counted(most, 'route')} per demand"
+    yield Setting(routes, ("protocols.routes",))
+    if instance.protocols.fidelity != "decohered":
+        yield Setting("fidelity targets without decoherence", ("protocols.fidelity",))
+
+
+def _generation(view: View) -> tuple[str, str]:
+    """Return the row on how links generate pairs, or on what the fidelity of a reservation is."""
+    if view.instance.mode == "reservations":
+        return "fidelity", "a mean; give SeQUeNCe's RequestApp a low target, or it can stall"
+
+    if view.is_fitted:
+        length = "as long as suits the period of its demand"
+    elif success := view.instance.hardware.link_success:
+        length = f"until it succeeds with probability {success}"
+    else:
+        length = "for its mean waiting time"
+    return "generation", Aside(
+        f"A link tries to generate a pair {length} (`hardware.link_success`)."
+    )
 
 
 def _callers(group: Callers) -> str:
@@ -79,12 +143,13 @@ def _links(instance: Fields, network: Network) -> str:
     quality = f"{rates} Hz at fidelity {fidelities}"
     fixed = sum(bool(link.capabilities or hardware.capabilities) for link in links)
     if fixed == len(links):
-        return f"{len(links):,} with {quality}, whatever their length"
-    model = instance._marked(f"`{hardware.links}`", "hardware.links", "hardware.single_click")
+        return f"{counted(len(links), 'link')} with {quality}, whatever their length"
+    model = f"`{hardware.links}`"
     if hardware.links == "single_click":
-        model += f" with {hardware.single_click.loss_db_per_km:g} dB/km"
+        model += f", {hardware.single_click.loss_db_per_km:g} dB/km"
     others = f"; {fixed:,} with given rates, whatever their length" if fixed else ""
-    return f"{len(links):,} of {span(network.length / 1e3)} km by {model}: {quality}{others}"
+    lengths = f"{counted(len(links), 'link')} of {span(network.length / 1e3)} km"
+    return f"{lengths} ({model}) with {quality}{others}"
 
 
 def unused(instance: Fields) -> Iterator[tuple[str, str]]:

@@ -11,10 +11,11 @@ from planner.models.base.quantities import DURATION, MEMORY, SIZE
 from planner.models.base.readable import readable
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.levels import link_words, unit_names
 from planner.models.hierarchical_sharding.plan import ShardingPlan
 from planner.models.hierarchical_sharding.proofs.certificate import ShardingCertificate
 from planner.models.hierarchical_sharding.proofs.infeasible import FIELDS
-from planner.models.hierarchical_sharding.view import COLLECTIVES, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 
 BUSY_SHARE = 0.75
 """Share of a step spent computing, below which a study points to model parallelism."""
@@ -34,6 +35,14 @@ REASONS = {
     ),
 }
 
+_COLLECTIVES = {
+    "forward": "the forward all-gather",
+    "backward": "the backward all-gather",
+    "gradients": "the gradient reduction",
+    "sync": "the all-reduce between replicas",
+    "update": "the all-gather after the update",
+}
+
 BINDING_HEADROOM = 0.02
 """The memory limit counts as binding if less than this fraction of it is free."""
 
@@ -45,7 +54,10 @@ def explain(
     evaluation = evaluate(instance, plan)
     if evaluation.objective.value is None:
         return []
-    return [*_memory_bottleneck(instance, evaluation), *_time_bottlenecks(instance, evaluation)]
+    return [
+        *_memory_bottleneck(instance, evaluation),
+        *_time_bottlenecks(instance, plan, evaluation),
+    ]
 
 
 def mean_received(view: View, metrics: Mapping[str, Metric]) -> FloatArray:
@@ -71,43 +83,71 @@ def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -
         constraint="limits.memory",
         where=FIELDS[largest],
         message=(
-            f"Memory is nearly full: {readable(used, MEMORY)} of {readable(limit, MEMORY)} are in "
-            f"use, and the largest part is {largest.replace('_', ' ')} "
-            f"({readable(kinds[largest], MEMORY)}). More memory may allow faster plans."
+            f"Only {readable(limit - used, MEMORY)} of memory is free, so more memory may allow a "
+            f"faster plan. The largest part is {largest.replace('_', ' ')} "
+            f"({readable(kinds[largest], MEMORY)})."
         ),
     )
 
 
-def _time_bottlenecks(instance: HierarchicalSharding, evaluation: Evaluation) -> Iterator[Reason]:
+def _time_bottlenecks(
+    instance: HierarchicalSharding, plan: ShardingPlan, evaluation: Evaluation
+) -> Iterator[Reason]:
     view, metrics = instance.view, evaluation.metrics
     seconds = {name: float(metrics[f"{name}_time"]) for name in COLLECTIVES}  # type: ignore[arg-type]
     longest = max(seconds, key=lambda name: seconds[name])
     total, compute = sum(seconds.values()), float(metrics["compute_time"])  # type: ignore[arg-type]
     if view.is_step and compute >= total:
+        exposed = float(metrics["step_time"]) - compute  # type: ignore[arg-type]
         yield Reason(
             code="compute-binds",
             constraint="training",
             where="compute",
             message=(
-                f"The step is compute-bound: compute takes {readable(compute, DURATION)} and all "
-                f"collectives {readable(total, DURATION)}."
+                f"The step is compute-bound: compute takes {readable(compute, DURATION)}, so a "
+                f"faster network could save at most {readable(exposed, DURATION)}."
             ),
         )
     if total == 0:
         return
     received = mean_received(view, metrics)
     level = int((received / view.machine.rate).argmax())
-    name = view.machine.names[level]
+    sentences = [
+        f"Collectives take {readable(total, DURATION)} per step, and the longest is "
+        f"{_COLLECTIVES[longest]} ({readable(seconds[longest], DURATION)}).",
+        f"The busiest links are {link_words(view.machine, level)}, where each "
+        f"{unit_names(view.machine)[0]} receives {readable(float(received[level]), SIZE)}.",
+        *_best_upgrade(instance, plan, evaluation.objective.value or 0.0),
+    ]
     yield Reason(
         code="collective-binds",
         constraint="topology",
-        where=name,
-        message=(
-            f"Communication takes {readable(total, DURATION)}, and the largest part is {longest} "
-            f"({readable(seconds[longest], DURATION)}). The busiest level is {name}, where a "
-            f"device receives {readable(float(received[level]), SIZE)} per step."
-        ),
+        where=view.machine.names[level],
+        message=" ".join(sentences),
     )
+
+
+def _best_upgrade(instance: HierarchicalSharding, plan: ShardingPlan, time: float) -> Iterator[str]:
+    """Yield a sentence on the level at which twice the bandwidth saves the plan most time."""
+    topology = instance.topology
+    if topology.kind != "hierarchy":
+        return
+
+    savings = []
+    for at, level in enumerate(topology.levels):
+        rates = {"unit_bandwidth": 2 * level.unit_bandwidth}
+        if level.device_bandwidth is not None:
+            rates["device_bandwidth"] = 2 * level.device_bandwidth
+        levels = list(topology.levels)
+        levels[at] = level.model_copy(update=rates)
+        upgraded = topology.model_copy(update={"levels": tuple(levels)})
+        faster = instance.model_copy(update={"topology": upgraded})
+        savings.append(time - (evaluate(faster, plan).objective.value or time))
+
+    if (saving := max(savings)) > TIE * time:
+        links = link_words(instance.view.machine, savings.index(saving))
+        saved = readable(saving, DURATION)
+        yield f"Twice the bandwidth would help most {links}, where it saves this plan {saved}."
 
 
 def limitation(_objective: str | None, metrics: Mapping[str, Any]) -> str:

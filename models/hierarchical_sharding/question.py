@@ -8,6 +8,12 @@ from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.expansion import given_at
 from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
+from planner.models.hierarchical_sharding.levels import (
+    device_count,
+    is_named_by_members,
+    link_words,
+    unit_names,
+)
 from planner.models.hierarchical_sharding.view import View
 
 _OVERLAPS = {
@@ -49,15 +55,18 @@ def question(given: Fields, view: View) -> Iterator[tuple[str, str]]:
     written = given._written or {}
     yield "job", _job(given, view, written)
     yield "cluster", _cluster(view, written)
-    names = " or ".join(EXPORTED.get(name, name) for name in view.frameworks)
-    allowed = "any, even if no framework runs it" if "any" in view.frameworks else f"for {names}"
-    yield "plans", given._marked(allowed, "policy.frameworks", "job.framework")
+    yield "links", _links(view)
+    yield "plans", f"data parallelism only, {_frameworks(view)}"
     yield "assumed", "; ".join(_assumptions(given, view, written))
+
     if view.margin and "megatron_fsdp" in view.priced_frameworks:
-        margin = f"{100 * view.margin:g} % more time"
-        yield "", Aside(f"{margin} if only Megatron-FSDP runs a ZeRO-2 or 3 plan")
-    sizes = f"{view.parameter_bytes:g} weight, {view.gradient_bytes:g} gradient"
-    yield "", Aside(f"bytes per parameter: {sizes}, {view.optimizer_bytes:g} optimizer")
+        plans = "A ZeRO-2 or ZeRO-3 plan that only Megatron-FSDP runs"
+        yield "", Aside(f"{plans} is charged {100 * view.margin:g} % more time.")
+    if latency := float(view.machine.latency[-1]):
+        links = link_words(view.machine, len(view.machine.names) - 1)
+        yield "", Aside(f"Each step of a ring {links} adds {readable(latency, DURATION)}.")
+    sizes = f"{view.parameter_bytes:g} bytes, its gradient {view.gradient_bytes:g}"
+    yield "", Aside(f"A parameter takes {sizes} and its optimizer state {view.optimizer_bytes:g}.")
 
 
 def unused() -> Iterator[tuple[str, str]]:
@@ -89,24 +98,46 @@ def _job(given: Fields, view: View, written: Mapping[str, Any]) -> str:
 def _cluster(view: View, written: Mapping[str, Any]) -> str:
     machine = view.machine
     name = _name(written, "cluster", "cluster.name", "cluster.base", "topology.cluster")
-    memory = "unlimited" if view.memory is None else f"{readable(view.memory, MEMORY)} of usable"
-    devices = f"{counted(machine.devices, 'device')} with {memory} memory"
-    sizes = zip(machine.names, machine.fanout, machine.unit_bandwidth, strict=True)
-    levels = [f"{count:,} x {level} at {readable(rate, RATE)}" for level, count, rate in sizes]
-    if latency := float(machine.latency[-1]):
-        levels[-1] += f" and {readable(latency, DURATION)} per ring step"
-    return f"{name}, " * bool(name) + f"{devices}: {', '.join(levels)}"
+    if is_named_by_members(machine):
+        units = list(zip(machine.fanout, unit_names(machine), strict=False))
+        devices = " of ".join(counted(count, unit) for count, unit in reversed(units))
+    else:
+        levels = zip(machine.names, machine.fanout, strict=True)
+        shape = " x ".join(f"{count:,} in `{level}`" for level, count in levels)
+        devices = f"{device_count(machine, machine.devices)} ({shape})"
+
+    memory = (
+        "unlimited memory" if view.memory is None else f"{readable(view.memory, MEMORY)} usable"
+    )
+    text = f"{devices}, each with {memory}"
+    return f"{name}: {text}" if name else text
+
+
+def _links(view: View) -> str:
+    machine = view.machine
+    rates = [
+        f"{readable(rate, RATE)} {link_words(machine, level)}"
+        for level, rate in enumerate(machine.unit_bandwidth)
+        if machine.fanout[level] > 1
+    ]
+    return ", ".join(rates) or "none"
+
+
+def _frameworks(view: View) -> str:
+    if "any" in view.frameworks:
+        return "even if no framework runs it"
+    *others, last = (EXPORTED.get(name, name) for name in view.frameworks)
+    return f"in {', '.join(others)} or {last}" if others else f"in {last}"
 
 
 def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
-    overlap = _OVERLAPS[given.training.overlap] if view.is_step else "only communication counts"
-    yield given._marked(overlap, "training.overlap", "job.overlap_gradients", "objective")
+    yield _OVERLAPS[given.training.overlap] if view.is_step else "only communication counts"
     if view.machine.uplinks:
         yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
     is_estimated = given.training.batch and not given._is_written("training.batch.activations")
     framework = given_at(written, "job.framework")
     has_default_loss = not any(map(given._is_written, ("job.loss", "job.loss_chunks")))
     if is_estimated and framework is None:
-        yield "activations of unfused layers (default; see `job.framework`)"
+        yield "activations as without fused kernels (see `job.framework`)"
     elif is_estimated and has_default_loss and view.separate_output and framework in _LOSSES:
         yield _LOSSES[framework]

@@ -9,6 +9,7 @@ from planner.models.base.quantities import MEMORY
 from planner.models.base.table import Column, Table
 from planner.models.hierarchical_sharding.evaluate import shares_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.levels import is_consecutive, unit_names
 from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, ShardingPlan, Share
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 
@@ -19,13 +20,18 @@ def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
     """Return one row per state; for a mixed plan, per state and set of equally sharded layers.
 
     `pieces` is the shard count and `per device` the bytes of one shard. The secondary copy has a
-    row, and `keep` and the bit widths have columns, only if the plan uses them.
+    row, and `keep` and the bit widths have columns, only if the plan uses them. The degrees of
+    the levels are displayed only if the shard counts do not imply them.
     """
     view, shares = instance.view, shares_of(instance.view, plan)
     groups = [(share,) for share in shares] if isinstance(plan, MixedPlan) else [shares]
     entries = [(group, state) for group in groups for state in STATES if _has_row(group, state)]
     is_kept = any(share.sharding.keep for share in shares)
     is_quantised = any(set(_bits(share.sharding)) != {16} for share in shares)
+    is_regular = all(
+        is_consecutive(view.machine, getattr(group[0].sharding, state)) for group, state in entries
+    )
+    device, *units = unit_names(view.machine)
 
     def make(rows: IntArray) -> list[Column]:
         selected = [entries[row] for row in rows.tolist()]
@@ -38,11 +44,15 @@ def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
         )
         shards = degrees.prod(axis=1)
         size = np.array([_unsharded_bytes(view, *entry) for entry in selected])
+        levels = [
+            Column(f"over {name}", degrees[:, k], label=f"in {units[k]}", is_shown=not is_regular)
+            for k, name in enumerate(view.machine.names)
+        ]
         columns = [
             Column("state", _cells([state for _, state in selected])),
-            *(Column(f"over {name}", degrees[:, k]) for k, name in enumerate(view.machine.names)),
+            *levels,
             Column("pieces", shards, label="shards"),
-            Column("per device", size / shards, MEMORY),
+            Column("per device", size / shards, MEMORY, label=f"per {device}"),
         ]
         if isinstance(plan, MixedPlan):
             names = [f"{group[0].count} x {group[0].layer}" for group, _ in selected]

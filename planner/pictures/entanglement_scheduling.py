@@ -113,9 +113,8 @@ def _schedule(instance: EntanglementScheduling, plan: EntanglementPlan, rows: Ti
         measure_axis(overview.yaxis, "qubits", "1", total)
     order = np.argsort(-mean, kind="stable")
     caption = (
-        f"The schedule serves {len(set(rows.demand)):,} of {counted(len(view.demands), 'demand')} "
-        f"and repeats after {text(slots, 'slots')} of {text(view.slot, 's')}; the busiest "
-        f"qubits, {short(view.pools[order[0]])}, are in use {text(mean.max(), SHARE)} of the time."
+        f"The schedule repeats after {text(slots, 'slots')}. The busiest qubits, "
+        f"{short(view.pools[order[0]])}, are in use {text(mean.max(), SHARE)} of the time."
     )
     if not view.is_rigid:
         caption += " C and S are communication and storage qubits."
@@ -169,9 +168,7 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         [[r[k] for r in records] for k in keys], float
     )
     attempts = np.array([each["scheduled_rate"] for each in records], float)
-    scheduled = (
-        f" and schedules {text(np.nansum(attempts))} attempts/s" if np.nansum(attempts) else ""
-    )
+    scheduled = np.nansum(attempts)
     is_known = bool(np.isfinite(achieved).any())
     count, at = len(records), np.arange(len(records))
     figure, panels = canvas(rows=min(count, MOST_LANES), columns=1 + is_known, sharey=True)
@@ -198,10 +195,9 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         name_axis(rates.yaxis, [_with_lanes(each) for each in records])
     else:
         measure_axis(rates.yaxis, "demands", "1", at)
-    caption = (
-        f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')}{scheduled}, "
-        f"with {text(asked @ admitted)} of the {text(asked.sum())} pairs/s requested"
-    )
+    caption = f"The demands request {text(asked.sum())} pairs/s"
+    if scheduled:
+        caption += f", and the plan schedules {text(scheduled)} attempts/s"
     table = [
         {
             "demand": _with_lanes(r),

@@ -6,6 +6,7 @@ from typing import cast
 
 from planner.models.base.quantities import MEMORY
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.levels import unit_names
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.pictures import charts
 from planner.pictures.hierarchy import levels
@@ -47,9 +48,10 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) -> Picture:
     """Return the front of uniform plans, with the plan of (memory, time) `chosen` ringed."""
     name = view.objective_name.replace("_", " ")
+    device = unit_names(view.machine)[0]
     figure, (axes,) = canvas()
     points = [(each.memory, each.time) for each in front]
-    charts.pareto(axes, points, ("memory per device", MEMORY), (name, "s"), chosen=chosen)
+    charts.pareto(axes, points, (f"memory per {device}", MEMORY), (name, "s"), chosen=chosen)
     most, least = points[-1]
     if view.memory is not None:
         label = f"memory limit {text(view.memory, MEMORY)}"
@@ -58,11 +60,9 @@ def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) 
             charts.limit(axes, view.memory, label, "x")
         else:
             axes.set_title(f"{label}, beyond the axis", loc="right")
-    caption = (
-        f"The fastest uniform plan takes {text(least, 's')} with {text(most, MEMORY)} per device"
-    )
+    caption = f"The fastest uniform plan needs {text(most, MEMORY)} per {device}"
     if chosen is not None and least < chosen[1] * (1 - TIE):
-        caption += f", {text(1 - least / chosen[1], SHARE)} less time than the chosen one."
+        caption += f", and takes {text(1 - least / chosen[1], SHARE)} less time than this plan."
     else:
         caption += "; more memory does not help."
     first = max(sum(chosen is not None and memory < chosen[0] for memory, _ in points) - 3, 0)
@@ -105,15 +105,16 @@ def _memory(metrics: dict[str, float], view: View) -> Picture:
     }
     if sizes["buffers"] < 0:  # FSDP2's master weights are its parameters.
         sizes["optimizer"] += sizes.pop("buffers")
+    device = unit_names(view.machine)[0]
     figure, (axes,) = canvas(rows=2)
     charts.stacked_bars(
-        axes, [""], {a: [b] for a, b in sizes.items()}, ("memory per device", MEMORY)
+        axes, [""], {a: [b] for a, b in sizes.items()}, (f"memory per {device}", MEMORY)
     )
-    caption = f"A device uses {text(metrics['memory'], MEMORY)}"
+    caption = "Memory is not limited"
     if view.memory:
         charts.limit(axes, view.memory, f"limit {text(view.memory, MEMORY)}", "x")
-        caption += f", {text(metrics['memory'] / view.memory, SHARE)} of its memory"
+        caption = f"A {device} uses {text(metrics['memory'] / view.memory, SHARE)} of its memory"
         # The sum would stand on the line of the limit.
         axes.texts[0].remove()
     table = [{"part": label, "memory": text(size, MEMORY)} for label, size in sizes.items() if size]
-    return Picture("memory", "Memory per device", f"{caption}.", figure, table)
+    return Picture("memory", f"Memory per {device}", f"{caption}.", figure, table)

@@ -7,8 +7,12 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.quantities import MEMORY, RATE
-from planner.models.base.readable import counted
 from planner.models.hierarchical_sharding.explain import mean_received
+from planner.models.hierarchical_sharding.levels import (
+    device_count,
+    is_named_by_members,
+    unit_names,
+)
 from planner.models.hierarchical_sharding.view import View
 from planner.pictures.diagram import LINE, PAD, Diagram
 from planner.pictures.picture import Picture, guarded
@@ -59,27 +63,24 @@ def levels(result: Result, view: View) -> Picture:
     if len(states) > MOST_STATES:
         caption += f" These are the first {MOST_STATES} of {len(states):,} states."
     received = mean_received(view, result.metrics)
+    device, *units = unit_names(machine)
     table = [
-        {"among": f"{fanout:,} x {level}", "received per device and step": text(size, "B")}
-        for level, fanout, size in zip(machine.names, machine.fanout, received, strict=True)
+        {"within the": unit, f"received per {device} and step": text(size, "B")}
+        for unit, size in zip(units, received, strict=True)
     ]
-    title = f"Sharding of each state on {counted(machine.devices, 'device')}"
+    title = f"Sharding of each state on {device_count(machine, machine.devices)}"
     return Picture("levels", title, caption, diagram.finished(top + inner), table)
 
 
 def _headings(diagram: Diagram, view: View, edges: Sequence[float], corner: float) -> float:
     """Write what each frame is, what it holds and at which rate; return the height below."""
     machine = view.machine
-    if machine.names[0].lower() in ("gpu", "gcd", "device", "chip"):
-        # Each level is named after its units, so the next one names what holds them.
-        names = [*machine.names, "machine"]
-        if names[0] == "gpu":
-            names[0] = "GCD" if names[1] == "package" else "GPU"
+    names = unit_names(machine)
+    if is_named_by_members(machine):
         contents = [
             f"{count:,} x {name}" for count, name in zip(machine.fanout, names, strict=False)
         ]
     else:
-        names = ["device", *machine.names]
         contents = [f"x {count:,}" for count in machine.fanout]
     diagram.write(corner, corner, names[0], weight="bold")
     if view.memory is not None:

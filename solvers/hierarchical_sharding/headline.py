@@ -1,4 +1,4 @@
-"""The summary sentence of a result: the plan's standard name, its framework, and baselines."""
+"""The decision of a sharding: which state is sharded how widely, against FSDP or ZeRO."""
 
 import math
 from dataclasses import replace
@@ -6,8 +6,8 @@ from functools import partial
 
 from pydantic import TypeAdapter
 
-from planner.models.base.quantities import DURATION
-from planner.models.base.readable import Aside, counted, readable
+from planner.models.base.quantities import DURATION, MEMORY
+from planner.models.base.readable import Aside, readable
 from planner.models.base.record import Count
 from planner.models.descriptions.expansion import given_at
 from planner.models.hierarchical_sharding.bounds.uniform import uniform_plan_count
@@ -16,6 +16,7 @@ from planner.models.hierarchical_sharding.frameworks.overhead import has_no_fram
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fits
 from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.levels import device_count, group_words
 from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.solvers.headline import Baseline, Figures, Headline, Outcome, joined, throughput
@@ -46,53 +47,68 @@ _BASELINES = {
 
 
 def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome) -> Headline:
-    """Return the sharding and its predicted time."""
+    """Return the sharding, with its baselines, its settings and its memory."""
     view = instance.view
-    has_gpus = any("gpu" in level.lower() for level in outcome.metrics["levels"])
-    where = f"on {counted(outcome.metrics['devices'], 'GPU' if has_gpus else 'device')}"
-    if frameworks := _frameworks(instance, plan) if view.counts_frameworks else []:
-        where = f"in {EXPORTED[frameworks[0]]} {where}"
     shares = shares_of(view, plan)
-    shardings, name = {share.sharding for share in shares}, None
-    if len(shardings) > 1:
-        decision = f"Mix {len(shardings)} shardings across the layers {where}"
-    else:
-        (sharding,) = shardings
-        name = _standard_name(sharding, view.layers[0].fanout)
-        unnamed = f"{where[0].upper()}{where[1:]}, {_describe_degrees(sharding)}"
-        decision = f"Use {_NAMES[name]} {where}" if name else unnamed
-        if (bits := min(sharding.bits.model_dump().values())) < 16:
-            decision += f", with collectives quantised down to {bits} bits"
+    shardings = {share.sharding for share in shares}
+    frameworks = _frameworks(instance, plan) if view.counts_frameworks else []
     baselines = [
         Baseline(name=words, method=method, plan=partial(fitting_plan, instance, method))
         for method, words in _BASELINES.items()
         if shardings != {plan_of(view, method).sharding}
     ]
-    time = "{}" if view.is_step else "{} of communication"
-    remark, details = "", []
+
+    decision, remark = _decision(view, shardings), ""
+    details = {"settings": _settings(instance, plan), "memory": _memory(view, outcome)}
     if frameworks:
-        baselines = _tuned_fsdp(instance, plan) or [
-            baseline for baseline in baselines if baseline.method == "zero3"
-        ]
-        remark = "" if name else _simpler_remark(instance, shardings, outcome.value)
-        unrestricted = _unrestricted_remark(view, _time_without_margin(instance, plan))
-        if isinstance(unrestricted, Aside):
-            details = [("any plan", unrestricted)]
-        else:
-            remark += unrestricted
+        decision += f", in {EXPORTED[frameworks[0]]}"
+        zero3 = [baseline for baseline in baselines if baseline.method == "zero3"]
+        baselines = _tuned_fsdp(instance, plan) or zero3
+        remark = _simpler_remark(instance, shardings, outcome.value)
+        details["frameworks"] = _unrestricted_gain(view, _time_without_margin(instance, plan))
     elif has_no_framework(view, shares):
+        decision += ", in custom code"
         remark = _runnable_remark(view)
+
+    gain = "{difference} than {baseline}"
+    if not view.is_step:
+        gain = "communication is {difference} than with {baseline}"
     return Headline(
-        decision=decision + _describe_schedule(instance, plan.schedule),
-        outcome="predicted {figure}"
-        if _tokens(instance, outcome)
-        else f"predicted {time} per step",
+        decision=decision,
+        reason="" if baselines else "no plain FSDP or HSDP is faster",
         baselines=baselines,
+        gain=gain,
         failures={"memory-over-limit": "does not fit in memory"},
         remark=remark,
-        details=details,
+        bound_note="" if "any" in view.frameworks else "for the frameworks below",
+        details=[(label, text) for label, text in details.items() if text],
         exports=[each.replace("_", "-") for each in frameworks] or None,
     )
+
+
+def _decision(view: View, shardings: set[Sharding]) -> str:
+    """Return the sharding's standard name, or else how widely each state is sharded."""
+    devices = device_count(view.machine, view.machine.devices)
+    if len(shardings) > 1:
+        return f"Mix {len(shardings)} shardings across the layers on {devices}"
+    if name := _standard_name(view, shardings):
+        return f"Use {_NAMES[name]} on {devices}"
+
+    (sharding,) = shardings
+    states = {
+        "parameters": sharding.parameters,
+        "gradients": sharding.gradients,
+        "optimizer states": sharding.optimizer,
+    }
+    by_group: dict[str, list[str]] = {}
+    for state, degrees in states.items():
+        if math.prod(degrees) > 1:
+            by_group.setdefault(group_words(view.machine, degrees), []).append(state)
+    if not by_group:
+        return f"Replicate all state on {devices}"
+
+    decision = "Shard " + ", ".join(f"{joined(names)} {group}" for group, names in by_group.items())
+    return decision if sharding.secondary == sharding.parameters else f"{decision}, with hpZ"
 
 
 def _frameworks(instance: HierarchicalSharding, plan: ShardingPlan) -> list[str]:
@@ -110,23 +126,38 @@ def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Base
     best = framework_optimum(replace(view, mixed=False, secondary=False, keeps=(False,)), "fsdp2")
     if isinstance(best, str) or best.plan == plan:
         return []
-    name = "the best plain FSDP or HSDP"
+
+    note = ""
     if "fsdp2" not in view.frameworks:
         # It has the buffers and the time of FSDP2, not those of the instance's frameworks.
-        name += " in FSDP2"
+        note = "in FSDP2"
         policy = instance.policy.model_copy(update={"frameworks": ("fsdp2",)})
         instance = instance.model_copy(update={"policy": policy})
-    return [Baseline(name=name, short="plain FSDP", plan=lambda: best.plan, instance=instance)]
+    name = "the best plain FSDP or HSDP"
+    return [
+        Baseline(
+            name=name, note=note, short="plain FSDP", plan=lambda: best.plan, instance=instance
+        )
+    ]
 
 
-def _describe_schedule(instance: HierarchicalSharding, number: int) -> str:
+def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
     """Return the micro-batch size and recomputation, where the planner chose them."""
-    schedule = instance.view.schedules[number]
+    schedule = instance.view.schedules[plan.schedule]
     if (batch := instance.training.batch) is None:
-        return f", with the schedule `{schedule.name}`" if len(instance.view.schedules) > 1 else ""
-    chosen = batch.recomputation_of(number)
-    words = f", with micro-batch size {batch.sequences // schedule.microbatches}"
-    return f"{words} and {chosen.name} recomputation" if chosen.activations < 1 else words
+        return f"the schedule `{schedule.name}`" if len(instance.view.schedules) > 1 else ""
+
+    chosen = batch.recomputation_of(plan.schedule)
+    recomputation = chosen.name if chosen.activations < 1 else "no"
+    size = batch.sequences // schedule.microbatches
+    return f"micro-batch size {size}, {recomputation} recomputation"
+
+
+def _memory(view: View, outcome: Outcome) -> str:
+    """Return the peak memory, unless the table of the comparison has it."""
+    if not view.is_step:
+        return ""
+    return f"{readable(outcome.metrics['memory'], MEMORY)} at the peak"
 
 
 def _runnable_remark(view: View) -> str:
@@ -134,14 +165,17 @@ def _runnable_remark(view: View) -> str:
     optima = {words: framework_optimum(view, name) for name, words in EXPORTED.items()}
     times = {words: best.time for words, best in optima.items() if not isinstance(best, str)}
     if not times:
-        return "No supported framework runs this plan, or another uniform plan that fits."
+        return "No supported framework runs a uniform plan that fits."
     name = min(times, key=times.__getitem__)
     time = readable(times[name], DURATION)
-    return f"No supported framework runs this plan; the best runnable one takes {time} ({name})."
+    return f"The best plan that a supported framework runs takes {time} per step ({name})."
 
 
 def _simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time: float) -> str:
     """Return a sentence on the first standard plan that is almost as fast, if there is one."""
+    if _standard_name(instance.view, chosen):
+        return ""
+
     for method, words in _NAMES.items():
         standard = fitting_plan(instance, method)
         evaluation = evaluate(instance, standard)
@@ -154,7 +188,7 @@ def _simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time:
                 claim = f"Standard hpZ, {math.prod(standard.sharding.secondary):,}-way, is"
             elif method == "mics" and all(x.secondary == x.optimizer for x in chosen):
                 claim = f"Standard HSDP, {math.prod(standard.sharding.parameters):,}-way, is"
-            return f"{claim} within {100 * NEGLIGIBLE:g} %: `--method {method}`. "
+            return f"{claim} within {100 * NEGLIGIBLE:g} %: `--method {method}`."
     return ""
 
 
@@ -164,43 +198,29 @@ def _time_without_margin(instance: HierarchicalSharding, plan: ShardingPlan) -> 
     return evaluate(instance.model_copy(update={"policy": policy}), plan).objective.value or 0.0
 
 
-def _unrestricted_remark(view: View, time: float) -> str:
+def _unrestricted_gain(view: View, time: float) -> str:
     """Return what the optimum gains without the restriction to frameworks."""
     unrestricted = replace(view, frameworks=("any",))
     if view.mixed or uniform_plan_count(unrestricted) > MAX_COMPARED:
-        return Aside("`policy.frameworks: [any]` gives the unrestricted optimum.")
+        return Aside("`policy.frameworks: [any]` also tries shardings that need custom code.")
+
     optimum = find_optimum(unrestricted)
     if optimum is None or optimum.best is None or optimum.time >= time * (1 - TIE):
-        return Aside("No other data-parallel sharding is faster.")
+        return Aside("No sharding is faster, even with custom code.")
     if optimum.time >= time * (1 - NEGLIGIBLE):
-        return Aside(f"It is within {100 * NEGLIGIBLE:g} % of the best data-parallel sharding.")
-    gain = f"{readable(optimum.time, DURATION)}, {100 * (1 - optimum.time / time):.2g} % less"
-    return f"The unrestricted optimum (`policy.frameworks: [any]`) takes {gain}."
+        return Aside(f"No sharding is over {100 * NEGLIGIBLE:g} % faster, even with custom code.")
+    best = readable(optimum.time, DURATION)
+    return f"The best sharding of all (`policy.frameworks: [any]`) takes {best} per step."
 
 
-def _standard_name(sharding: Sharding, fanout: tuple[int, ...]) -> str | None:
-    """Return the baseline with the same sharding, ignoring bit widths."""
+def _standard_name(view: View, shardings: set[Sharding]) -> str | None:
+    """Return the baseline that has the plan's only sharding, ignoring bit widths."""
+    bits = next(iter(shardings)).bits
     for name in _NAMES:
-        if sharding_of(name, fanout).model_copy(update={"bits": sharding.bits}) == sharding:
+        standard = sharding_of(name, view.layers[0].fanout).model_copy(update={"bits": bits})
+        if shardings == {standard}:
             return name
     return None
-
-
-def _describe_degrees(sharding: Sharding) -> str:
-    """Return into how many shards each state is split."""
-    states = {
-        "parameters": sharding.parameters,
-        "gradients": sharding.gradients,
-        "optimizer states": sharding.optimizer,
-    }
-    by_ways: dict[int, list[str]] = {}
-    for state, shards in states.items():
-        by_ways.setdefault(math.prod(shards), []).append(state)
-    split = [f"{joined(names)} {ways:,}-way" for ways, names in by_ways.items() if ways > 1]
-    words = f"shard {', '.join(split)}" if split else "replicate all state"
-    if sharding.secondary != sharding.parameters:
-        words += f", secondary parameters (hpZ) {math.prod(sharding.secondary):,}-way"
-    return f"{words}, keeping gathered parameters" if sharding.keep else words
 
 
 def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome) -> Figures:
@@ -208,14 +228,14 @@ def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome
     view, metrics = instance.view, outcome.metrics
     first, *others = {share.sharding for share in shares_of(view, plan)}
     ways = (math.prod(x) for x in (first.parameters, first.gradients, first.optimizer))
-    short = "P/G/O over {}/{}/{} GPUs".format(*ways)
+    short = "params/grads/optimizer over {}/{}/{} GPUs".format(*ways)
     if first.secondary != first.parameters:
         short += f", hpZ over {math.prod(first.secondary)}"
-    if name := _standard_name(first, view.layers[0].fanout):
+    if name := _standard_name(view, {first}):
         short = _BASELINES.get(name, name).removeprefix("plain ")
     short = f"{len(others) + 1} shardings" if others else short
     if not view.is_step:
-        return Figures(plan=short, figures=[outcome.objective, "memory"])
+        return Figures(plan=short, figures=[outcome.objective, "memory"], second="memory")
     return throughput(short, outcome, _tokens(instance, outcome), metrics["devices"], "memory")
 
 

@@ -1,7 +1,6 @@
 """Memory allocation: the communication qubits that a plan gives each node under a budget."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 import numpy as np
 
@@ -50,13 +49,6 @@ def allocation_metrics(view: View, needed: IntArray) -> dict[str, Metric]:
         "qubits_needed": int(allocation.sum()),
         "full_allocation": apportion(allocation, budget, use.astype(float)).tolist(),
     }
-
-
-def allocation_remark(metrics: Mapping[str, Any]) -> str:
-    """Return a sentence on the part of the budget that the plan does not need, if any."""
-    needed, budget = metrics.get("qubits_needed", 0), sum(metrics.get("full_allocation", ()))
-    rest = "the full allocation says where the rest goes"
-    return f"The plan needs {needed:,} of {budget:,} qubits; {rest}." if needed < budget else ""
 
 
 def budget_violations(allocated: View) -> Iterator[Violation]:

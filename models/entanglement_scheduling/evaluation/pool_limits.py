@@ -102,6 +102,15 @@ def pool_field(view: View, pool: int) -> str:
     )
 
 
+def pool_words(view: View, pool: int) -> str:
+    """Return `the storage qubits of west`; rigid tasks name single qubits, such as `0-C0`."""
+    if view.is_rigid:
+        return f"the qubit {view.pools[pool]}"
+    use = "storage" if pool % 2 else "communication"
+    noun = "qubit" if view.capacity[pool] == 1 and not view.network.spare else "qubits"
+    return f"the {use} {noun} of {view.network.names[pool // 2]}"
+
+
 def _assignment_violations(view: View, rows: Timetable, pools: IntArray) -> Iterator[Violation]:
     for pool in pools.tolist():
         selected = np.flatnonzero(rows.held.pool == pool)

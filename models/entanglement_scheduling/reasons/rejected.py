@@ -18,7 +18,7 @@ from planner.models.entanglement_scheduling.evaluation.allocation import (
     with_allocation,
 )
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
-from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
+from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.timetable import occupation
 from planner.models.entanglement_scheduling.fitting.options import options_of
@@ -270,10 +270,10 @@ def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
     assert rejection.pool is not None
     assert rejection.utilisation is not None
     assert rejection.with_demand is not None
-    name = view.pools[rejection.pool]
     bottleneck = (
-        f"{name} is {rejection.utilisation:.1%} utilised; with this demand it would be "
-        f"{rejection.with_demand:.1%}."
+        f"The plan uses {100 * rejection.utilisation:.1f} % of the time of "
+        f"{pool_words(view, rejection.pool)}; with this demand it would use "
+        f"{100 * rejection.with_demand:.1f} %."
     )
     if rejection.fits:
         return f"It fits into the slots that the schedule leaves free. {bottleneck}"
@@ -290,6 +290,13 @@ def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
     return f"{message} To test one more qubit, solve again with `--set '{field}={count + 1}'`."
 
 
+def _one_more(view: View, pool: int) -> str:
+    if view.is_rigid:
+        return f"one more qubit like {view.pools[pool]}"
+    use = "storage" if pool % 2 else "communication"
+    return f"one more {use} qubit at {view.network.names[pool // 2]}"
+
+
 def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str:
     """Return the relaxations in one sentence, empty where there are none."""
     fixes = []
@@ -302,7 +309,7 @@ def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str
     if rejection.min_fidelity is not None:
         fixes.append(f"with `min_fidelity` {rejection.min_fidelity:g}")
     if rejection.qubit is not None:
-        fixes.append(f"with one more qubit in {view.pools[rejection.qubit]}")
+        fixes.append(f"with {_one_more(view, rejection.qubit)}")
     fixes += [f"with {text}" for text in rejection.rules]
     if not fixes:
         return ""
