@@ -127,18 +127,13 @@ def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Base
     if isinstance(best, str) or best.plan == plan:
         return []
 
-    note = ""
+    name = "the best plain FSDP or HSDP"
     if "fsdp2" not in view.frameworks:
         # It has the buffers and the time of FSDP2, not those of the instance's frameworks.
-        note = "in FSDP2"
+        name += " in FSDP2"
         policy = instance.policy.model_copy(update={"frameworks": ("fsdp2",)})
         instance = instance.model_copy(update={"policy": policy})
-    name = "the best plain FSDP or HSDP"
-    return [
-        Baseline(
-            name=name, note=note, short="plain FSDP", plan=lambda: best.plan, instance=instance
-        )
-    ]
+    return [Baseline(name=name, short="plain FSDP", plan=lambda: best.plan, instance=instance)]
 
 
 def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:

@@ -38,7 +38,9 @@ def test_the_slot_follows_links_and_swaps():
     instance = pl.load(chain())
     assert instance.hardware.slot == 20e-6  # (200 us + 100 us) / 10, rounded down.
     assert instance.limits.rates == "delivered"
-    assert "slot 5 us (default), swap 100 us," in dict(instance._question())["timing"]
+    question = dict(instance._question())
+    assert "slots of 5 us" in question["assumed"]
+    assert "swaps of 100 us" in question["given"]
     assert pl.solve(instance).value == 500
 
 
@@ -58,14 +60,14 @@ def test_a_slot_that_rejects_is_named_with_a_working_fix(mandatory):
     result = pl.solve(old)
     assert [warning.field for warning in result.warnings] == ["hardware.slot"]
     text = (
-        reasons_of(result)[0].message if mandatory else dict(answer_of(result).metrics)["why not"]
+        reasons_of(result)[0].message if mandatory else dict(answer_of(result).metrics)["rejected"]
     )
     assert pl.solve(old, overrides=re.findall("--set '(hardware.slot.*?)'", text)).value == 500
 
 
 @pytest.mark.exhaustive
 def test_the_slot_is_not_blamed_for_slow_links():
-    assert "slot" not in dict(answer_of(pl.solve(chain(rate="6 kHz"))).metrics)["why not"]
+    assert "slot" not in dict(answer_of(pl.solve(chain(rate="6 kHz"))).metrics)["rejected"]
 
 
 @pytest.mark.exhaustive
@@ -113,7 +115,7 @@ def test_interrupted_trials_keep_the_best_finished_one(monkeypatch):
 @pytest.mark.exhaustive
 def test_explain_names_demands_as_the_answer_does():
     result = pl.solve(chain(rate="6 kHz"))
-    assert ("rejected", "0-2 (6000 Hz)") in headline_parts(result).overview
+    assert dict(headline_parts(result).details)["rejected"].startswith("0-2 (6000 Hz): ")
     assert "0-2 (6000 Hz)" in str(pl.explain(result))
 
 
@@ -166,7 +168,7 @@ def test_the_order_of_the_demands_is_no_gain():
     demands = [{"from": 0, "to": 1, "fidelity": 0.8, "rate": f"{r} Hz"} for r in (1000, 2000)]
     data = chain(FAST | {"link_success": 0.85}, topology={"links": [[0, 1]]})
     result = pl.solve(data | {"workload": {"kind": "demands", "demands": demands}})
-    assert "the same as tuned earliest deadline first" in result.headline
+    assert "a tie with tuned earliest deadline first" in result.headline
 
 
 @pytest.mark.exhaustive
@@ -204,17 +206,20 @@ def test_explain_gives_the_solve_that_tests_one_more_qubit():
 
 
 @pytest.mark.exhaustive
-def test_the_headline_says_that_a_rejection_is_not_proved():
+def test_the_answer_says_that_a_rejection_is_not_proved():
     data = contended()
-    assert "Other periods or protocols might serve more" in pl.solve(data).headline
+    assert (
+        "Other periods or protocols might serve more" in answer_of(pl.solve(data)).comparison.note
+    )
     data["workload"]["demands"][1] = {"from": 0, "to": 2, "fidelity": 0.999, "rate": "100 Hz"}
-    assert "might serve more" not in pl.solve(data).headline
+    assert "might serve more" not in answer_of(pl.solve(data)).comparison.note
 
 
-def test_an_objective_that_is_no_metric_has_a_headline():
+def test_an_objective_that_is_no_metric_is_in_the_table():
     data = chain() | {"objective": "weight"}
     data["workload"]["demands"][0]["weight"] = 7
-    assert "admitted weight 7" in pl.solve(data).headline
+    table = answer_of(pl.solve(data)).comparison
+    assert (table.head[1], table.rows[0][1]) == ("weight", "7")
 
 
 def test_plots_name_demands_as_the_answer_does():

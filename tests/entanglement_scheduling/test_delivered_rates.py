@@ -8,6 +8,7 @@ from repeats import ALL, all_but, repeated
 from scipy.stats import binom
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling.protocols import candidates
 from planner.models.entanglement_scheduling.rates.lane_periods import (
     ReferenceProtocol,
@@ -276,7 +277,9 @@ def test_goodput_is_throughput_and_old_meanings_can_be_kept():
     old = {"hardware.herald_wait": False, "limits.rates": "scheduled"}
     result = pl.solve(repeater(0.999), overrides=old)
     assert result.metrics["fidelity_decohered"] == pytest.approx([0.8653] * 2, abs=5e-5)
-    assert "Rates count attempts: 15 per second deliver 15 pairs." in result.headline
+    assert (
+        "Rates count attempts: 15 per second deliver 15 pairs." in answer_of(result).comparison.note
+    )
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 import planner as pl
 from planner.api import variants
+from planner.api.answer import answer_of
 from planner.cli.main import main
 from planner.formats.applicable import main_export
 from planner.solvers.contract import Answer, Run
@@ -90,8 +91,8 @@ def test_no_gain_is_claimed_that_rests_on_the_margin():
     data = network("ab", 2, ("ab", 98, 0.8), ("ab", 90, 0.8), ("ab", 10, 0.8))
     result = pl.solve(data, "reservations")
     assert result.value == 100
-    assert "higher" not in result.headline
-    assert "may reach 188" in result.headline
+    assert result.performance.baseline is None
+    assert "may reach 188" in answer_of(result).comparison.note
     (message,) = messages(pl.solve(network("ab", 1, ("ab", 98, 0.8)), "reservations"))
     assert "fits at 95 pairs per second" in message
 
@@ -111,9 +112,9 @@ def test_only_a_reachable_fidelity_gets_the_command_for_a_timetable():
 def test_an_answer_names_the_mode_that_its_proof_leaves_open():
     data = network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8))
     result = pl.solve(data)
-    assert "A better timetable is not ruled out" in result.headline
+    assert "A better timetable is not ruled out" in answer_of(result).comparison.note
     assert "a bound of 10." in result.provenance.notes[-1]
-    assert "with 80 of the 90 pairs/s requested" in pl.report(result)
+    assert "The demands request 90 pairs/s" in pl.report(result)
     for overrides, other in (([], "reservations"), (["topology.qubit_budget=3"], "cp")):
         warnings = pl.solve(data, "formulation", overrides=overrides).warnings
         [message] = [each.message for each in warnings if each.code == "model-restricted"]

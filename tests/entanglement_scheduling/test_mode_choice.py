@@ -9,6 +9,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.api.running import Finished
 from planner.cli import comparison_view
 from planner.models.entanglement_scheduling import check_certificate
@@ -39,7 +40,11 @@ def test_reservations_that_serve_everything_need_no_timetable(monkeypatch):
     monkeypatch.delattr(instance_module, "search_periods")
     result = pl.solve(DUMBBELL)
     assert (result.value, result.status, result.bound_scope) == (8, "optimal", None)
-    assert "4.0x higher than plain reservations on an even allocation (2)" in result.headline
+    assert "4.0x more demands than plain reservations" in result.headline
+    assert answer_of(result).comparison.rows[1:] == [
+        ("best possible", "8", "verified, every demand served"),
+        ("plain reservations", "2", "on an even allocation"),
+    ]
     assert pl.verify(result)
     assert pl.evaluate(DUMBBELL, result).value == 8
 
@@ -89,7 +94,7 @@ def test_a_changed_result_and_a_warm_start_choose_again():
 def test_programs_keep_their_timetable_and_learn_of_the_better_mode(fields):
     result = pl.solve(one_link(10, 80, **fields))
     assert result.plan.kind == pl.solve(result).plan.kind == "schedule"
-    assert "lower than plain" not in result.headline  # Arrival order serves the first demand too.
+    assert result.performance.gain >= 1  # Arrival order serves the first demand too.
     assert "`--set mode=reservations` does better, with at least 80 ebit/s" in result.headline
     assert pl.solve(result, overrides=["mode=reservations"]).value == 80
 
@@ -174,7 +179,8 @@ def test_the_slot_of_version_1_does_not_slow_the_baseline():
     links = [{"a": end, "b": "hub", "fidelity": 0.95, "rate": "400 Hz"} for end in "ab"]
     data = one_link(80, 80, schema_version=1, protocols={"fidelity": "decohered", "most": 1})
     result = pl.solve(data | {"topology": {"links": links, "communication_qubits": 4}})
-    assert "lower than plain reservations (160 ebit/s)" in result.headline
+    assert "fewer pairs than plain reservations" in result.headline
+    assert result.performance.baseline.value == 160
 
 
 @pytest.mark.parametrize(("mode", "is_general"), [("timetable", True), ("auto", False)])

@@ -38,7 +38,7 @@ def test_the_allocation_is_the_peak_use(solved):
     assert solved.metrics["allocation"] == [3, 4, 1]
     assert solved.metrics["utilisation"] == [1.0, 1.0, 1.0]
     assert solved.baselines["even_allocation"].objective.value == 150
-    assert "the same as plain reservations" in solved.headline  # They need 2 + 1 qubits.
+    assert "a tie with plain reservations" in solved.headline  # They need 2 + 1 qubits.
     assert pl.verify(solved).ok
 
 
@@ -147,7 +147,7 @@ def test_a_rejection_is_explained_by_the_allocation():
     result = pl.solve(line([FAST, SLOW], qubit_budget=7))
     (reason,) = (each for each in pl.explain(result).reasons if each.code == "demand-rejected")
     assert reason.constraint == "topology.qubit_budget"
-    assert "one more qubit in 1-C" in reason.message
+    assert "one more communication qubit at 1" in reason.message
 
 
 def test_a_mandatory_demand_beyond_the_budget_names_it():

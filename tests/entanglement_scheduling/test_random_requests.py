@@ -11,6 +11,7 @@ from random_requests import requests, simulate
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling.plan import AllocationPlan
 from planner.models.entanglement_scheduling.requests.loss_network import kaufman_roberts
 from planner.pictures import pictures_of
@@ -106,7 +107,7 @@ def test_an_ample_budget_says_what_is_needed():
     assert result.value == pytest.approx(3600 / 16.45)
     assert result.metrics["allocation"] == [3, 6, 3]
     assert dict(result.to_networkx().nodes("communication_qubits")) == {"a": 10, "b": 20, "c": 10}
-    assert "needs 12 of 40 qubits" in result.headline
+    assert "needs 12 of 40 qubits" in dict(answer_of(result).metrics)["budget"]
 
 
 @pytest.mark.parametrize("mode", ["timetable", "reservations"])
@@ -123,7 +124,9 @@ def test_plans_for_demands_share_out_the_rest_by_use(mode):
     assert [rate for *_, rate in result.to_networkx().edges(data="admitted_rate")] == [40, 40, 0]
     drawn = next(each for each in pictures_of(result) if each.name == "map").svg()
     assert all(label in drawn for label in ("b: 2", "a-c (40 Hz)", "unused"))
-    assert "needs 5 of 41 qubits" in result.headline
+    rows = dict(answer_of(result).metrics)
+    assert rows["qubits"] == "1 at a, 2 at b, 1 at c, 1 at d"
+    assert "needs 5 of 41 qubits. To use all, put 10 at a, 20 at b" in rows["budget"]
 
 
 @pytest.mark.parametrize(

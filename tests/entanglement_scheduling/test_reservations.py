@@ -8,6 +8,7 @@ import pytest
 from repeats import ALL, all_but, repeated
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling import check_certificate, evaluate
 from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
@@ -167,7 +168,7 @@ def test_each_route_of_a_demand_must_reach_its_fidelity_and_the_mean_counts_pair
 def test_a_loss_to_the_margin_is_reported():
     result = pl.solve(triangle(("a", "b", 98)))
     assert result.value == 0
-    assert "plain reservations may reach 98 ebit/s" in result.headline
+    assert "plain reservations may reach 98 ebit/s" in answer_of(result).comparison.note
     assert "1 at a, 1 at b" in str(pl.explain(result))
 
 

@@ -111,7 +111,7 @@ def test_the_plan_is_printed_and_saved_before_the_search_which_ctrl_c_ends(tmp_p
     (tmp_path / "job.json").write_text(json.dumps(SLOW))
     done = CliRunner().invoke(main, ["solve", "job.json", "--progress", "json"])
     assert done.exit_code == 130
-    assert "optimal, verified" in done.stdout
+    assert "best possible" in done.stdout
     assert "the result is saved" in done.stderr
     reports = [json.loads(line) for line in done.stderr.splitlines() if line.startswith("{")]
     assert [each["phase"] for each in reports[-2:]] == ["baselines", "advice"]

@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.api.sharding_alternatives import _larger_sizes, fixes_of
 from planner.cli.main import main
 
@@ -122,7 +123,10 @@ def test_buffers_that_no_framework_avoids_are_a_lack_of_memory():
 def test_long_sequences_and_large_vocabularies_have_plans(data):
     result = pl.solve(data)
     assert result.status == "optimal"
-    assert "ZeRO-3 (FSDP) is simpler and within 1 %: `--method zero3`" in result.headline
+    assert (
+        "ZeRO-3 (FSDP) is simpler and within 1 %: `--method zero3`"
+        in answer_of(result).comparison.note
+    )
 
 
 QUANTISED = JOB | {

@@ -3,6 +3,7 @@
 import pytest
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.models.hierarchical_sharding.explain import mean_received
 from planner.results.performance import headline_parts
 
@@ -15,7 +16,7 @@ def changed(changes):
 def test_the_answer_names_the_job_and_claims_no_precision():
     text = pl.solve(changed({}))._repr_html_()
     assert "llama-2-13b (13B parameters), global batch of 512 x 4,096 tokens" in text
-    assert "17 s (likely 13 to 26 s)" in text
+    assert "likely 81,800 to 166,000 tokens/s" in text
     assert "17.37" not in text
     assert " GB " not in text
 
@@ -23,7 +24,8 @@ def test_the_answer_names_the_job_and_claims_no_precision():
 def test_the_question_has_the_padded_batch():
     question = dict(changed({"cluster.nodes": 48, "job.pad": True})._question())
     assert "768 x 4,096 tokens" in question["job"]
-    assert "48 x node at 100 GB/s and 134 us" in question["cluster"]
+    assert "48 nodes of 4 packages of 2 GPUs" in question["cluster"]
+    assert question["links"].endswith("200 GB/s within each node, 100 GB/s between nodes")
 
 
 @pytest.mark.exhaustive
@@ -53,4 +55,6 @@ def test_the_planned_export_is_that_of_the_policy():
     instance = changed({"policy.frameworks": ["deepspeed"]})
     result = pl.solve(instance)
     assert headline_parts(result).exports == ["deepspeed"]
-    assert "(`policy.frameworks: [any]`) takes 16.6 s" in result.headline
+    assert (
+        "(`policy.frameworks: [any]`) takes 16.6 s" in dict(answer_of(result).metrics)["frameworks"]
+    )

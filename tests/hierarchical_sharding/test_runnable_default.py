@@ -8,6 +8,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
 from planner.models.hierarchical_sharding.divisors import divisors
 from planner.models.hierarchical_sharding.evaluate import evaluate
@@ -118,7 +119,7 @@ def test_every_named_export_accepts_the_default(seed, tmp_path, caplog):
         return
     assert result.status == "optimal"
     assert "no-framework" not in [each.code for each in result.warnings]
-    (named,) = (export for name, export in NAMES.items() if f"n {name} on" in result.headline)
+    (named,) = (export for name, export in NAMES.items() if f", in {name}:" in result.headline)
     exports = headline_parts(result).exports
     assert exports[0] == named == main_export(result).format
     assert named == {"megatron": "megatron-fsdp", "torchtitan": "fsdp2"}.get(framework, named)
@@ -160,7 +161,7 @@ def test_another_framework_fits(build, is_corrected, words):
 @pytest.mark.exhaustive
 def test_zero1_with_float32_gradients_is_not_given_to_deepspeed():
     """DeepSpeed would send twice the priced bytes."""
-    assert "Use ZeRO-1 in Megatron-FSDP on" in solve(LLAMA, "zero1", limits=UNLIMITED).headline
+    assert "ZeRO-1 on 64 GPUs, in Megatron-FSDP" in solve(LLAMA, "zero1", limits=UNLIMITED).headline
     result = solve(LLAMA, "zero1", limits=UNLIMITED, policy={"frameworks": ["deepspeed"]})
     assert "`gradient_bytes: 2`" in result.violations[0].where
 
@@ -171,14 +172,12 @@ def test_headline_names_framework_recomputation_and_alternatives():
     serial["job"]["memory_share"] = 0.93  # Too much for the allocator's reserve to count.
     result, free = solve(serial), solve(serial, policy={"frameworks": ["any"]})
     assert free.value < result.value < 1.01 * free.value
-    for words in (
-        "In Megatron-FSDP on 384 GPUs",
-        "with micro-batch size 4 and full recomputation",
-        "faster than the best plain FSDP or HSDP",
-        "ZeRO-2 is simpler and within 1 %",
-    ):
-        assert words in result.headline
-    assert "within 1 % of the best data-parallel sharding" in str(pl.explain(result))
+    answer = answer_of(result)
+    assert "over all 384 GPUs, in Megatron-FSDP" in answer.headline
+    assert "faster than the best plain FSDP or HSDP" in answer.headline
+    assert "ZeRO-2 is simpler and within 1 %" in answer.comparison.note
+    assert dict(answer.metrics)["settings"] == "micro-batch size 4, full recomputation"
+    assert "No sharding is over 1 % faster" in str(pl.explain(result))
     assert [each.code for each in free.warnings] == ["estimate-uncertain", "no-framework"]
 
 
@@ -187,14 +186,17 @@ def test_a_much_faster_standard_plan_is_not_called_close():
     whole = {name: [8, 24] for name in ("parameters", "secondary", "gradients", "optimizer")}
     slow = pl.evaluate(NEOX, {"kind": "uniform", "sharding": whole, "schedule": 5})
     assert "slower than" in slow.headline
-    assert "within 1 %" not in slow.headline
+    assert "within 1 %" not in answer_of(slow).comparison.note
 
 
 def test_without_a_job_the_optimum_stays_and_warns():
     result = solve(THREE_LEVELS)
     assert result.value == pytest.approx(2.583, abs=1e-3)
     assert "no-framework" in [each.code for each in result.warnings]
-    assert "the best runnable one takes 3.42 s (Megatron-FSDP)" in result.headline
+    assert ", in custom code: " in result.headline
+    assert (
+        "framework runs takes 3.42 s per step (Megatron-FSDP)" in answer_of(result).comparison.note
+    )
     outer = solve(THREE_LEVELS, policy={"frameworks": ["megatron_fsdp"]}).plan.sharding
     assert [math.prod(x) for x in (outer.parameters, outer.gradients, outer.optimizer)] == [
         8,
@@ -227,8 +229,9 @@ def test_hpz_is_not_called_simpler_than_hpz():
     cluster = {"pools": [pool | {"nics": [{"fabric": "eth", "profile": "TCP-25"}]}]}
     job = {"sequence": 2048, "global_batch": 256, "framework": "deepspeed"}
     result = solve(HEAD, schema_version=2, cluster=cluster, model="llama-2-13b", job=job)
-    assert "(hpZ) 4-way" in result.headline
-    assert "Standard hpZ, 8-way, is within 1 %: `--method hpz`" in result.headline
+    assert "with hpZ" in result.headline
+    assert math.prod(result.plan.sharding.secondary) == 4
+    assert "Standard hpZ, 8-way, is within 1 %: `--method hpz`" in answer_of(result).comparison.note
     assert main_export(result).format == "deepspeed"
 
 
@@ -244,4 +247,4 @@ def test_hsdp_is_not_called_simpler_than_hsdp(build, hierarchy):
     )
     pairs = dict.fromkeys(("parameters", "secondary", "gradients", "optimizer"), (2, 1))
     result = pl.evaluate(instance, {"kind": "uniform", "sharding": pairs})
-    assert "Standard HSDP, 4-way, is within 1 %" in result.headline
+    assert "Standard HSDP, 4-way, is within 1 %" in answer_of(result).comparison.note

@@ -7,6 +7,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.api.answer import answer_of
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.fitting import annealing
@@ -135,4 +136,4 @@ def test_beyond_its_size_the_scheduler_runs_only_in_common_periods(monkeypatch, 
     monkeypatch.setattr(headline, "may_choose_periods", lambda _: may_choose)
     result = pl.solve(overloaded(qubits=2, mode="timetable"))
     assert (result.performance.baseline is not None) == may_choose
-    assert ("Plain reservations reach" in result.headline) != may_choose
+    assert ("Plain reservations reach" in answer_of(result).comparison.note) != may_choose

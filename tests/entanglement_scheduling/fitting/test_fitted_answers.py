@@ -70,9 +70,10 @@ def test_named_methods_serve_a_network_with_slack_and_their_plans_evaluate(metho
 
 @pytest.mark.exhaustive
 def test_no_gain_is_claimed_from_periods_that_suit_only_our_timetable():
-    headline = pl.solve(WITH_SLACK).headline
-    assert "the same as tuned earliest deadline first" in headline
-    assert "Plain reservations serve none" in headline
+    result = pl.solve(WITH_SLACK)
+    assert "a tie with tuned earliest deadline first" in result.headline
+    (plain,) = result.performance.other_baselines
+    assert (plain.name, plain.value) == ("plain reservations", 0)
 
 
 @pytest.mark.exhaustive
@@ -174,7 +175,7 @@ def test_a_search_that_ended_early_is_not_blamed_on_the_hardware():
     """Only distillation reaches this fidelity."""
     prepared = pl.load(star((("a", "hub"), 1, 0.955)), overrides=["hardware.storage_time=100 s"])
     result = first_timetable(prepared._prepared(lambda: True))
-    assert "can be served alone" in row(result, "why not")
+    assert "can be served alone" in row(result, "rejected")
     assert "time limit" in pl.explain(result).reasons[0].message
 
 
@@ -196,7 +197,8 @@ def test_the_answer_has_the_smallest_margins():
     }
     result = pl.solve(data, overrides=["hardware.slot=1 ms", "hardware.herald_wait=false"])
     assert row(result, "margin") == (
-        "smallest in rate 3.67 %, for b-hub (12.5 Hz); in fidelity 0.0100, for a-hub (10 Hz)"
+        "The smallest surplus in rate is 3.67 %, for b-hub (12.5 Hz). "
+        "The smallest in fidelity is 0.0100, for a-hub (10 Hz)."
     )
 
 
@@ -205,7 +207,7 @@ def test_the_stated_rate_is_near_the_limit_of_two_generations_and_a_swap():
     limit = max(
         math.expm1(-100 * t) ** 2 / (2 * t + 1e-3) for t in (k / 1e4 for k in range(1, 500))
     )
-    rate = re.search(r"can get (\S+) Hz", row(pl.solve(star(("ab", 20, 0.85))), "why not"))[1]
+    rate = re.search(r"can get (\S+) Hz", row(pl.solve(star(("ab", 20, 0.85))), "rejected"))[1]
     assert 0.98 * limit < float(rate) < limit / 1.01
 
 
@@ -218,7 +220,7 @@ def test_asking_for_a_stated_target_succeeds(rate, fidelity, qubits):
             star(("ab", rate, fidelity), communication_qubits=qubits), overrides=overrides
         )
 
-    for offer in row(solve(rate * qubits, fidelity), "why not").split(", or "):
+    for offer in row(solve(rate * qubits, fidelity), "rejected").split(", or "):
         targets = re.findall(r"(\S+) Hz at fidelity ([\d.]+)", offer)
         assert targets
         for hertz, lower in targets:
@@ -233,7 +235,7 @@ def test_a_rejection_names_its_rivals_and_their_qubits(mode, qubits):
         rf"c-d \(14 Hz\): competes with a-b \(15 Hz\) for the {qubits} comm.* of hub, (\d+) %"
     )
     result = pl.solve(data)
-    busy = int(re.match(expected, row(result, "why not"))[1])
+    busy = int(re.match(expected, row(result, "rejected"))[1])
     assert busy == round(100 * result.metrics.get("busiest_utilisation", 1))
 
 
@@ -247,7 +249,7 @@ def test_a_rejection_names_its_rivals_and_their_qubits(mode, qubits):
     in_ci=ALL,
 )
 def test_a_demand_without_any_protocol_gets_the_obstacle(topology, cause):
-    assert cause in row(pl.solve(star(("ab", 1, 0.8), **topology)), "why not")
+    assert cause in row(pl.solve(star(("ab", 1, 0.8), **topology)), "rejected")
 
 
 @repeated("method", ["windows", "operations", "published"], quick=1, in_ci=ALL)
@@ -280,6 +282,6 @@ def test_a_second_distillation_scheme_does_not_displace_the_one_that_serves():
     data = star((("hub", "a"), 25, 0.95), storage_qubits=4)
     link = {"fidelity": 0.88, "rate": "1000 Hz"}
     data["hardware"] = {"capabilities": [link], "storage_time": "3 s"}
-    assert "25 Hz at fidelity 0.95 with `--set 'protocols.dist" in row(pl.solve(data), "why not")
+    assert "25 Hz at fidelity 0.95 with `--set 'protocols.dist" in row(pl.solve(data), "rejected")
     for schemes in (["dejmps"], ["bbpssw", "dejmps"]):
         assert pl.solve(data | {"protocols": {"distillation": schemes}}).value == 25

@@ -48,10 +48,10 @@ def test_optimum_names_its_class(optimal: Result) -> None:
     assert (optimal.status, optimal.bound_scope) == ("optimal", "offered protocols")
     assert "optimal among plans with candidate protocols, latency 9 slots" in optimal.summary
     assert "(certificate; for plans with candidate protocols)" in optimal.summary
-    assert "optimal among plans with candidate protocols" in optimal._repr_html_()
+    assert "for candidate protocols, in a timetable" in optimal._repr_html_()
     told = pl.explain(optimal)
-    assert told.headline.startswith("Admit 1 of 1 demand in a cycle of 32 slots: ")
-    assert told.proof.startswith("The plan is optimal among plans with candidate protocols: ")
+    assert told.headline.startswith("Serve the demand in a cycle of 320 ms: ")
+    assert told.proof.startswith("The plan is optimal among plans with candidate protocols (")
 
 
 def test_verify_recomputes_the_class(optimal: Result) -> None:

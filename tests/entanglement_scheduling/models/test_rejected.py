@@ -37,8 +37,8 @@ def test_lower_rate_and_one_more_qubit(one_qubit, plan):
     assert not longer.fits
     assert longer.qubit == 0
     assert (long.fits, long.rate, long.qubit) == (False, None, 0)
-    assert "0-C0 is 50.0% utilised" in long.message
-    assert "one more qubit in 0-C0" in long.message
+    assert "50.0 % of the time of the qubit 0-C0" in long.message
+    assert "one more qubit like 0-C0" in long.message
 
 
 def test_longer_period_is_the_shortest_that_will_do(one_qubit, plan):
