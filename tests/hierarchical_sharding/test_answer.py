@@ -13,7 +13,7 @@ LEVELS = [
 QUESTION = {
     "problem": "hierarchical_sharding",
     "topology": {"kind": "hierarchy", "levels": LEVELS},
-    "model": {"parameters": 1e9},
+    "model": {"parameters": 1e9, "unit_parameters": 0},
 }
 
 
