@@ -80,7 +80,8 @@ def _allocation(
     instance: EntanglementScheduling, plan: AllocationPlan, outcome: Outcome
 ) -> Headline:
     has_choice = instance.view.network.spare > 0
-    memories, routers = f"{plan.memories.sum():,} memories", counted(len(plan.routers), "router")
+    memories = f"{plan.memories.sum():,} memories"
+    routers = counted(len(plan.routers), "router")
     decision = f"Share {memories} among {routers}, {span(plan.memories)} each"
     unlimited = f"{span([outcome.metrics['grants_without_refusals']])} requests/h would be granted"
     return Headline(
@@ -100,7 +101,8 @@ def headline(
     instance: EntanglementScheduling, plan: EntanglementPlan, outcome: Outcome
 ) -> Headline:
     """Return the served demands, and say so if their rates or fidelities will not arrive."""
-    view, admitted = instance.view, len(plan.demand)
+    view = instance.view
+    admitted = len(plan.demand)
     slots = counted(view.hyperperiod, "slot")
     cycle = slots if view.is_rigid else readable(view.hyperperiod * view.slot, DURATION)
     parts = _serving(view, plan, outcome, f"in a cycle of {cycle}")
@@ -144,7 +146,8 @@ def headline(
 
 def _serving(view: View, plan: ServingPlan, outcome: Outcome, how: str) -> Headline:
     """Return what timetables and reservations have in common."""
-    admitted, offered = sorted(set(plan.demand.tolist())), len(view.demands)
+    admitted = sorted(set(plan.demand.tolist()))
+    offered = len(view.demands)
     noun = "task" if view.is_rigid else "demand"
     if len(admitted) < offered:
         served = f"{len(admitted):,} of the {counted(offered, noun)}"
@@ -204,7 +207,8 @@ def _allocated(metrics: Mapping[str, Any]) -> Iterator[Row]:
 
 def _spare(metrics: Mapping[str, Any]) -> Iterator[Row]:
     """Yield where the part of the budget goes that the plan does not need, if there is one."""
-    needed, budget = metrics.get("qubits_needed", 0), sum(metrics.get("full_allocation", ()))
+    needed = metrics.get("qubits_needed", 0)
+    budget = sum(metrics.get("full_allocation", ()))
     if needed < budget:
         full = _by_node(metrics, "full_allocation")
         yield "budget", f"The plan needs {needed:,} of {budget:,} qubits. To use all, put {full}."

@@ -58,7 +58,8 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         if shardings != {plan_of(view, method).sharding}
     ]
 
-    decision, remark = _decision(view, shardings), ""
+    decision = _decision(view, shardings)
+    remark = ""
     details = {"settings": _settings(instance, plan), "memory": _memory(view, outcome)}
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"
@@ -75,7 +76,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         gain = "communication is {difference} than with {baseline}"
     return Headline(
         decision=decision,
-        reason="" if baselines else "no plain FSDP or HSDP is faster",
+        reason="no plain FSDP or HSDP is faster" if frameworks and not baselines else "",
         baselines=baselines,
         gain=gain,
         failures={"memory-over-limit": "does not fit in memory"},

@@ -27,6 +27,7 @@ def test_rejections_with_one_cause_share_a_row():
         "3.0x more pairs than plain reservations."
     )
     assert answer.comparison.rows[-1] == ("plain reservations", "10", "1", "")
+    assert "every demand" not in answer.comparison.rows[1][-1]
     ((label, text),) = answer.metrics
     assert label == "rejected"
     assert text.startswith("each of a-b (10 Hz) and a-c (20 Hz): competes with a-d (30 Hz)")
