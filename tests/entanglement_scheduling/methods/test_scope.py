@@ -64,11 +64,11 @@ def test_verify_recomputes_the_class(optimal: Result) -> None:
 
 
 def test_text_names_the_class(optimal: Result, capsys: pytest.CaptureFixture[str]) -> None:
-    """`planner solve` says of which plans it speaks, at the status and at the bound."""
+    """`planner solve` says of which plans it speaks, once and beside the bound."""
     result_view.result(optimal)
-    told = capsys.readouterr().out
-    assert "optimal among plans with candidate protocols" in told
-    assert told.count("with candidate protocols") == 1
+    told = " ".join(capsys.readouterr().out.split())
+    assert "verified, for candidate protocols, in a timetable" in told
+    assert told.count("candidate protocols") == 1
 
 
 def test_baseline_may_beat_the_bound_on_some_plans(optimal: Result) -> None:
