@@ -55,6 +55,7 @@ nav:
       - docs/guides/rules_of_thumb.md
       - docs/guides/web_service.md
       - docs/guides/operating_the_service.md
+      - docs/guides/upgrading.md
   - Core problems:
       - docs/problems/flow_splitting.md
       - docs/problems/heterogeneous_training.md

@@ -6,6 +6,14 @@ from typing import Any, Literal
 
 Proves = Literal["exact", "bounded", "heuristic", "baseline"]
 
+AUTO_SUMMARY = (
+    "Chooses algorithms by size and structure, and continues while a gap and time remain."
+)
+
+
+def _never_fits(instance: Any) -> None:
+    """Leave a method to those who name it."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Method:
@@ -33,7 +41,7 @@ class Method:
     limit."""
     refuses: Callable[[Any], str | None] = lambda instance: None
     """Returns why the method does not support an instance (and which method does), or `None`."""
-    fits: Callable[[Any], str | None] = lambda instance: None
+    fits: Callable[[Any], str | None] = _never_fits
     """Returns why `auto` selects this method for a supported instance, or `None` if a later method
     is better. `auto` tries the methods in order."""
     follows: Callable[[Any], bool] | None = None
@@ -47,6 +55,8 @@ class Method:
     for the reference formulation."""
     instead: str | None = None
     """The method that this name is an alias of; `auto` means the one that it starts with."""
+    duplicates_auto: bool = False
+    """Whether it answers the same question as `auto`, although `auto` never selects it."""
     replans: bool = False
     """Whether it repairs `Run.previous`, which it receives even if infeasible. `auto` only suggests
     it, because fewer changes may worsen the objectives."""
@@ -56,6 +66,14 @@ class Method:
     """The method's options: name -> description."""
     backends: tuple[str, ...] = ()
     """The values of its option `backend`, the default first; checked before it runs."""
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether `planner methods` shows it: a baseline, or an answer that `auto` cannot give."""
+        if self.instead is not None or self.duplicates_auto:
+            return False
+        is_part_of_auto = self.fits is not _never_fits or self.follows is not None
+        return self.proves == "baseline" or not is_part_of_auto
 
     @property
     def algorithm(self) -> str:

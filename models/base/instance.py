@@ -152,8 +152,9 @@ class Instance(Record):
 
         Stored data omits defaults, so the default of a field never changes. A correction is a new
         field whose default, `None`, keeps the released behaviour, so that `data` also keeps a
-        user's `false`. Problems override this method to switch it on where it is `None`. The loader
-        calls it before `cross_check`, and never for the instance inside a stored result.
+        user's `false`. Problems override this method to switch it on where it is `None`, and to
+        fill in defaults that depend on other fields. The loader calls it before `cross_check`, and
+        never for the instance inside a stored result.
         """
         return self
 

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal, Self, get_args
 
 from pydantic import AfterValidator, Field, SerializationInfo, model_serializer
 
+from planner.models.base.former import Correction
 from planner.models.base.numbers import COUNT, NUMBER
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Count, Record, Text
@@ -160,26 +161,26 @@ class Recipe(Record):
     between 1 and 8."""
     outer_sharding: bool | None = None
     """Megatron-FSDP: whether the optimizer state is sharded over all replicas, also where weights
-    and gradients have a smaller `shard_group`. True for files; unset in older results."""
+    and gradients have a smaller `shard_group`. On by default."""
     megatron_fsdp_margin: Share | None = None
     """Share that is added to the predicted time of Megatron's ZeRO-2 and ZeRO-3, which few
     measurements support. It is 5 % in version 2."""
     as_exported: bool | None = None
     """Whether FSDP, the loss and TorchTitan's recomputation are priced as the launch files for
-    Megatron-LM 0.21 and TorchTitan 0.4 run them. True for files; unset in older results. If false,
+    Megatron-LM 0.21 and TorchTitan 0.4 run them. On by default. If false,
     Trainer's FSDP keeps the embedding and the output layer in one unit, as FSDP1 did."""
-    even_shards: bool | None = None
-    """TorchTitan: whether FSDP's shards must divide the feed-forward widths, as in version 0.4.
-    True for files with `as_exported`; unset in older results."""
+    even_shards: Correction = None
+    """TorchTitan: whether FSDP's shards must divide the feed-forward widths, as in its version
+    0.4."""
     native_loss: bool | None = None
     """Megatron-LM: whether it uses its own cross-entropy. That of Transformer Engine (2.19 or
-    later) needs less memory. True for files; unset in older results."""
-    reduction_queue: bool | None = None
+    later) needs less memory. On by default."""
+    reduction_queue: Correction = None
     """Megatron-FSDP: whether memory includes all gradient buckets that wait for their reduction,
-    instead of one layer's. True for files; unset in older results."""
-    paired_passes: bool | None = None
+    instead of one layer's."""
+    paired_passes: Correction = None
     """With `overlap_experts` and one stage, whether the first and the last pass, which have no
-    partner, hide no exchange. True for files; unset in older results."""
+    partner, hide no exchange."""
     adapter: Adapter | None = None
     """LoRA; without it, all parameters are trained."""
     frozen_precision: Literal["bf16", "nf4", "int8"] = "bf16"
@@ -224,9 +225,9 @@ class Recipe(Record):
     sharded_loading: bool = False
     """Whether quantised weights are sharded as they are loaded, as in Axolotl. In TRL, each GPU
     first loads the whole model."""
-    family_activations: bool | None = None
+    family_activations: Correction = None
     """Trainer: whether saved activations are those of the model's own code in `transformers`,
-    instead of Llama's and Mixtral's. True for files; unset in older results."""
+    instead of Llama's and Mixtral's."""
     wide_adapters: bool = False
     """Whether adapters on quantised weights keep PEFT's 32 bits. TRL casts them to bf16."""
     fused_deltanet: bool = True
@@ -308,7 +309,7 @@ class Recipe(Record):
 
     @property
     def follows_family(self) -> bool:
-        """Whether `family_activations` is on and applies."""
+        """Whether saved activations are those of the model's own code in `transformers`."""
         return bool(self.family_activations) and self.uses_trainer
 
     @property

@@ -17,6 +17,7 @@ from planner.models.entanglement_scheduling.demands import (
 )
 from planner.models.entanglement_scheduling.fitting.admission import Timetable, WarmStart
 from planner.models.entanglement_scheduling.fitting.search import fitted_timing
+from planner.models.entanglement_scheduling.input import former
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
@@ -71,19 +72,18 @@ class EntanglementScheduling(Fields):
         return f"{len(graph.nodes)} nodes, {len(graph.links)} links, {workload}"
 
     def corrected(self) -> Self:
-        """Return the instance with the herald wait, the detour penalty and the meaning of rates.
+        """Return the instance with the meaning of its rates, and with today's formulas."""
+        return former.with_corrections(self._with_meaning_of_rates())
+
+    def _with_meaning_of_rates(self) -> Self:
+        """Return the instance with `limits.rates`, and with the objective that suits it.
 
         Under `decohered` rates count delivered pairs. Otherwise periods are rounded down, with no
         opting out: a period that is rounded up misses its rate.
         """
         has_protocols = self.workload.kind in ("demands", "random")
         update: dict[str, Any] = {}
-        if has_protocols and self.hardware.herald_wait is None:
-            update["hardware"] = self.hardware.model_copy(update={"herald_wait": True})
-        rules = self.protocols
-        has_detours = "auto" in (rules.routes, rules.reservation_routes)
-        if has_detours and rules.ring_detours is None:
-            update["protocols"] = rules.model_copy(update={"ring_detours": True})
+
         rates = self.limits.rates
         if rates is None and has_protocols and self.protocols.fidelity == "decohered":
             rates = "delivered"
@@ -91,6 +91,7 @@ class EntanglementScheduling(Fields):
             rates = "scheduled"
         if rates != self.limits.rates:
             update["limits"] = self.limits.model_copy(update={"rates": rates})
+
         if has_protocols and rates == "delivered" and self.objective == "goodput":
             update["objective"] = "throughput"
         return self.model_copy(update=update) if update else self
@@ -165,7 +166,7 @@ class EntanglementScheduling(Fields):
         return copy
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
-        """Add the timings of named methods; the uniform one is also that of release 0.2.0."""
+        """Add the timings of named methods, in which a given plan may count its slots."""
         yield self
         if self._is_fitted and self._has_open_timing and isinstance(plan, EntanglementPlan):
             yield from (self._with_uniform_timing(), self._for_search("strict"))

@@ -6,6 +6,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BeforeValidator, Field, field_validator, model_validator
 
 from planner.models.base.field_errors import field_error
+from planner.models.base.former import FORMER, Correction
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Compute, LinkRate, Rate, Size
@@ -223,12 +224,9 @@ class Workload(Record):
     tokens_per_pass: Count | None = None
     """Tokens of one forward pass, over all GPUs; in decoding, the running requests. Time estimates
     need it, because a recorded step may be a whole window. It does not change the plan."""
-    timed_by_pass: bool | None = None
-    """Whether `compute_time` needs `tokens_per_pass`. It is on when solving; release 0.2.0 counted
-    only FLOPs."""
-    risk: Annotated[float, Field(ge=0, le=100, json_schema_extra={"deprecated": True}), NUMBER] = (
-        0.0
-    )
+    timed_by_pass: Correction = None
+    """Whether `compute_time` needs `tokens_per_pass`; release 0.2.0 counted only FLOPs."""
+    risk: Annotated[float, Field(ge=0, le=100), NUMBER, FORMER] = 0.0
     """Superseded by `step_load`. For `load`: standard deviations to add to each expert's mean."""
 
     @property

@@ -10,6 +10,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import Sidecar
 from planner.models.expert_placement.fields import MOVE_PRICE, Fields, Goal
+from planner.models.expert_placement.input import former
 from planner.models.expert_placement.inputs.arrays import InvalidFieldError
 from planner.models.expert_placement.inputs.routing import read_routing
 from planner.models.expert_placement.question import question, unused
@@ -34,18 +35,22 @@ class ExpertPlacement(Fields):
     )
 
     def corrected(self) -> Self:
-        """Return the instance with times by forward pass and, in version 2, a price on moves."""
-        update: dict[str, Any] = {}
-        if self.topology.gpu_compute and self.workload.timed_by_pass is None:
-            update["workload"] = self.workload.model_copy(update={"timed_by_pass": True})
-        if (migration := self.migration) and self.balances and not migration.price:
-            price = migration.relative_price
-            if price is None and self.schema_version > 1 and not self.limits_moves:
-                price = MOVE_PRICE
-            if price and "price" in migration.model_fields_set:
-                price = 0.0  # Stored data omits `price: 0`, so this field records it.
-            update["migration"] = migration.model_copy(update={"relative_price": price})
-        return self.model_copy(update=update) if update else self
+        """Return the instance with its price on moves, and with today's formulas."""
+        return former.with_corrections(self._with_move_price())
+
+    def _with_move_price(self) -> Self:
+        """Return the instance with `migration.relative_price`, which version 2 sets by default."""
+        migration = self.migration
+        if not migration or not self.balances or migration.price:
+            return self
+
+        price = migration.relative_price
+        if price is None and self.schema_version > 1 and not self.limits_moves:
+            price = MOVE_PRICE
+        if price and "price" in migration.model_fields_set:
+            price = 0.0  # Stored data omits `price: 0`, so this field records it.
+        priced = migration.model_copy(update={"relative_price": price})
+        return self.model_copy(update={"migration": priced})
 
     @functools.cached_property
     def view(self) -> View:

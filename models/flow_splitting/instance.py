@@ -13,6 +13,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.instance import Instance
 from planner.models.base.readable import counted
 from planner.models.base.record import Name
+from planner.models.flow_splitting.input import former
 from planner.models.flow_splitting.input.pins import PinError, Via, pin_error, with_pins
 from planner.models.flow_splitting.input.ranks import traffic_notes, with_nccl_traffic
 from planner.models.flow_splitting.input.workload import (
@@ -147,17 +148,14 @@ class FlowSplitting(Instance):
 
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic, connections, striping and start-up costs."""
-        given = self.workload
-        instance = self._with_nccl_traffic()._with_connections()
-        if self.planes and self.planes.striped is None:
-            instance = instance._with_striping(striped=True)
-        if given.startup or not given.collective or self.is_normalised:
-            return instance
-        has_latency = given.software_overhead or getattr(self.topology, "latency", 0.0)
-        if has_latency and self.schema_version == 1:  # Such files reproduce simulations.
-            return instance
-        workload = instance.workload.model_copy(update={"startup": Startup()})
-        return instance.model_copy(update={"workload": workload})
+        given = self._with_nccl_traffic().workload
+        topology = former.corrected_topology(self.topology)
+        workload = former.corrected_workload(
+            given, topology, schema_version=self.schema_version, is_normalised=self.is_normalised
+        )
+        if topology is self.topology and workload is self.workload:
+            return self
+        return self.model_copy(update={"topology": topology, "workload": workload})
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
         if self.workload.routes != "per_target_or_ecmp":
@@ -171,22 +169,9 @@ class FlowSplitting(Instance):
         topology = self.topology.model_copy(update={"planes": planes})
         return self.model_copy(update={"topology": topology})
 
-    def _with_connections(self) -> Self:
-        """Return the instance with `counts_connections` where it matters, to keep other digests."""
-        workload = self.workload
-        matters = workload.jobs or workload.fluid or (workload.training and workload.training.flows)
-        if workload.counts_connections is not None or not matters:
-            return self
-        workload = workload.model_copy(update={"counts_connections": True})
-        return self.model_copy(update={"workload": workload})
-
     def _with_nccl_traffic(self) -> Self:
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
-        job, rails = workload.training, topology.rails
-        if job and job.across_rails is None and rails and not rails.forward:
-            changes = {"training": job.model_copy(update={"across_rails": True})}
-            return self.model_copy(update={"workload": workload.model_copy(update=changes)})
         has_servers = topology.servers or topology.rails or topology.domains
         if not (has_servers and any(each.per_nic is None for each in workload.collectives)):
             return self

@@ -7,6 +7,7 @@ from pydantic import AfterValidator, BeforeValidator, Field
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.field_errors import field_error
+from planner.models.base.former import Correction
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, WHOLE
 from planner.models.base.quantities import Duration, LinkRate, Size
@@ -179,9 +180,9 @@ class Budget(Record):
     """Number of edges to choose (`edge_selection`), not counting those with a `min_rate`."""
     matching: bool = False
     """Whether exchanges run in synchronous rounds, each of which is a matching."""
-    usable_rounds: bool | None = None
-    """Whether a round lasts as long as the slowest usable edge. It is on when solving; release
-    0.2.0 also counted forbidden edges."""
+    usable_rounds: Correction = None
+    """Whether a round lasts as long as the slowest usable edge; release 0.2.0 also counted
+    forbidden edges."""
     clock: Positive | None = None
     """Wake-ups of each worker per second; at each it calls one peer. The plan then gives call
     rates per direction. Not allowed with `matching` or `min_rate`."""

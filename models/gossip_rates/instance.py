@@ -9,6 +9,7 @@ from typing import Self
 from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue
 from planner.models.gossip_rates.fields import OBJECTIVES_OF, Budget, Family, Fields
+from planner.models.gossip_rates.input import former
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
 from planner.models.gossip_rates.question import question, unused
 from planner.models.gossip_rates.validation import find_issues, rate_limits
@@ -51,13 +52,8 @@ class GossipRates(Fields):
     )
 
     def corrected(self) -> Self:
-        """Return the instance with its objective, and with rounds that skip forbidden edges."""
-        instance, edges = self._with_objective(), getattr(self.topology, "edges", ())
-        is_open = self.budget.matching and self.budget.usable_rounds is None
-        if not (is_open and self.message_size and any(edge.max_rate == 0 for edge in edges)):
-            return instance
-        budget = self.budget.model_copy(update={"usable_rounds": True})
-        return instance.model_copy(update={"budget": budget})
+        """Return the instance with its objective, and with today's formulas."""
+        return former.with_corrections(self._with_objective())
 
     def _with_objective(self) -> Self:
         """Return the instance with the objective of its algorithm, unless one is given."""

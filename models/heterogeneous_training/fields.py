@@ -5,6 +5,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, ConfigDict, Field, field_serializer, model_validator
 
+from planner.models.base.former import FORMER, Correction
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
@@ -164,17 +165,16 @@ class Training(RunLength, Recipe):
 
     global_batch: Count
     """Global batch size in samples."""
-    embedding_exchange: bool | None = None
-    """Whether a tied embedding's all-reduce between clusters is priced. Unset in older results."""
-    shared_nics: bool | None = None
+    embedding_exchange: Correction = None
+    """Whether a tied embedding's all-reduce between clusters is priced."""
+    shared_nics: Correction = None
     """Whether the sends of a pipeline share NICs and uplinks with their gradients, and
-    `embedding_exchange` applies within a cluster too (cost model 2). Unset in older results."""
-    shared_ring_nics: bool | None = None
+    `embedding_exchange` applies within a cluster too."""
+    shared_ring_nics: Correction = None
     """Whether the gradient rings of stages on the same node share its NICs, with each other and
-    with `embedding_exchange` (cost model 2). Unset in older results."""
-    uneven_domains: bool | None = None
-    """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece.
-    Unset in older results."""
+    with `embedding_exchange`."""
+    uneven_domains: Correction = None
+    """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece."""
     attention_by_gpu: bool | None = None
     """Whether `flash_attention` leaves GPUs idle that cannot run it (V100, T4); `solve` then tries
     it on and off, and keeps the faster plan. On for such a mix unless `flash_attention` is given.
@@ -183,7 +183,7 @@ class Training(RunLength, Recipe):
     """Tokens of the whole run of a `model`; gives `duration`, `gpu_hours` and `cost`."""
     chosen_expert_load: Annotated[float, Field(ge=1, le=1024), NUMBER] | None = None
     """Without `expert_load`, the load that `solve` chose, and for which the bound of its result
-    holds. It is 1 before a search, and unset in older results."""
+    holds. It is 1 before a search."""
 
     @property
     def chooses_expert_load(self) -> bool:
@@ -230,7 +230,7 @@ class Search(Record):
     """
     shard_group: Degrees | None = None
     """Size of an FSDP shard group (HSDP); by default all replicas, or a power of two that fills at
-    least an NVLink domain. With `even_shards` and a domain of another size, any power of two.
+    least an NVLink domain. With TorchTitan and a domain of another size, any power of two.
     """
     context: Degrees | None = None
     """Context-parallel (CP) degrees; by default the powers of two that leave each rank at least
@@ -300,11 +300,9 @@ class Fields(Instance):
     """Batch, precision and kernels."""
     search: Search = Search()
     """The search space."""
-    cost_model: Literal[1, 2] | None = None
-    """Version of the cost model for a `model`. Version 2, the default for files, covers MoE,
-    context parallelism, FSDP, FP8 and blocking sends. Version 1 covers dense layers only and is
-    kept for older results.
-    """
+    cost_model: Annotated[Literal[1, 2] | None, FORMER] = None
+    """Version of the cost model for a `model`; a new solve takes 2. Version 1 covers dense layers
+    only, without context parallelism, FSDP, FP8 or blocking sends."""
     limits: Limits = Limits()
     """The memory limit."""
     measurements: tuple[Measurement, ...] = Field(default=(), max_length=1024)

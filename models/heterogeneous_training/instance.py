@@ -13,15 +13,13 @@ from planner.models.heterogeneous_training.costs.layout_model import LayoutCosts
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.defaults import DEFAULTS
 from planner.models.heterogeneous_training.fields import Fields, Limits, Training
-from planner.models.heterogeneous_training.machines import Nic, has_few_old_gpus, needs_fp16
+from planner.models.heterogeneous_training.input import former
+from planner.models.heterogeneous_training.machines import has_few_old_gpus, needs_fp16
 from planner.models.heterogeneous_training.placements import has_nic_bound_links
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.profiles.cost_model import PerLayerCosts
 from planner.models.heterogeneous_training.validation import find_issues, issue
-from planner.models.heterogeneous_training.view import FEW_CLUSTERS, View
-
-_ON_FOR_FILES = ("as_exported", "outer_sharding", "native_loss", "embedding_exchange")
-"""Fields of `training` that are unset in older results."""
+from planner.models.heterogeneous_training.view import View
 
 
 def _cost_model(given: Fields) -> type[CostModel]:
@@ -62,61 +60,33 @@ class HeterogeneousTraining(Fields):
             return "micro_batch_time"
         return "iteration_time" if self.scattered is None else "communication_time"
 
-    def _corrected_nic(self, nic: Nic) -> Nic:
-        """Give a NIC the figures of NCCL, unless it has those of a stored result of version 1."""
-        return nic if self.schema_version == 1 and nic.profile is None else nic.under_nccl()
-
     def corrected(self) -> Self:
-        """Give a `model` cost model 2 and its corrections, and let stages span any clusters."""
+        """Return the instance with its derived defaults, and with today's cost formulas."""
+        return former.with_corrections(self._with_derived_defaults())
+
+    def _with_derived_defaults(self) -> Self:
+        """Fill in the defaults of a layout search that depend on the GPUs, model and network."""
+        if self.model is None or self.cost_model == 1:
+            return self
         changes: dict[str, Any] = {}
-        if self.model is not None and self.cost_model is None:
-            changes["cost_model"] = 2
-        has_layouts = self.model is not None and self.cost_model != 1
-        if has_layouts and self.training is not None:
-            names = self._relevant_corrections(self.training)
-            unset = [name for name in names if getattr(self.training, name) is None]
-            update: dict[str, Any] = dict.fromkeys(unset, True)
-            update |= self._attention_on_old_gpus(self.training)
-            if self._has_expert_parallelism and self.training.chosen_expert_load is None:
+
+        if (training := self.training) is not None:
+            update: dict[str, Any] = self._attention_on_old_gpus(training)
+            if self._has_expert_parallelism and training.chosen_expert_load is None:
                 update["chosen_expert_load"] = 1.0
             if update:
-                changes["training"] = self.training.model_copy(update=update)
-            changes["clusters"] = tuple(
-                pool.model_copy(update={"nics": tuple(map(self._corrected_nic, pool.nics))})
-                for pool in self.clusters
-            )
-        if len(self.clusters) > FEW_CLUSTERS and self.search.mixed_stages is None:
-            changes["search"] = self.search.model_copy(update={"mixed_stages": True})
+                changes["training"] = training.model_copy(update=update)
+
         # Files of version 1 keep their search space, and the plans that every export can write.
         is_spreading_open = self.search.spread_stages is None and self.schema_version > 1
-        if has_layouts and is_spreading_open and has_nic_bound_links(self):
-            search = changes.get("search", self.search)
-            changes["search"] = search.model_copy(update={"spread_stages": True})
-        if has_layouts and self.limits.reserved is None:
+        if is_spreading_open and has_nic_bound_links(self):
+            changes["search"] = self.search.model_copy(update={"spread_stages": True})
+
+        if self.limits.reserved is None:
             # Whoever raises the share has chosen a smaller safety margin.
             is_usual = self.limits.memory_share <= Limits().memory_share
             changes["limits"] = self.limits.model_copy(update={"reserved": is_usual})
         return self.model_copy(update=changes) if changes else self
-
-    def _relevant_corrections(self, training: Training) -> Iterator[str]:
-        """Yield only the corrections that can matter, so that other files keep their digests."""
-        assert self.model is not None
-        yield from _ON_FOR_FILES
-        if self.model.experts or any(pool.nodes_per_domain > 1 for pool in self.clusters):
-            yield "uneven_domains"
-        has_several_nodes = sum(pool.nodes for pool in self.clusters) > 1
-        if training.uses_trainer:
-            yield "family_activations"
-        elif has_several_nodes or self.model.tied or self.model.prediction_layers:
-            yield "shared_nics"
-        if has_several_nodes and not training.uses_trainer:
-            yield "shared_ring_nics"
-        if training.effective_framework == "megatron":
-            yield "reduction_queue"
-        if training.overlap_experts and self.model.experts:
-            yield "paired_passes"
-        if training.framework == "torchtitan" and training.as_exported is not False:
-            yield "even_shards"
 
     def _attention_on_old_gpus(self, training: Training) -> dict[str, bool]:
         """Return the fields that keep FlashAttention off GPUs without it, unless it is given."""

@@ -5,6 +5,7 @@ from typing import Annotated
 
 from pydantic import Field
 
+from planner.models.base.former import Correction
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions.hardware import Factor
@@ -38,11 +39,11 @@ class MeasuredOn(Record):
     of the slowest pool."""
     fitted_time: StepTime | None = None
     """`predicted_time` at these `speeds`. The run's ratio then refers to it."""
-    shared_nics: bool | None = None
+    shared_nics: Correction = None
     """`training.shared_nics` of these predictions. If the instance differs, loading converts them,
     so that the run's ratio does not count the NICs a second time."""
-    shared_ring_nics: bool | None = None
-    """The same for `training.shared_ring_nics`."""
+    shared_ring_nics: Correction = None
+    """`training.shared_ring_nics` of these predictions, which loading converts likewise."""
 
 
 class Measurement(Record):

@@ -24,6 +24,7 @@ from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
 from planner.models.heterogeneous_training.costs.spreading import SpreadNetwork
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
+from planner.models.heterogeneous_training.input.former import FEW_CLUSTERS
 from planner.models.heterogeneous_training.layouts.part_costs import PartCostModel, block_gpus
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Ranges
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
@@ -40,8 +41,6 @@ IntOrArray = TypeVar("IntOrArray", int, IntArray)
 _DEFAULT_DEGREES = (1, 2, 4, 8)
 TRAINER_TOKENS = 65_536
 """Tokens up to which Trainer is offered micro-batches of more than 8 samples."""
-FEW_CLUSTERS = 4
-"""In stored results without `search.mixed_stages`, stages mix only up to this many clusters."""
 
 
 class Configuration(NamedTuple):

@@ -6,8 +6,8 @@ from typing import Any, Self
 
 from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.fields import Fields
+from planner.models.hierarchical_sharding.input import former
 from planner.models.hierarchical_sharding.question import question, unused
-from planner.models.hierarchical_sharding.training import Precision
 from planner.models.hierarchical_sharding.validation import find_issues
 from planner.models.hierarchical_sharding.view import View, compile_view
 from planner.models.topologies.hierarchy import NamedCluster
@@ -26,19 +26,8 @@ class HierarchicalSharding(Fields):
         return compile_view(self)
 
     def corrected(self) -> Self:
-        """Turn on `model.separate_output` and the policy's causes where they can matter."""
-        changes: dict[str, Any] = {}
-        if self.model.architecture is not None and self.model.separate_output is None:
-            changes["model"] = self.model.model_copy(update={"separate_output": True})
-
-        causes = {}
-        if self.policy.as_exported and self.policy.exported_causes is None:
-            causes["exported_causes"] = True
-        if self.precision != Precision() and self.policy.precision_causes is None:
-            causes["precision_causes"] = True
-        if causes:
-            changes["policy"] = self.policy.model_copy(update=causes)
-        return self.model_copy(update=changes) if changes else self
+        """Return the instance with today's formulas."""
+        return former.with_corrections(self)
 
     def _named_figures(self) -> dict[str, Any]:
         fields: dict[str, Any] = {}

@@ -5,6 +5,7 @@ from typing import Annotated
 
 from pydantic import Field, field_validator
 
+from planner.models.base.former import Correction
 from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.record import Count, Name, Record, Text
 from planner.models.descriptions.tables import NamedRecord
@@ -59,10 +60,9 @@ class Model(NamedRecord):
     """Bytes per gradient; 4 for fp32 accumulation."""
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter; 12 for fp32 parameters and the moments of Adam."""
-    separate_output: bool | None = None
+    separate_output: Correction = None
     """Whether the class `embedding` is two units unless it is tied, and Megatron-FSDP has the
-    buckets of Megatron-LM. True for an `architecture` or a shared `model`; unset in older results.
-    """
+    buckets of Megatron-LM. On for an `architecture` or a shared `model`."""
 
     @field_validator("architecture")
     @classmethod

@@ -4,6 +4,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from planner.models.base.former import FORMER, Correction
 from planner.models.base.numbers import NUMBER, WHOLE
 from planner.models.base.quantities import AnySize, Duration
 from planner.models.base.record import Count, Name, Record, Share, Text
@@ -80,7 +81,7 @@ class Batch(Record):
     """If given, the same for plans that shard their gradients."""
     slow_end: Annotated[float, Field(ge=1, le=100), NUMBER] | None = None
     """That range reaches at least this multiple of the time; by default 1.45."""
-    unvalidated: Text | None = None
+    unvalidated: Annotated[Text | None, FORMER] = None
     """Without effect; results of 0.2.0 hold it."""
 
     def schedules(self) -> tuple[Schedule, ...]:
@@ -229,12 +230,10 @@ class Policy(Record):
     megatron_fsdp_margin: Share = 0.0
     """With `by_framework`, the share added to the step time of plans that shard gradients and that
     only Megatron-FSDP runs. A shared `job` supplies it: 5 % in version 2."""
-    exported_causes: bool | None = None
-    """Whether an infeasible answer blames `frameworks` only if another exported framework fits.
-    True with `as_exported`; unset in older results."""
-    precision_causes: bool | None = None
-    """Whether an infeasible answer may blame `precision`, or the byte widths that it needs. True
-    if `precision` is changed; unset in older results."""
+    exported_causes: Correction = None
+    """Whether an infeasible answer blames `frameworks` only if another exported framework fits."""
+    precision_causes: Correction = None
+    """Whether an infeasible answer may blame `precision`, or the byte widths that it needs."""
 
 
 class Limits(Record):

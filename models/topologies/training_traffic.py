@@ -79,7 +79,7 @@ class TrainingTraffic(Record):
     Its sizes remain the mean over all ports."""
     across_rails: bool | None = None
     """Whether, in an all-to-all of `flow_splitting`, each port sends to all ports of its partners.
-    On by default with `rails.forward: false`, except in older results."""
+    On by default with `rails.forward: false`."""
     step_time: Duration | None = None
     """Predicted time of a step with computation. `rank_placement` relates its saving to it."""
 

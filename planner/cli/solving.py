@@ -229,7 +229,7 @@ def _go_on(solved: Solved, file: Path) -> None:
         if is_single and (command := trainer_command(found, file, "-o", "sft.yaml")):
             click.echo(f"next, to fine-tune with TRL: {command}", err=True)
     elif found.status == "unknown":
-        methods = show.command("methods", found.problem)
+        methods = show.command("methods", found.problem, "--all")
         longer = "" if found.stopped_by is None else "a longer --time-limit, or "
         show.note(f"next: {longer}another method; {methods} lists them")
 

@@ -10,6 +10,7 @@ from pydantic.fields import FieldInfo
 
 from planner.loading.validation.schema import kinds
 from planner.models.base.docstrings import field_descriptions
+from planner.models.base.former import is_former
 from planner.models.base.instance import Instance
 from planner.models.base.quantities import Quantity
 from planner.models.base.sidecar import Sidecar
@@ -29,6 +30,15 @@ def sections(model: type[BaseModel], page: str, index: Index, head: str = TOP) -
     replaced = {each.path: each.meaning for each in getattr(model, "_defaults", ())}
     for record in titles:
         yield from _section(record, index, replaced)
+
+
+def former_rows(model: type[BaseModel]) -> Iterator[str]:
+    """Yield a row of a Markdown table for each field of former behaviour in `model`."""
+    for record, title in _titles(model, TOP, Index()).items():
+        for name, info in record.model_fields.items():
+            if is_former(info):
+                path = f"{title}.{name}".removeprefix(f"{TOP}.")
+                yield f"| `{path}` | {' '.join(field_descriptions(record)[name].split())} |"
 
 
 def _titles(model: type[BaseModel], head: str, index: Index) -> dict[type[BaseModel], str]:
@@ -95,7 +105,7 @@ def _section(record: type[BaseModel], index: Index, replaced: dict[str, str]) ->
     entries = {}
     for name, info in record.model_fields.items():
         is_common = issubclass(record, Instance) and name in COMMON
-        if is_common or info.json_schema_extra == {"deprecated": True}:
+        if is_common or is_former(info):
             continue
         default = _default(info)
         if newer := replaced.get(f"{section.title}.{name}".removeprefix(f"{TOP}.")):

@@ -15,7 +15,7 @@ from planner.loading.documents.paths import Path, format_path
 from planner.loading.documents.tree import at, exists
 from planner.loading.shared.expand import descriptions_in
 from planner.loading.shared.sources import Descriptions
-from planner.loading.validation.schema import description_at, kinds_at
+from planner.loading.validation.schema import description_at, field_names, kinds_at, offered_names
 from planner.models.base.instance import Instance
 from planner.service.bodies import Setting
 from planner.studies.definition.values import label_of
@@ -56,6 +56,9 @@ def _walk(
     while waiting:
         path = waiting.popleft()
         is_given, full = exists(written, path), at(whole, path)
+        if not is_given and _is_former(model, path, whole):
+            continue
+
         value = at(written, path) if is_given else full
         if isinstance(value, dict) and value:
             keys = value | full if isinstance(full, dict) else value
@@ -76,6 +79,12 @@ def _walk(
                 meaning=meaning,
                 choices=["true", "false"] if isinstance(value, bool) else choices,
             )
+
+
+def _is_former(model: type[BaseModel], path: Path, data: Any) -> bool:
+    """Return whether the field at `path` only restores the behaviour of an earlier release."""
+    owners = kinds_at(model, path[:-1], data)
+    return path[-1] in field_names(owners) and path[-1] not in offered_names(owners)
 
 
 def _entry(data: Any, path: Path) -> str:

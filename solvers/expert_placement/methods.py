@@ -149,6 +149,7 @@ METHODS = (
         proves="bounded",
         summary="Greedy packing and local search: EPLB's steps, then a few rounds of moves.",
         entry=f"{_HERE}.load.balance:quick",
+        duplicates_auto=True,
         opening=_INITIAL_SOLUTION,
         is_quick=lambda instance: (
             _is_small(instance) or not (instance.view.counts_moves or instance.view.sums_steps)

@@ -160,6 +160,7 @@ METHODS = (
         proves="exact",
         summary="SDP: the semidefinite program in CVXPY, with a dual certificate; small networks.",
         entry=f"{_PACKAGE}.edge_choice.subgraphs:by_sdp",
+        duplicates_auto=True,
         isolated=True,
         opening=_INITIAL,
         refuses=sdp.refuses,

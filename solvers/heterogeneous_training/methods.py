@@ -83,6 +83,7 @@ METHODS = (
         proves="bounded",
         summary="Stage assignment: an integer program in PuLP, with the 1F1B schedule.",
         entry=f"{_PACKAGE}.pipeline_methods:ilp",
+        duplicates_auto=True,
         isolated=True,
         refuses=_not_for_ilp,
     ),

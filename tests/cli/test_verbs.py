@@ -163,7 +163,7 @@ def test_compare_without_any_runnable_method_is_bad_input(planner, instance: Pat
 
 def test_methods_say_what_they_prove(planner, dummy_problem: Path) -> None:
     """Every method stands in a row with what it proves."""
-    rows = [line.split()[:2] for line in planner("methods", "dummy").stdout.splitlines()]
+    rows = [line.split()[:2] for line in planner("methods", "dummy", "--all").stdout.splitlines()]
     assert ["sort", "exact"] in rows
     assert ["draw", "baseline"] in rows
 

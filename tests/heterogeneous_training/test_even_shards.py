@@ -37,10 +37,10 @@ def test_uneven_shards_get_flags_for_version_0_3_but_no_recipe(option, tmp_path)
     result = pl.evaluate(instance, pipeline([32], data=24, sharding="parameters"))
     (flags,) = pl.export(result, "torchtitan", tmp_path / "flags.txt")
     assert " 24 " in flags.read_text().replace("=", " ")
-    with pytest.raises(pl.CapabilityError, match=r"--set training\.even_shards=true"):
+    with pytest.raises(pl.CapabilityError, match=rf"--set training\.{option}=true"):
         pl.export(result, "torchtitan", tmp_path / "recipe.py")
 
-    corrected = pl.solve(pl.load(instance, overrides={"training.even_shards": True}))
+    corrected = pl.solve(pl.load(instance, overrides={f"training.{option}": True}))
     assert corrected.plan.shard_group == 8
     assert pl.export(corrected, "torchtitan", tmp_path / "recipe.py")
 

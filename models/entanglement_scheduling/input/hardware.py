@@ -6,6 +6,7 @@ from typing import Annotated, Literal, Self
 from pydantic import Field, model_validator
 
 from planner.models.base.field_errors import field_error
+from planner.models.base.former import Correction
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Record
@@ -100,9 +101,9 @@ class Hardware(NamedRecord):
     """Probability that a swap depolarises its pair completely (gate and measurement noise)."""
     distillation_error: Error = 0.0
     """The same for each of the two input pairs of a distillation."""
-    herald_wait: bool | None = None
-    """Whether a pair decoheres from its herald on, while the rest of its generation's slots pass.
-    On unless set to `false`; it is absent in older results."""
+    herald_wait: Correction = None
+    """Whether a pair decoheres from its herald on, while the rest of its generation's slots
+    pass."""
     storage_time: Positive = 1.0
     """Coherence time of storage qubits (quantum memory), as a depolarising time constant."""
     communication_time: Positive = 1.46
@@ -152,10 +153,9 @@ class Protocols(Record):
     reservation_routes: Literal["auto"] | None = None
     """Replaces `routes` for standing reservations and fitted timetables. Version 2 sets it if
     `routes` is not given, and a meshed network is too large for the detours of other timetables."""
-    ring_detours: bool | None = None
-    """Whether `auto` finds the other way round a ring: it penalises a link for each used repeater
-    at its ends, and takes detours of over three extra links until it has three routes. On unless
-    set to `false`; it is absent in older results."""
+    ring_detours: Correction = None
+    """Whether `routes: auto` finds the other way round a ring: it penalises a link for each used
+    repeater at its ends, and takes detours of over three extra links until it has three routes."""
     widened: bool = False
     """Under `link_success: fitted`, whether candidates may take further routes and distil. A solve
     turns it on if swaps on the shortest routes reject a demand, and stores it in the result.

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from planner.models.base.former import Correction
 from planner.models.base.quantities import Duration, LinkRate, PerSecond, Size, SizeOrRate
 from planner.models.base.rate_column import rate_column
 from planner.models.base.record import Count, Index, Name, NodeName, Record
@@ -106,7 +107,7 @@ class Collective(Record):
     per_nic: bool | None = None
     """NCCL's traffic on servers with k NICs: k rings or trees with 1/k of the bytes each, port j
     to port j, and no traffic within a server on the fabric. On unless a ring or tree has a
-    `stride`; results stored without it have a single ring or tree."""
+    `stride`. If false, there is a single ring or tree."""
 
 
 def nccl_algorithm(operation: object) -> Literal["ring", "direct"]:
@@ -199,14 +200,14 @@ class Workload(Record):
     software_overhead: Duration = 0.0
     """Start-up time of every step in addition to link latency; affects only `alpha_beta_time`."""
     startup: Startup | None = None
-    """Start-up costs of a `collective`, which affect only `alpha_beta_time`. They are on except in
-    older results, and in version 1 beside `latency` or `software_overhead`."""
+    """Start-up costs of a `collective`, which affect only `alpha_beta_time`. They are on by
+    default, except in version 1 beside `latency` or `software_overhead`."""
     gpus_per_nic: Annotated[float, Field(gt=0, le=1024)] = 1.0
     """Ranks of a collective that share each host, unless it has a `stride` above 1. With
     `schema_version: 2`, it is derived from the `cluster`."""
-    counts_connections: bool | None = None
+    counts_connections: Correction = None
     """Whether the rings listed in `training.flows` have NCCL's two connections, and hashed queue
-    pairs on one path each get a fair share in the fluid simulation. On except in older results."""
+    pairs on one path each get a fair share in the fluid simulation."""
 
     def ranks_per_host(self, collective: Collective) -> float:
         """Return how many GPUs of a collective send through each of its NICs."""

@@ -88,7 +88,7 @@ class Planes(Record):
     """Ports that are down."""
     striped: bool | None = None
     """`true`: each flow is divided equally among the working ports, as NCCL does. `false`: the
-    ports are a bond, which hashes each queue pair onto one of them. On except in older results."""
+    ports are a bond, which hashes each queue pair onto one of them. On by default."""
 
 
 class Rails(Record):

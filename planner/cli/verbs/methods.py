@@ -1,19 +1,25 @@
 """`planner methods`: how a problem can be solved, and what each way proves."""
 
+import click
+
 from planner.cli import show
 from planner.cli.options import problem_argument, verb
 
 
-@verb("methods", "flow_splitting")
+@verb("methods", "flow_splitting", "flow_splitting --all")
 @problem_argument
-def command(*, problem: str, as_json: bool) -> None:
+@click.option("--all", "lists_all", is_flag=True, help="Also list single algorithms and aliases.")
+def command(*, problem: str, lists_all: bool, as_json: bool) -> None:
     """List a problem's methods, their guarantees and options.
 
+    The list has `auto`, the baselines, and the methods that answer another question. `--all` and
+    `--json` add the algorithms that `auto` chooses from, their alternatives, and aliases.
+
     An `exact` method proves optimality, given enough time. A `bounded` method also returns a bound;
-    a `heuristic` or `baseline` returns only a plan. `auto` chooses by size and structure,
-    and continues with further methods while a gap and time remain.
+    a `heuristic` or `baseline` returns only a plan.
     """
     from planner.catalog import get
+    from planner.solvers.method import AUTO_SUMMARY
 
     found = get(problem).choices()
     if as_json:
@@ -28,15 +34,23 @@ def command(*, problem: str, as_json: bool) -> None:
                 for each in found
             ]
         )
-    else:
-        rows = [(each.name, each.proves, each.summary) for each in found]
-        show.table(("method", "type", "how it works"), rows, drop=())
-        options = [
-            (each.name, name, meaning) for each in found for name, meaning in each.options.items()
-        ]
-        if options:
-            show.line()
-            show.table(("method", "--option", "what it means"), options, drop=())
-        if scenarios := get(problem).scenario_summaries():
-            show.line()
-            show.table(("study scenario", "arguments", "cases"), scenarios, drop=())
+        return
+
+    shown = [each for each in found if lists_all or each.is_listed]
+    rows = [("auto", "default", AUTO_SUMMARY)]
+    rows += [(each.name, each.proves, each.summary) for each in shown]
+    show.table(("method", "type", "how it works"), rows, drop=())
+
+    options = [
+        (each.name, name, meaning) for each in shown for name, meaning in each.options.items()
+    ]
+    if options:
+        show.line()
+        show.table(("method", "--option", "what it means"), options, drop=())
+    if scenarios := get(problem).scenario_summaries():
+        show.line()
+        show.table(("study scenario", "arguments", "cases"), scenarios, drop=())
+
+    if hidden := len(found) - len(shown):
+        everything = show.command("methods", problem, "--all")
+        show.note(f"next, for single algorithms and their options ({hidden} more): {everything}")

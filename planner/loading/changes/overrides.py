@@ -14,7 +14,7 @@ from planner.loading.documents.tree import at, exists, has, inside, put_all
 from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.forms import Form, form_of
-from planner.loading.validation.schema import Kind, field_names, fitting, kinds_at
+from planner.loading.validation.schema import Kind, fitting, kinds_at, offered_names
 from planner.loading.validation.spelling import respelled, respelled_path
 from planner.loading.validation.synonyms import meant_field
 from planner.loading.validation.wording import misplaced_field
@@ -207,7 +207,7 @@ def _hint(path: Path, depth: int, model: type[BaseModel], data: Any) -> str:
         return f"Did you mean `{format_path(written)}`?"
     if moved := misplaced_field(model, (*parent, name), data):
         return f"Did you mean `{moved}`?"
-    beside = field_names(kinds_at(model, parent, data))
+    beside = offered_names(kinds_at(model, parent, data))
     meant = meant_field((*parent, name), beside)
     if meant is not None:
         return f"Did you mean `{format_path((*parent, meant))}`?"
@@ -233,7 +233,7 @@ def _all_fields(kinds: Sequence[Kind], data: Any, path: Path) -> list[Path]:
     """List the fields of an instance, those nearest to the root last."""
     found: list[Path] = []
     for kind in fitting(kinds, data):
-        for name in kind.fields:
+        for name in offered_names([kind]):
             if len(path) < 4:
                 found += _all_fields(kind.child(name), inside(data, name), (*path, name))
             found.append((*path, name))

@@ -16,6 +16,7 @@ from planner.loading.limits import FINDINGS
 from planner.loading.shared.expand import in_our_spelling
 from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.notes import without_notes
+from planner.loading.validation.schema import field_names
 from planner.loading.validation.synonyms import translation, unit_in
 from planner.loading.validation.template import DERIVED_FROM, Template
 from planner.loading.validation.validate import validate_document
@@ -134,7 +135,8 @@ def _unknown_keys(
             unchecked.append(path[:-1])
     for parent in unchecked:
         mapping = at(data, parent)
-        fields = template.fields(parent, data)
+        # Fields of former behaviour are known too, although they are never suggested.
+        fields = {*template.fields(parent, data), *field_names(template.kinds(parent, data))}
         if isinstance(mapping, dict) and fields:
             yield from ((*parent, key) for key in mapping if key not in fields)
 

@@ -13,6 +13,7 @@ from pydantic.fields import FieldInfo
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, inside
 from planner.models.base.docstrings import field_descriptions
+from planner.models.base.former import is_former
 from planner.models.base.quantities import Dimension, Quantity
 
 
@@ -171,6 +172,12 @@ def description_at(model: type[BaseModel], path: Path, data: object) -> str:
 def field_names(candidates: Sequence[Kind]) -> list[str]:
     """Return the names of the fields that the kinds have, each once."""
     return list(dict.fromkeys(name for kind in candidates for name in kind.fields))
+
+
+def offered_names(candidates: Sequence[Kind]) -> list[str]:
+    """Return the `field_names` that a message may suggest: all but those of former behaviour."""
+    fields = (field for kind in candidates for field in kind.fields.items())
+    return list(dict.fromkeys(name for name, info in fields if not is_former(info)))
 
 
 def _is_subclass(candidate: Any, base: type) -> bool:

@@ -13,7 +13,7 @@ from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, exists, put
 from planner.loading.shared.keys import is_shared
 from planner.loading.shared.sources import Descriptions
-from planner.loading.validation.schema import Kind, field_names, implied_kind, kinds_at
+from planner.loading.validation.schema import Kind, implied_kind, kinds_at, offered_names
 from planner.loading.validation.synonyms import is_synonym, is_typo, meant_field
 from planner.models.base.instance import Instance
 
@@ -115,8 +115,8 @@ class Template:
         return kinds_at(model, path, data)
 
     def fields(self, path: Path, data: Any) -> list[str]:
-        """Return the fields of the mapping at `path`, those of the template first."""
-        names = field_names(self.kinds(path, data))
+        """Return the fields to suggest for the mapping at `path`, those of the template first."""
+        names = offered_names(self.kinds(path, data))
         if not path and self.problem.expand is not None:
             names += ["cluster", *self.descriptions]
         elif path == ("model",) and "model" in self.descriptions:

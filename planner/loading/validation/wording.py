@@ -12,7 +12,13 @@ from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, has
 from planner.loading.validation.examples import example
 from planner.loading.validation.pydantic_errors import FieldFailure
-from planner.loading.validation.schema import Kind, description_at, field_names, kinds_at
+from planner.loading.validation.schema import (
+    Kind,
+    description_at,
+    field_names,
+    kinds_at,
+    offered_names,
+)
 from planner.loading.validation.synonyms import meant_field
 from planner.loading.words import choices, nearest, quote, show, suggest
 from planner.models.base.errors import Issue
@@ -175,7 +181,7 @@ def _bound(bound: Any, value: object, *, upper: bool) -> Any:
 def _unknown_key(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     key = str(failure.path[-1])
     parent = failure.path[:-1]
-    fields = field_names(kinds_at(model, parent, data))
+    fields = offered_names(kinds_at(model, parent, data))
     unused = [name for name in fields if not has(at(data, parent), name)]
     # The loader has filled these in if they were missing.
     implied = [] if parent else [name for name in ("schema_version", "name") if name in fields]
@@ -197,7 +203,7 @@ def misplaced_field(model: type[BaseModel], path: Path, data: object) -> str:
     if len(path) != 2 or any(key in name or key == f"{name}s" for name in beside):
         return ""
     sections = sorted(Kind(model).fields, key=lambda name: not has(data, name))  # Given ones first.
-    owners = (name for name in sections if key in field_names(kinds_at(model, (name,), data)))
+    owners = (name for name in sections if key in offered_names(kinds_at(model, (name,), data)))
     return next((f"{name}.{key}" for name in owners), "")
 
 

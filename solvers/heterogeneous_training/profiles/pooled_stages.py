@@ -30,7 +30,7 @@ from planner.models.heterogeneous_training.profiles.pooled.labelling import (
 from planner.models.heterogeneous_training.profiles.pooled.pools import Pools, StageKind
 from planner.models.heterogeneous_training.profiles.pooled.prefixes import PrefixBounds
 from planner.models.heterogeneous_training.profiles.work_bound import family_groups, group_of
-from planner.models.heterogeneous_training.view import FEW_CLUSTERS, Configuration, View
+from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.heterogeneous_training.profiles.state import (
     ProfileSearch,
     evaluation_steps,
@@ -38,6 +38,7 @@ from planner.solvers.heterogeneous_training.profiles.state import (
 )
 from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, TIE
 
+_FEW_CLUSTERS = 4
 _FEW_GPUS = 64
 _SHARED_DEADLINE, _SOLE_DEADLINE = 0.4, 0.65
 """Shares of a time limit, with and without a search of contiguous placements to follow."""
@@ -168,7 +169,7 @@ def suits_contiguous_search(view: View) -> bool:
     Pools blur the differences between clusters and the details of 1F1B. The exact search does not,
     but it only finishes with few clusters, and under Sailor's formula with few GPUs.
     """
-    return len(view.alive) <= FEW_CLUSTERS and (not view.sailor_fits or view.gpus <= _FEW_GPUS)
+    return len(view.alive) <= _FEW_CLUSTERS and (not view.sailor_fits or view.gpus <= _FEW_GPUS)
 
 
 def solve_pooled_relaxation(search: ProfileSearch) -> None:

@@ -55,7 +55,13 @@ def recipe_obstacles(job: TorchTitanJob, model: "Transformer", sequence: int) ->
     yield from job.obstacles()
     yield from model_obstacles(model, sequence)
     if uneven := next((rule for rule in even_shard_rules(model, layout) if rule.is_broken), None):
-        changes = ("training.framework=torchtitan", "training.even_shards=true")
+        # A new solve for TorchTitan keeps the shards even, unless the user has switched that off.
+        switches = {
+            "as_exported": layout.recipe.as_exported,
+            "even_shards": layout.recipe.even_shards,
+        }
+        undone = [f"training.{name}=true" for name, is_on in switches.items() if is_on is False]
+        changes = ("training.framework=torchtitan", *undone)
         yield Obstacle(f"uneven shards ({uneven.text})", changes)
     precision = layout.recipe.precision
     is_quantised = precision != "bf16"

@@ -1,0 +1,1 @@
+"""What a user writes; `former` holds the switches that keep earlier releases' behaviour."""

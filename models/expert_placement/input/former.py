@@ -1,0 +1,18 @@
+"""The corrections that a new solve switches on, and that results of earlier releases lack.
+
+Each is set only where it can matter, so that other instances keep their digests.
+"""
+
+from typing import TypeVar
+
+from planner.models.base.former import switched_on
+from planner.models.expert_placement.fields import Fields
+
+Given = TypeVar("Given", bound=Fields)
+
+
+def with_corrections(given: Given) -> Given:
+    """Time a layer by its forward pass, instead of its FLOPs alone."""
+    if given.topology.gpu_compute:
+        return switched_on(given, "workload", "timed_by_pass")
+    return given

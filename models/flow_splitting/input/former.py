@@ -1,0 +1,38 @@
+"""The corrections that a new solve switches on, and that results of earlier releases lack.
+
+Each is set only where it can matter, so that other instances keep their digests.
+"""
+
+from planner.models.base.former import switched_on
+from planner.models.flow_splitting.input.workload import Startup, Workload
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+
+Topology = LeafSpine | FatTree | Graph
+
+
+def corrected_topology(topology: Topology) -> Topology:
+    """Stripe flows over the ports of several planes, instead of bonding those."""
+    if isinstance(topology, LeafSpine) and topology.planes:
+        return switched_on(topology, "planes", "striped")
+    return topology
+
+
+def corrected_workload(
+    workload: Workload, topology: Topology, *, schema_version: int, is_normalised: bool
+) -> Workload:
+    """Add traffic across rails, NCCL's connections and the start-up costs of a collective."""
+    training, rails = workload.training, topology.rails
+    if training and rails and not rails.forward:
+        workload = switched_on(workload, "training", "across_rails")
+
+    has_connections = workload.jobs or workload.fluid or (training and training.flows)
+    if has_connections and workload.counts_connections is None:
+        workload = workload.model_copy(update={"counts_connections": True})
+
+    if workload.startup or not workload.collective or is_normalised:
+        return workload
+    has_latency = workload.software_overhead or getattr(topology, "latency", 0.0)
+    if has_latency and schema_version == 1:  # Such files reproduce simulations.
+        return workload
+    return workload.model_copy(update={"startup": Startup()})
