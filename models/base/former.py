@@ -13,7 +13,7 @@ from planner.models.base.record import Record
 Owner = TypeVar("Owner", bound=Record)
 
 # With `Field(deprecated=True)`, pydantic would warn whenever an evaluator reads the field.
-FORMER = Field(json_schema_extra={"deprecated": True})
+FORMER: FieldInfo = Field(json_schema_extra={"deprecated": True})
 """The mark of such a field, for `Annotated`."""
 
 Correction = Annotated[bool | None, FORMER]
