@@ -16,7 +16,6 @@ from planner.loading.limits import FINDINGS
 from planner.loading.shared.expand import in_our_spelling
 from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.notes import without_notes
-from planner.loading.validation.schema import field_names
 from planner.loading.validation.synonyms import translation, unit_in
 from planner.loading.validation.template import DERIVED_FROM, Template
 from planner.loading.validation.validate import validate_document
@@ -135,8 +134,7 @@ def _unknown_keys(
             unchecked.append(path[:-1])
     for parent in unchecked:
         mapping = at(data, parent)
-        # Fields of former behaviour are known too, although they are never suggested.
-        fields = {*template.fields(parent, data), *field_names(template.kinds(parent, data))}
+        fields = template.fields(parent, data)
         if isinstance(mapping, dict) and fields:
             yield from ((*parent, key) for key in mapping if key not in fields)
 
