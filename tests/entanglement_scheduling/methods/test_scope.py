@@ -48,10 +48,10 @@ def test_optimum_names_its_class(optimal: Result) -> None:
     assert (optimal.status, optimal.bound_scope) == ("optimal", "offered protocols")
     assert "optimal among plans with candidate protocols, latency 9 slots" in optimal.summary
     assert "(certificate; for plans with candidate protocols)" in optimal.summary
-    assert "optimal among plans with candidate protocols" in optimal._repr_html_()
+    assert "for candidate protocols, in a timetable" in optimal._repr_html_()
     told = pl.explain(optimal)
-    assert told.headline.startswith("Admit 1 of 1 demand in a cycle of 32 slots: ")
-    assert told.proof.startswith("The plan is optimal among plans with candidate protocols: ")
+    assert told.headline.startswith("Serve the demand in a cycle of 320 ms: ")
+    assert told.proof.startswith("The plan is optimal among plans with candidate protocols (")
 
 
 def test_verify_recomputes_the_class(optimal: Result) -> None:
@@ -64,11 +64,11 @@ def test_verify_recomputes_the_class(optimal: Result) -> None:
 
 
 def test_text_names_the_class(optimal: Result, capsys: pytest.CaptureFixture[str]) -> None:
-    """`planner solve` says of which plans it speaks, at the status and at the bound."""
+    """`planner solve` says of which plans it speaks, once and beside the bound."""
     result_view.result(optimal)
-    told = capsys.readouterr().out
-    assert "optimal among plans with candidate protocols" in told
-    assert told.count("with candidate protocols") == 1
+    told = " ".join(capsys.readouterr().out.split())
+    assert "verified, for candidate protocols, in a timetable" in told
+    assert told.count("candidate protocols") == 1
 
 
 def test_baseline_may_beat_the_bound_on_some_plans(optimal: Result) -> None:
