@@ -127,7 +127,7 @@ def _table(section: Section, *, may_hide_columns: bool = False) -> None:
     show.line()
     numeric = [at for at, kind in enumerate(section.classes()) if kind == "n"]
     drop = None if may_hide_columns else ()
-    show.table(section.head, section.rows, right=numeric, drop=drop, is_ruled=False)
+    show.table(section.head, section.rows, right=numeric, drop=drop, is_plain=True)
     if section.note:
         show.line()
         show.wrapped(section.note)

@@ -153,7 +153,7 @@ def table(
     *,
     drop: Sequence[int] | None = None,
     units: Sequence[str] = (),
-    is_ruled: bool = True,
+    is_plain: bool = False,
 ) -> list[str]:
     """Write a table that fits the width of the output; return the headings of hidden columns.
 
@@ -171,8 +171,8 @@ def table(
         but the first, from the right.
     units
         If given, the unit of each column, which stands below its heading.
-    is_ruled
-        Whether a line separates the headings from the rows.
+    is_plain
+        Whether the headings have no rule below them, and so stay on one line if they can.
 
     """
     body = [[plain(cell) for cell in row] for row in rows]
@@ -184,7 +184,11 @@ def table(
     if not _is_within_width(list(shown.values())):
         # Nothing else may be hidden, so short texts have to wrap too.
         shown = {place: _Column.of(headings, measured, place, narrow=0) for place in shown}
-    widths, gap = _column_widths(list(shown.values()))
+    columns = list(shown.values())
+    unwrapped = [each._replace(least=max(each.least, each.heading)) for each in columns]
+    if is_plain and _is_within_width(unwrapped):
+        columns = unwrapped
+    widths, gap = _column_widths(columns)
 
     def lines(row: Sequence[str], *, is_heading: bool = False) -> Iterator[str]:
         cells = [_wrap(row[place], width) for place, width in zip(shown, widths, strict=True)]
@@ -192,21 +196,21 @@ def table(
             pairs = zip(shown, cells, strict=True)
             cells = [[*cell, units[place]] if units[place] else cell for place, cell in pairs]
         height = max([1, *map(len, cells)])
-        columns = []
+        aligned = []
         for place, width, cell in zip(shown, widths, cells, strict=True):
             blank = [""] * (height - len(cell))
             align = str.rjust if place in right else str.ljust
-            columns.append(
+            aligned.append(
                 [
                     align(text, width + len(text) - _length(text))
                     for text in (blank + cell if is_heading else cell + blank)
                 ]
             )
-        return ((" " * gap).join(texts).rstrip() for texts in zip(*columns, strict=True))
+        return ((" " * gap).join(texts).rstrip() for texts in zip(*aligned, strict=True))
 
     for text in lines([plain(heading) for heading in headings], is_heading=True):
         click.secho(text, bold=True)
-    if is_ruled:
+    if not is_plain:
         click.echo("─" * (sum(widths) + gap * (len(widths) - 1)))
     for row in body:
         click.echo("\n".join(lines(row)))

@@ -379,4 +379,9 @@ def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> F
     if isinstance(plan, ReservationPlan):
         short += f", {outcome.metrics['memories_held']:,} memories held"
     second = None if outcome.objective == "demands" else "admitted"
-    return Figures(plan=short, figures=[outcome.objective, "admitted", "goodput"], second=second)
+    return Figures(
+        plan=short,
+        figures=[outcome.objective, "admitted", "goodput"],
+        second=second,
+        headings={"admitted": "demands"},
+    )

@@ -38,7 +38,6 @@ MAX_CELLS = 5_000_000
 NOTABLE_SAVING = 0.02
 """Share of a layer's time from which the answer says that fewer replicas are faster."""
 
-_VIOLATES = "violates"
 _UNTESTED = "This holds for these loads only; record more steps to test it."
 _NO_TRIAL = "This holds for these loads only; the plan was not tested on held-out steps."
 _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
@@ -188,7 +187,7 @@ def _balance(view: View, plan: Placement, outcome: Outcome) -> Headline:
         return replace(parts, decision=decision, reason="it balances the held-out steps better")
 
     quoted = next((each for each in baselines if each.name == parts.against), best)
-    if _VIOLATES in quoted.note:
+    if quoted.exempt:
         return replace(parts, gain=f"{parts.gain}, which violates your limits")
     return parts
 
@@ -207,11 +206,11 @@ def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator
         is_tested = is_held_out and routing.step_count > 1 and not is_tie
         is_better = is_tested and bool(other.sum() < own_peaks.sum())
 
-        fields = (violation.constraint for violation in constraint_violations(view, placed))
-        violated = [f"`{field}`" for field in fields if view.fields._is_written(field)]
+        violations = constraint_violations(view, placed)
+        violated = [each for each in violations if view.fields._is_written(each.constraint)]
         notes = _eplb_notes(view, rival)
         if violated:
-            notes.append(f"{_VIOLATES} {joined(violated)}")
+            notes.append("violates " + joined([f"`{each.constraint}`" for each in violated]))
 
         scores = [score(name, earlier, placed, shares) for name in _figure_names(outcome)]
         yield replace(
@@ -221,6 +220,7 @@ def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator
             value=float(other.sum()) if _scores_objective(view, earlier) else None,
             figure=scores[0],
             second=scores[-1],
+            exempt=[each.code for each in violated],
             is_tie=is_tie,
             is_advised=is_better and baseline.method == "eplb" and not (violated or view.price),
         )

@@ -38,25 +38,31 @@ def exhaustive(*values: object) -> object:
 @pytest.mark.parametrize(
     ("problem", "figure", "left_out"),
     [
-        ("flow_splitting", "bus bandwidth 311 GB/s", "its most loaded link is busy"),
-        ("gossip_rates", "1e-6 MSE after 3.45 s", "uniform rates: 4.10 s"),
-        ("hierarchical_sharding", "tokens/s", "bytes per parameter"),
-        exhaustive("heterogeneous_training", "tokens/s", "Bytes per parameter"),
-        exhaustive("expert_placement", "us per MoE layer", "most replicas"),
-        exhaustive("entanglement_scheduling", "33 ebit/s", "smallest in rate"),
+        ("flow_splitting", "311 GB/s", "per leaf"),
+        ("gossip_rates", "3.45 s", "lists 14"),
+        ("hierarchical_sharding", "120,000", "A parameter takes 2 bytes"),
+        exhaustive("heterogeneous_training", "134,000", "Bytes per parameter"),
+        exhaustive("expert_placement", "892 us", "most replicas"),
+        exhaustive("entanglement_scheduling", "33", "smallest surplus in rate"),
     ],
 )
 def test_answer_of_a_template(problem, figure, left_out, monkeypatch):
     shown("new", problem, "-o", f"{problem}.yaml")
     answer, file = shown("solve", f"{problem}.yaml"), f"{problem}.result.json"
-    assert rows(answer) <= 30, answer
+    assert rows(answer) <= 32, answer
     monkeypatch.setattr(gain, "reached", None)  # A stored result runs no baseline.
     result = pl.Result.load(file)
-    assert len(result.headline.split()) <= 36
-    assert figure in result.headline
+    assert len(result.headline.split()) <= 30
+    assert re.search(f"\nthis plan +{figure} ", answer)
+    assert "(default)" not in answer
     assert f"next: planner explain {file}" in answer
     assert left_out not in " ".join(answer.split())
-    assert left_out in " ".join(shown("explain", file).split())
+    explained = shown("explain", file)
+    assert left_out in " ".join(explained.split())
+
+    # Apart from the first sentence and the next commands, `explain` repeats no line.
+    lines = set(answer.partition("\n\n")[2].splitlines()) & set(explained.splitlines())
+    assert not [line for line in lines if line and not line.startswith("next: ")]
     found = result.performance
     assert found.gain >= 1
     assert len(found.plan) <= 30
@@ -75,10 +81,8 @@ def test_answer_of_the_training_example_of_the_readme():
     command = re.search(r"planner (train .*)", README.read_text(encoding="utf-8"))[1]
     answer = shown(*shlex.split(command))
     assert rows(answer) <= 36, answer
-    assert "No published run mixes recent GPUs" in answer
-    assert answer.split().count("alone") == 1
     details = shown("explain", re.search(r"saved (\S+)", answer)[1])
-    assert all(words in details for words in ("TFLOP/s per GPU", "at the peak", "On: "))
+    assert all(words in details for words in ("TFLOP/s", "at the peak", "On: ", "one GPU type"))
 
 
 def test_a_label_moves_to_the_first_text_that_remains():

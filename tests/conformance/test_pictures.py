@@ -48,7 +48,6 @@ def words_of(picture):
 def assert_only_the_baseline_is_named(result, pictures):
     words = "\n".join(map(words_of, pictures)).replace("plain gossip", "")
     if baseline := result.performance and result.performance.baseline:
-        assert any(name in pictures[0].caption for name in (baseline.name, baseline.description))
         words = words.replace(baseline.description, "").replace(baseline.name, "")
     assert not PRACTICES.search(words)
 
@@ -63,7 +62,7 @@ def compared_result(problem):
 @pytest.mark.parametrize("problem", CORE)
 def test_pictures_take_their_baseline_from_the_performance(problem, monkeypatch):
     result = compared_result(problem)
-    performance, headline = result.performance, result.headline
+    performance = result.performance
 
     def drawn_with(baseline):
         changed = performance.model_copy(update={"baseline": baseline})
@@ -76,12 +75,10 @@ def test_pictures_take_their_baseline_from_the_performance(problem, monkeypatch)
     renamed = performance.baseline.model_copy(update={"name": "habit", "description": "habit"})
     pictures = drawn_with(renamed)
     assert {each.name for each in pictures if "habit" in words_of(each)} == COMPARED[problem][1]
-    values = re.search(r"(?::|takes) (.+?), against (.+?) with habit", pictures[0].caption).groups()
-    if problem == "flow_splitting":
-        assert re.search("time {}.* than .*{}".format(*values), headline)
-    else:
-        figure, expected = performance.figure, (renamed.planned, renamed.value)
-        assert values == tuple(shown.figure_text(problem, figure, each) for each in expected)
+    # The table above the pictures has these figures.
+    for value in (renamed.planned, renamed.value):
+        text = shown.figure_text(problem, performance.figure, value)
+        assert not any(text in each.caption for each in pictures)
     assert [each.name for each in drawn_with(None)] == [each.name for each in pictures]
 
 

@@ -122,10 +122,8 @@ def test_baseline_is_not_compared_with_itself():
 
 def test_baseline_that_does_not_fit_says_so():
     stored = pl.Result.load(RELEASED / "0b6399a/hierarchical_sharding/template.json")
-    assert stored.headline == (
-        "Use ZeRO-3 (FSDP) on 128 GPUs, with micro-batch size 2: predicted 1.44 s per step, "
-        "5 % faster than ZeRO-2 (1.51 s); DDP does not fit in memory."
-    )
+    assert stored.headline == "Use ZeRO-3 (FSDP) on 128 GPUs: 5 % faster than ZeRO-2."
+    assert "DDP does not fit in memory." in str(stored)
     ddp = pl.solve(instance_of(stored), method="ddp")
     assert ddp.headline.startswith("The plan is not feasible: it violates `limits.memory` by ")
 
@@ -187,10 +185,9 @@ def test_overloaded_network_says_so():
         "topology": {"kind": "graph", "links": [{"a": "a", "b": "b", "rate": "100 Gbit/s"}]},
         "workload": {"demands": {"pairs": [{"from": "a", "to": "b", "rate": "180 Gbit/s"}]}},
     }
-    headline = pl.solve(data, method="ecmp").headline
-    assert (
-        "180 %. The network is overloaded: this routing needs 80 Gbit/s more on a - b." in headline
-    )
+    result = pl.solve(data, method="ecmp")
+    assert "needs more capacity on `a`-`b`." in result.headline
+    assert "180 %" in str(result)
 
 
 def test_infeasible_and_outdated_results():

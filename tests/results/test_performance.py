@@ -85,7 +85,7 @@ def test_bus_bandwidth_is_that_of_nccl_tests(instance, moved, rate, startup):
         ("alpha_beta_time", pytest.approx(moved / rate + startup)),
         ("completion_time", result.value),
     ]
-    assert f" {1e6 * startup:.0f} us of start-up" in str(result)
+    assert f"{1e6 * startup:.0f} us of the total time" in f"{result} {pl.explain(result)}"
 
 
 def test_bus_bandwidth_of_a_small_message_counts_the_start_up_on_any_fabric():
