@@ -1,7 +1,7 @@
 # Every leaf sends 1 to each of 15 others over 16 uplinks: 15/16 with splitting.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: all_to_all_16x16
 source: Worked example
 units: normalised

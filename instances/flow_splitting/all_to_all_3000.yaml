@@ -2,7 +2,7 @@
 # of leaves.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: all_to_all_3000
 source: worked by hand
 

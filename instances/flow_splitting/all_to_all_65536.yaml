@@ -2,7 +2,7 @@
 # pair of leaves (i, j), rotated by one per flow, loads every link equally.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: all_to_all_65536
 source: Generated
 
@@ -16,6 +16,7 @@ topology:
   latency: 500 ns
 
 workload:
+  startup: {ring_step: 0 s, network_step: 0 s}  # link latency alone, without NCCL's start-up
   collective:
     operation: all_to_all
     size: 64 MiB

@@ -2,16 +2,22 @@
 # messages equally: of the 31,744 messages that leave a rack, 4 are split in three.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: all_to_all_equal_parts
 source: Worked example
 
-topology:
-  kind: leaf_spine
-  leaves: 32
-  spines: 12
-  hosts_per_leaf: 32
-  link_rate: 400 Gbit/s
+cluster:
+  pools:
+    - name: gpus
+      nodes: 128              # of 8 GPUs each
+      gpu: H100
+      nics: [{fabric: eth, profile: RoCE-400, count: 8}]
+  fabrics:
+    eth:
+      kind: leaf_spine
+      leaves: 32
+      spines: 12
+      link_rate: 400 Gbit/s
 
 workload:
   splitting: equal

@@ -2,17 +2,23 @@
 # colouring gives the faster spines twice as many messages at every rack at once.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: all_to_all_two_speeds
 source: worked by hand
 
-topology:
-  kind: leaf_spine
-  leaves: 16
-  spine_groups:
-    - {count: 4, link_rate: 800 Gbit/s}
-    - {count: 4, link_rate: 400 Gbit/s}
-  hosts_per_leaf: 16
+cluster:
+  pools:
+    - name: gpus
+      nodes: 32               # of 8 GPUs each
+      gpu: H100
+      nics: [{fabric: eth, profile: RoCE-400, count: 8}]
+  fabrics:
+    eth:
+      kind: leaf_spine
+      leaves: 16
+      spine_groups:
+        - {count: 4, link_rate: 800 Gbit/s}
+        - {count: 4, link_rate: 400 Gbit/s}
 
 workload:
   splitting: whole

@@ -2,7 +2,7 @@
 # that sends most fill both links that it has left.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: demands_two_failures
 source: worked by hand
 units: normalised

@@ -1,7 +1,7 @@
 # Two flows over a fast and two slow links: one is not split, the other is split in half.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: equal_parts_unequal_links
 source: Worked example
 units: normalised

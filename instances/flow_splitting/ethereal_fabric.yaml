@@ -9,14 +9,21 @@ schema_version: 2
 name: ethereal_fabric
 source: Addanki et al., Ethereal (arXiv 2407.00550); the fabric of their ASTRA-sim configuration.
 
-topology:
-  kind: leaf_spine
-  leaves: 16
-  spines: 16
-  hosts_per_leaf: 16          # one GPU each
-  link_rate: 400 Gbit/s
-  nic_rate: 400 Gbit/s
-  latency: 500 ns
+cluster:
+  pools:
+    - name: gpus
+      nodes: 256
+      gpus_per_node: 1
+      gpu: H100               # assumed; it does not affect the routes
+      nics:                   # they reach the line rate, as in a simulation
+        - {fabric: eth, profile: RoCE-400, efficiency: 1}
+  fabrics:
+    eth:
+      kind: leaf_spine
+      leaves: 16
+      spines: 16
+      link_rate: 400 Gbit/s
+      latency: 500 ns
 workload:
   routes: per_flow            # as in Ethereal, hosts choose the path of each subflow
   collective: {operation: all_reduce, algorithm: halving_doubling, size: 256 MB}

@@ -1,7 +1,7 @@
 # Max-min fair sharing: two flows share the uplink of leaf0 and end at 8, the third ends at 2.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: fluid
 source: Worked example
 units: normalised

@@ -1,7 +1,7 @@
 # Two flows on a small network that can only be split equally.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: graph_equal_parts
 source: Worked example
 units: normalised

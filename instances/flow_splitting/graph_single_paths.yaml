@@ -1,7 +1,7 @@
 # Every flow takes one path. Placed longest first, each on its least busy path, they take longer.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: graph_single_paths
 source: Worked example
 units: normalised

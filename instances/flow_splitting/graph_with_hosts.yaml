@@ -1,7 +1,7 @@
 # An all-reduce on a graph with hosts. Host c is cabled to both leaves, but forwards nothing.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: graph_with_hosts
 source: Worked example
 

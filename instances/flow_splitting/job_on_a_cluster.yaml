@@ -3,7 +3,7 @@
 # has one uplink left: 160 MB / (0.9 x 50 GB/s) = 3.56 ms. The NICs alone need 2.67 ms.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: job_on_a_cluster
 source: Worked example
 

@@ -2,7 +2,7 @@
 # ../studies/parts_against_time.yaml solves it for every budget.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: pareto_15x16
 source: Worked example
 units: normalised

@@ -1,7 +1,7 @@
 # A ring all-reduce: 510 equal steps, in each of which one flow leaves every leaf.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: ring_all_reduce_256
 source: >-
   Fabric of Addanki, Goyal, Marinos, Schmid: Ethereal, arXiv 2407.00550 (16 leaves, 16 spines,

@@ -2,7 +2,7 @@
 # objective is the load of the busiest arc in the unit of the demands.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: sndlib_pdh
 source: 'SNDlib network `pdh` (Orlowski, Wessaely, Pioro, Tomaszewski: SNDlib 1.0 - Survivable
   Network Design Library, Networks 55, 2010), restated from the Python package topohub 1.5.1

@@ -1,7 +1,7 @@
 # Three failed links, two of them at leaf 0, which sends 15 over 14 uplinks: 15/14.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: three_failures_16x16
 source: Worked example
 units: normalised

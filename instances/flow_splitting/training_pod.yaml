@@ -4,7 +4,7 @@
 # split. Unsplit flows need 12 ms: below that the slow link takes none and the others one each.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: training_pod
 source: Worked example
 

@@ -2,7 +2,7 @@
 # surviving paths is slightly above it.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: two_failures_16x16
 source: Worked example
 units: normalised

@@ -2,7 +2,7 @@
 # The least number of subflows at perfect balance is n + s - gcd(n, s) = 2 + 3 - 1 = 4.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: two_flows_three_spines
 source: Worked example; wrap-around rule of McNaughton (Management Science 6, 1959)
 units: normalised

@@ -2,7 +2,7 @@
 # No proper subset of flows and links balances exactly, so 5 + 4 - 1 = 8 subflows are needed.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: unequal_capacities
 source: Worked example; wrap-around rule of McNaughton (Management Science 6, 1959)
 units: normalised

@@ -1,7 +1,7 @@
 # Unsplittable flows on three links: longest first ends at 11, the optimum 5+4, 5+4, 3+3+3 at 9.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: unequal_sizes
 source: >-
   Worked example; worst case of longest-first for 3 machines (Graham: Bounds on Multiprocessing

@@ -2,7 +2,7 @@
 # which is the worst ratio 4/3 - 1/(3 s) of longest-first for s = 4.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: unequal_sizes_four_links
 source: >-
   Worked example; worst case of longest-first for 4 machines (Graham: Bounds on Multiprocessing

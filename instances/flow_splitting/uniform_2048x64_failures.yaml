@@ -2,7 +2,7 @@
 # bottleneck: it sends 2,047 units over 62 links.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: uniform_2048x64_failures
 source: Made up
 units: normalised

@@ -2,7 +2,7 @@
 # for an exact search. Placed longest first, each on its least busy path, they take longer.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: whole_flows_58_racks
 source: Worked example; from rack i to rack j go 1 + (3 i^2 + 5 j^3 + i j) mod 11 mod 9 units
 units: normalised

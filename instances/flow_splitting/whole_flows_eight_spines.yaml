@@ -2,7 +2,7 @@
 # bound.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: whole_flows_eight_spines
 source: Generated; each leaf sends to those that 18 random permutations name, sizes drawn evenly
 units: normalised

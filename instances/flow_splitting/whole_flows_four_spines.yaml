@@ -2,7 +2,7 @@
 # that no plan takes less than 84.
 
 problem: flow_splitting
-schema_version: 1
+schema_version: 2
 name: whole_flows_four_spines
 source: Generated; each leaf sends to the leaves of 10 random permutations, with uniform sizes
 units: normalised

@@ -32,6 +32,7 @@ def main(folder: Path) -> None:
     """Write one instance per network into `folder`."""
     for name, where in NETWORKS.items():
         data = import_file("topohub", f"sndlib/{name}")
+        data["schema_version"] = 2
         data["name"] = f"sndlib_{name.replace('-', '_')}"
         data["source"] = SOURCE.format(name=name)
         data.header = (
