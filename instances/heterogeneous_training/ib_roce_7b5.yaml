@@ -1,5 +1,5 @@
 problem: heterogeneous_training
-schema_version: 1
+schema_version: 2
 name: ib_roce_7b5
 description: A 7.5B GPT on an InfiniBand and a RoCE cluster, connected by Ethernet.
 source: Model and nodes after Yang et al. 2024 (arXiv 2312.03549); line rates are assumed.

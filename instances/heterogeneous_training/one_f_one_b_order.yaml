@@ -1,5 +1,5 @@
 problem: heterogeneous_training
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: one_f_one_b_order
 description: The slow node belongs in the last stage, which the closed form misses.
 source: Worked example.

@@ -1,19 +1,20 @@
 problem: heterogeneous_training
-schema_version: 1
+schema_version: 2
 name: ring_roce
 description: >-
   After 3 s of compute, 16 GPUs reduce 3.6 GB; their two nodes have two NICs of 200 Gbit/s.
 source: Worked example.
 
-clusters:
-  - name: roce
-    nodes: 2
-    gpus_per_node: 8
-    gpu: A100-80G
-    nics:
-      - {fabric: roB, profile: RoCE-200, count: 2, efficiency: 1, latency: 0 s}
+cluster:
+  pools:
+    - name: roce
+      nodes: 2
+      gpus_per_node: 8
+      gpu: A100-80G
+      nics:
+        - {fabric: roB, profile: RoCE-200, count: 2, efficiency: 1, latency: 0 s}
 profiles:
   - gpu: A100-80G
     layers: [{forward: 1 s, backward: 2 s, parameters: 1.8e9}]
-training: {global_batch: 16, gradient_bytes: 2}
+job: {global_batch: 16, gradient_bytes: 2}
 search: {data: [16]}

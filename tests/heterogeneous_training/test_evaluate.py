@@ -131,7 +131,8 @@ def test_rings_of_two_stages_share_trunk_and_cards(shipped, trunk, seconds):
 
 
 def test_another_name_brings_its_figures(shipped):
-    values = shipped("nothing_fits", "model.layers=8").data()
+    model = "model={architecture: gpt3-175b, sequence: 2048, layers: 8}"
+    values = shipped("nothing_fits", model).data()
     changed = pl.load(
         values, overrides=["model.architecture=llama-7b", "clusters[0].nics[0].profile=NDR"]
     )

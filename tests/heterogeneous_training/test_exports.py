@@ -15,6 +15,7 @@ import planner as pl
 SMALL = (
     "training.global_batch=256",
     "search={tensor: 2, pipeline: 4, data: 8, micro_batch: 1, interleave: 1}",
+    "search.spread_stages=false",
 )
 ONE_FABRIC = ("clusters[0].nics[0].fabric=roB", "clusters[0].nics[0].protocol=roce")
 
