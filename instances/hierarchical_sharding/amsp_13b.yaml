@@ -2,7 +2,7 @@
 # activations.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: amsp_13b
 source: "AMSP (arXiv 2311.00257), figure 3 and table IV; the reserve is ours"
 topology: {kind: cluster, cluster: amsp_a800, fanouts: [8, 64]}

@@ -1,7 +1,7 @@
 # 147,456 devices in five levels: 3,920,000 ways to shard the three states without a secondary copy.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: five_levels
 source: "Generated: fanouts 8, 9, 16, 32 and 4 with rates per device that fall outwards"
 topology:

@@ -2,7 +2,7 @@
 # the same bandwidth per device, so groups of consecutive ranks are not optimal.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: five_levels_mixed
 source: "Generated: fanouts 8, 9, 16, 32 and 4 with equal rates per device at the outer levels"
 topology:

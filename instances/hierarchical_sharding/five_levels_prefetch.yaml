@@ -2,7 +2,7 @@
 # levels, and there are too many plans to enumerate.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: five_levels_prefetch
 source: "Generated: fanouts 8, 9, 16, 32 and 4 with rates per device that fall outwards"
 topology:

@@ -2,7 +2,7 @@
 # the inner one, and groups of consecutive ranks miss the best plan.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: flat_3x8
 source: Worked example
 topology:

@@ -1,7 +1,7 @@
 # The communication of a 20B model on 48 Frontier nodes, with one micro-batch.
 # An all-gather over all 384 devices takes 0.1 + 0.12 + 0.391667 s.
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: frontier_20b
 source: "Model and scale of Xu et al. 2025 (arXiv 2501.04266); rates of the OLCF Frontier user guide; peak rates, no latency"
 topology: {kind: cluster, cluster: frontier}

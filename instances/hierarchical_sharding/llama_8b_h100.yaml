@@ -2,7 +2,7 @@
 # solve the same file as operator_sharding or heterogeneous_training.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: llama_8b_h100
 source: "Model: Llama team 2024 (arXiv 2407.21783), table 3; cluster: the catalog's DGX H100"
 cluster: {base: dgx_h100, nodes: 8}

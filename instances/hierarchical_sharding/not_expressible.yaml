@@ -2,7 +2,7 @@
 # parameters, but FSDP2 shards all three states alike, and its buffers are then too large.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: not_expressible
 source: Worked example
 topology:

@@ -2,7 +2,7 @@
 # of all 2 GB takes 2/100 (1 - 1/2) + 1/10 (1 - 1/2) = 0.06 s; one micro-batch per step.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: w1_a1
 source: Worked example
 topology:

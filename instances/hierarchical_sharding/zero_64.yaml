@@ -1,7 +1,7 @@
 # The memory example of the ZeRO paper: 7.5 billion parameters on 64 devices.
 
 problem: hierarchical_sharding
-schema_version: 1
+schema_version: 2
 name: zero_64
 source: "ZeRO (arXiv 1910.02054), figure 1"
 topology:
