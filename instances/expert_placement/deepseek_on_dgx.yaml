@@ -1,5 +1,5 @@
 problem: expert_placement
-schema_version: 1
+schema_version: 2
 name: deepseek on dgx
 description: The 58 MoE layers of DeepSeek-V3 with FP8 weights on four DGX H100.
 source: Synthetic routing of instances/generators/expert_routing.py.

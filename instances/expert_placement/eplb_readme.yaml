@@ -1,5 +1,5 @@
 problem: expert_placement
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: eplb readme
 description: The example from EPLB's README, with its hierarchical policy.
 source: README of github.com/deepseek-ai/EPLB (MIT), commit d52c72d.

@@ -1,5 +1,5 @@
 problem: expert_placement
-schema_version: 1
+schema_version: 2
 name: granite
 description: The real router of Granite 3.1 1B on 24 prompts, with source code, licences and Chinese text in turn.
 source: >-

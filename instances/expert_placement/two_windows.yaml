@@ -1,5 +1,5 @@
 problem: expert_placement
-schema_version: 1
+schema_version: 2
 name: two windows
 description: Two kinds of traffic take turns, so the placement that balances their total balances neither.
 source: Worked example, small enough to check by hand.

@@ -31,7 +31,7 @@ GRACE_SECONDS = 0.5
 HARDER = {
     ("gossip_rates", "closed_form"): {"topology.size": [16]},
     ("gossip_rates", "orbits"): {"topology.size": [250]},
-    ("expert_placement", "balance"): {"topology.gpus": 72, "topology.nodes": 9},
+    ("expert_placement", "balance"): {"cluster.nodes": 9},
     ("entanglement_scheduling", "reservations"): {"workload.demands[*].rate": "30 Hz"},
     ("heterogeneous_training", "chain"): {"model.layers": 96, "search.pipeline": [4, 8, 16]},
 }
