@@ -33,13 +33,14 @@ KARATE = (
 
 
 def main(folder: Path) -> None:
-    """Write one instance per network into `folder`; every average costs 1."""
+    """Write one instance per network into `folder`; every exchange costs 1."""
     for name, where in NETWORKS.items():
         data = import_file("topohub", f"sndlib/{name}", {"problem": "gossip_rates"})
+        data["schema_version"] = 2
         data["name"] = name.replace("-", "_")
         data["algorithm"] = "a2cid2"
         data["source"] = SOURCE.format(name=name)
-        data.header = (f"SNDlib: {where}. Every average costs 1: the objective counts messages.",)
+        data.header = (f"SNDlib: {where}. Every exchange costs 1: the objective counts messages.",)
         data.comments.clear()
         write_instance(data, folder / f"{data['name']}.yaml")
     write_instance(_karate(), folder / "karate.yaml")
@@ -50,13 +51,13 @@ def _karate() -> InstanceData:
     edges = [{"a": f"node{a}", "b": f"node{b}"} for a, b in sorted(map(sorted, graph.edges))]
     values = {
         "problem": "gossip_rates",
-        "schema_version": 1,
+        "schema_version": 2,
         "name": "karate",
         "source": KARATE,
         "topology": {"kind": "graph", "nodes": len(graph), "edges": edges},
         "algorithm": "a2cid2",
     }
-    header = ("Zachary's karate club, each friendship once. Every average costs 1.",)
+    header = ("Zachary's karate club, each friendship once. Every exchange costs 1.",)
     return InstanceData(values, header=header)
 
 

@@ -2,7 +2,7 @@
 # cliques. Three edge orbits represent all 22,351.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: barbell_150
 source: generated family
 

@@ -1,7 +1,7 @@
 # Two triangles and a bridge, which needs nearly twice the rate of any other edge.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: barbell_3
 source: generated family
 

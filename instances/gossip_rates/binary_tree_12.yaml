@@ -1,7 +1,7 @@
 # 8,191 workers in a tree of depth 12.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: binary_tree_12
 source: generated family
 

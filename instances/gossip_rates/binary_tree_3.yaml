@@ -1,7 +1,7 @@
 # Fifteen workers in a tree: the total resistance of a tree has a closed form.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: binary_tree_3
 source: generated family
 

@@ -1,7 +1,7 @@
 # Three servers and five clients.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: complete_bipartite_3x5
 source: generated family
 

@@ -1,7 +1,7 @@
 # The graph with 8 nodes and 13 edges that the CVX library optimises synchronous averaging on.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: cut_grid_8
 source: >-
   Example `Fastest distributed linear averaging` of the CVX library, after L. Xiao and S. Boyd: Fast

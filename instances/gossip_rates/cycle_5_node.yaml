@@ -1,7 +1,7 @@
 # Five workers in a ring; every worker always in an exchange, half of the time with either neighbour.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: cycle_5_node
 source: worked example
 

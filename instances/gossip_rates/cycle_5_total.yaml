@@ -1,7 +1,7 @@
 # Five workers in a ring; one exchange per second in total, spread evenly.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: cycle_5_total
 source: worked example
 

@@ -1,7 +1,7 @@
 # 10,000 workers in a square grid.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: grid_100x100
 source: generated family
 

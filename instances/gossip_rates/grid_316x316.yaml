@@ -1,7 +1,7 @@
 # 99,856 workers in a square grid.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: grid_316x316
 source: generated family
 

@@ -2,7 +2,7 @@
 # smallest of the Metropolis matrix; `min_eigenvalue` sets another limit.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: grid_4x6_tracking
 source: worked example
 

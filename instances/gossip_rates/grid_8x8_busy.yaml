@@ -1,7 +1,7 @@
 # 64 workers in a square grid, each in one exchange at a time.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: grid_8x8_busy
 source: generated family
 

@@ -1,7 +1,7 @@
 # 64 workers, all edges equivalent: equal rates are best for every objective.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: hypercube_6
 source: generated family
 

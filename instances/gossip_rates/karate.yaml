@@ -1,7 +1,7 @@
 # Zachary's karate club, each friendship once. Every exchange costs 1.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: karate
 source: 'W. W. Zachary: An information flow model for conflict and fission in small groups,
   Journal of Anthropological Research 33, 1977; restated from networkx (BSD licence)'

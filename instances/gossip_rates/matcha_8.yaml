@@ -2,7 +2,7 @@
 # round, each worker in at most 2.5 exchanges.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: matcha_8
 source: >-
   J. Wang, A. K. Sahu, Z. Yang, G. Joshi, S. Kar: MATCHA: Speeding up decentralized SGD via matching

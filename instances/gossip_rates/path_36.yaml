@@ -1,7 +1,7 @@
 # The rates that mix fastest need more than twice as many messages as equal ones.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: path_36
 source: generated family
 

@@ -1,7 +1,7 @@
 # SNDlib: Poland. Every exchange costs 1: the objective counts messages.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: polska
 source: 'SNDlib network `polska` (Orlowski, Wessaely, Pioro, Tomaszewski: SNDlib 1.0 - Survivable
   Network Design Library, Networks 55, 2010), restated from the Python package topohub 1.5.1

@@ -1,7 +1,7 @@
 # Three sites average the weights of GPT-2 XL. The link from ams to nyc is down, so they form a path.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: three_pools
 source: worked example
 

@@ -1,7 +1,7 @@
 # 64 workers, all edges equivalent.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: torus_8x8
 source: generated family
 

@@ -2,7 +2,7 @@
 # resistance of an edge that is hardly used counts as much as any other.
 
 problem: gossip_rates
-schema_version: 1
+schema_version: 2
 name: wheel_16
 source: generated family
 
