@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: chain_5_hops_055
 description: One pair over 5 hops of 5 km at a fidelity of 0.55, as soon as possible.
 source: Settings of the hardware profile `nv` at 5 km; lengths in answers.toml.
@@ -10,7 +10,7 @@ topology:
   length: 5 km
 
 # As in arXiv 2111.13124, for comparison with it: decoherence is reported but not enforced.
-hardware: {slot: 10 ms}
+hardware: {links: nv, slot: 10 ms}
 protocols: {fidelity: ideal}
 
 workload:

@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: h_network
 description: Two repeaters with two end nodes each, and demands of all kinds between the four.
 source: Networks of arXiv 2111.13124, with example hardware and demands.
@@ -20,8 +20,6 @@ hardware:
     - {fidelity: 0.79, rate: 120 Hz}   # 4 slots
     - {fidelity: 0.75, rate: 160 Hz}   # 3 slots
     - {fidelity: 0.62, rate: 240 Hz}   # 2 slots
-
-protocols: {fidelity: decohered}
 
 workload:
   kind: demands

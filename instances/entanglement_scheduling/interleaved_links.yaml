@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: interleaved_links
 description: >
   One attempt in every 4 slots leaves gaps of 2 slots at the repeater. The links of the other demand
@@ -15,8 +15,6 @@ hardware:
   link_success: 0.99
   capabilities:
     - {fidelity: 0.95, rate: 300 Hz}   # 2 slots
-
-protocols: {fidelity: decohered}
 
 workload:
   kind: demands

@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: line
 description: Six nodes in a row, all of them end nodes.
 source: Networks of arXiv 2111.13124, own demands; links have the figures of the profile `nv`.

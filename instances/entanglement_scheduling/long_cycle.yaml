@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: long_cycle
 description: >
   Three regions of four nodes with given periods that have little in common: the schedule
@@ -43,8 +43,6 @@ hardware:
     - {fidelity: 0.79, rate: 120 Hz}   # 4 slots
     - {fidelity: 0.75, rate: 160 Hz}   # 3 slots
     - {fidelity: 0.62, rate: 240 Hz}   # 2 slots
-
-protocols: {fidelity: decohered}
 
 workload:
   kind: demands

@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: surfnet
 description: The Dutch research network with a quantum repeater in every city.
 source: >

@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: three_regions_zero_jitter
 description: Three separate regions of four nodes, all strictly periodic.
 source: Drawn at random.
@@ -41,8 +41,6 @@ hardware:
     - {fidelity: 0.79, rate: 120 Hz}   # 4 slots
     - {fidelity: 0.75, rate: 160 Hz}   # 3 slots
     - {fidelity: 0.62, rate: 240 Hz}   # 2 slots
-
-protocols: {fidelity: decohered}
 
 workload:
   kind: demands

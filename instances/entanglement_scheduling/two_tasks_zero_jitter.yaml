@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: two_tasks_zero_jitter
 description: One qubit, two tasks of 3 slots every 8 and every 12; no strictly periodic schedule has both.
 source: Worked example.

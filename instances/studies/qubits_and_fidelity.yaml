@@ -3,10 +3,12 @@ name: What does a second communication qubit gain on the H network?
 description: 20 % more throughput at a fidelity of 0.60, three times as much at 0.75, and nothing at 0.80.
 instance:
   problem: entanglement_scheduling
-  schema_version: 1
+  schema_version: 2
   name: h_network_four_demands
   topology: {kind: h, length: 5 km, storage_qubits: 3}
+  mode: timetable
   hardware:
+    slot: 10 ms
     storage_time: 60 s
     communication_time: 60 s
     link_success: 0.99
@@ -16,7 +18,6 @@ instance:
       - {fidelity: 0.79, rate: 120 Hz}   # 4 slots
       - {fidelity: 0.75, rate: 160 Hz}   # 3 slots
       - {fidelity: 0.62, rate: 240 Hz}   # 2 slots
-  protocols: {fidelity: decohered}
   workload:
     kind: demands
     demands:
