@@ -1,5 +1,5 @@
 problem: batch_overlap
-schema_version: 1
+schema_version: 2
 name: nanoflow_layer
 description: A layer of LLaMA-2-70B on eight A100 GPUs, unsplit or in halves.
 source: Rounded from the times that NanoFlow (arXiv 2408.12757) measured at 2,048 tokens; other sizes in proportion, which flatters small parts.

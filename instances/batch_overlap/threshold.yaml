@@ -1,5 +1,5 @@
 problem: batch_overlap
-schema_version: 1
+schema_version: 2
 name: threshold
 description: An MoE layer where dual-batch overlap is slower at 128 tokens and faster at 256.
 source: Made up, small enough to check by hand.

@@ -1,7 +1,7 @@
 # From 512 devices to 4,096: each old shard is split into eight, and its device keeps one.
 
 problem: checkpoint_resharding
-schema_version: 1
+schema_version: 2
 name: half_a_thousand_to_four_thousand
 source: Closed form, one piece in eight is kept
 

@@ -2,7 +2,7 @@
 # Its 1.3 million rows of row-split tensors are sent as strided transfers.
 
 problem: checkpoint_resharding
-schema_version: 1
+schema_version: 2
 name: llama_70b_to_tensor_parallel
 source: Worked example
 

@@ -2,7 +2,7 @@
 # Nothing has to move, although keeping the rank order would move everything.
 
 problem: checkpoint_resharding
-schema_version: 1
+schema_version: 2
 name: renumbered
 source: Worked example, checked by hand
 

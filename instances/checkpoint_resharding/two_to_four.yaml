@@ -2,7 +2,7 @@
 # In rank order (`in_place`) device1 would drop everything it holds.
 
 problem: checkpoint_resharding
-schema_version: 1
+schema_version: 2
 name: two_to_four
 source: Worked example, checked by hand
 

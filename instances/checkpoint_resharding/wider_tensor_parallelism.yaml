@@ -2,7 +2,7 @@
 # embedding shards are not halves of the old ones.
 
 problem: checkpoint_resharding
-schema_version: 1
+schema_version: 2
 name: wider_tensor_parallelism
 source: Shapes of a GPT-2 medium transformer (Radford et al. 2019), biases left out
 

@@ -10,7 +10,7 @@ FOLDER = Path(__file__).parents[1] / "model_placement"
 
 
 def _write(name: str, description: str, source: str, **fields: Any) -> None:
-    head = {"problem": "model_placement", "schema_version": 1, "name": name}
+    head = {"problem": "model_placement", "schema_version": 2, "name": name}
     about = {"description": description, "source": f"{source}; generators/model_placement.py"}
     write_instance(fields | head | about, FOLDER / f"{name}.yaml")
 

@@ -20,7 +20,7 @@ def warehouse(robots: int, side: int, seed: int = 0) -> dict[str, Any]:
         fleet.append({"name": f"r{at}", "start": f"{rng.randrange(60)} s", "path": path})
     return {
         "problem": "passing_order",
-        "schema_version": 1,
+        "schema_version": 2,
         "name": f"warehouse_{robots}",
         "source": f"instances/generators/warehouse.py, {side} x {side} cells, seed {seed}",
         "clearance": "1 s",

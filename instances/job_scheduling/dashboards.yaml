@@ -1,5 +1,5 @@
 problem: job_scheduling
-schema_version: 1
+schema_version: 2
 name: dashboards
 description: Short queries arrive while two long jobs run.
 source: Made up.

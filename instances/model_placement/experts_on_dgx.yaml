@@ -1,5 +1,5 @@
 problem: model_placement
-schema_version: 1
+schema_version: 2
 name: experts_on_dgx
 description: 150 equally popular experts and a router on a DGX A100.
 source: Sizes and bandwidth of SambaNova SN40L, arXiv 2405.07518, section VI; generators/model_placement.py

@@ -1,5 +1,5 @@
 problem: model_placement
-schema_version: 1
+schema_version: 2
 name: long_tail
 description: 100 models with Zipf request rates; half of their total size fits in GPU memory.
 source: Made up; generators/model_placement.py

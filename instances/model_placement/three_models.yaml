@@ -1,5 +1,5 @@
 problem: model_placement
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: three_models
 description: The most popular model is not the one to keep.
 source: Made up, to be checked by hand.

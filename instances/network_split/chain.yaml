@@ -1,5 +1,5 @@
 problem: network_split
-schema_version: 1
+schema_version: 2
 name: a chain of three layers
 source: Worked example of docs/problems/network_split.md.
 

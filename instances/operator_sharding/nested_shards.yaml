@@ -1,5 +1,5 @@
 problem: operator_sharding
-schema_version: 1
+schema_version: 2
 name: 1 GB in 32 shards, cut by GPU first
 source: Made up; small enough to check by hand.
 topology:

@@ -1,5 +1,5 @@
 problem: operator_sharding
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: two partial sums are added before they are reduced
 source: Made up; small enough to check by hand.
 topology:

@@ -1,5 +1,5 @@
 problem: operator_sharding
-schema_version: 1
+schema_version: 2
 name: query, key and value share one gather
 source: Made up; small enough to check by hand.
 topology:

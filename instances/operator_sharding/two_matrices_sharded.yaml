@@ -1,5 +1,5 @@
 problem: operator_sharding
-schema_version: 1
+schema_version: 2
 name: two matrices that rest split
 source: Made up; small enough to check by hand.
 topology:

@@ -1,5 +1,5 @@
 problem: operator_sharding
-schema_version: 1
+schema_version: 2
 name: separate query, key and value on three mesh dimensions
 source: Shape from Llama team 2024 (arXiv 2407.21783), table 3; rates are round figures.
 topology:

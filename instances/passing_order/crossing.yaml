@@ -1,7 +1,7 @@
 # Two robots, one crossing.
 
 problem: passing_order
-schema_version: 1
+schema_version: 2
 name: crossing
 source: Worked example of this project
 

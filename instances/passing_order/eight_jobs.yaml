@@ -1,7 +1,7 @@
 # A job shop with blocking in which every robot meets every other at every place.
 
 problem: passing_order
-schema_version: 1
+schema_version: 2
 name: eight_jobs
 source: Random routes and times, made for this project
 

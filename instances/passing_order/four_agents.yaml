@@ -1,5 +1,5 @@
 problem: passing_order
-schema_version: 1
+schema_version: 2
 name: four_agents
 source: Paths on a 5 x 5 grid, made for this project and imported with mapf-paths
 

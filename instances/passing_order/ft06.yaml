@@ -1,7 +1,7 @@
 # The 6 x 6 job shop: jobs are robots, machines are places.
 
 problem: passing_order
-schema_version: 1
+schema_version: 2
 name: ft06
 source: Fisher and Thompson (1963), instance ft06
 

@@ -1,5 +1,5 @@
 problem: passing_order
-schema_version: 1
+schema_version: 2
 name: warehouse_250
 source: instances/generators/warehouse.py, 24 x 24 cells, seed 0
 clearance: 1 s

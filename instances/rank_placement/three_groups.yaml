@@ -3,7 +3,7 @@
 # lowers that to 24 GB. This is less traffic between groups; a time needs cables and rates.
 
 problem: rank_placement
-schema_version: 1
+schema_version: 2
 name: three_groups
 description: Two pipeline stages of four nodes on three scheduler groups.
 source: Made up, small enough to check by hand.

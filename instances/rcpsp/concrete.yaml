@@ -1,6 +1,6 @@
 # Minimum and maximum lags: forms may not stay longer than 6 days after the pour begins.
 problem: rcpsp
-schema_version: 1
+schema_version: 2
 name: concrete
 description: Two pours that share one pump and one pair of forms; days.
 source: Worked example, checked by hand

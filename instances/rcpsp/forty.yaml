@@ -1,6 +1,6 @@
 # A randomly generated project: 40 activities, three resources, a sparse network.
 problem: rcpsp
-schema_version: 1
+schema_version: 2
 name: forty activities
 description: Random network with scarce resources; a test of the exact search.
 source: Drawn with numpy's default_rng(20261) by the authors.

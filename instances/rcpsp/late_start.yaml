@@ -1,6 +1,6 @@
 # A critical path that the resource does not lengthen.
 problem: rcpsp
-schema_version: 1
+schema_version: 1  # this problem's one example of version 1; write 2 in new files
 name: late start
 description: A chain of 2 + 5 + 3 days beside which two short jobs fit.
 source: Worked example, checked by hand

@@ -1,6 +1,6 @@
 # Infeasible: the lags agree with each other, but whichever job runs first, the other is too late.
 problem: rcpsp
-schema_version: 1
+schema_version: 2
 name: one oven
 description: Two batches that must both begin within 3 hours and need the same oven for 4.
 source: Worked example, checked by hand

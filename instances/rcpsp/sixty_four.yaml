@@ -1,6 +1,6 @@
 # A random project on which priority rules end one period late, and simple bounds leave a gap.
 problem: rcpsp
-schema_version: 1
+schema_version: 2
 name: sixty-four activities
 source: Drawn with numpy's default_rng(0)
 resources:

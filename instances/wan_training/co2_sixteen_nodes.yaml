@@ -1,7 +1,7 @@
 # CO2 over Ethernet: is the all-reduce of a block hidden behind the next block of local steps?
 
 problem: wan_training
-schema_version: 1
+schema_version: 2
 name: co2_sixteen_nodes
 source: >-
   Link of 80 Gbit/s, 16 nodes and 48 local steps as in CO2 (arXiv 2401.16265); the model and its

@@ -2,7 +2,7 @@
 # Streaming DiLoCo table are the methods dp, diloco, streaming, overlap and fp4.
 
 problem: wan_training
-schema_version: 1
+schema_version: 2
 name: streaming_diloco_1b
 source: Settings of Table 4 in Douillard et al., Streaming DiLoCo with overlapping communication, arXiv 2501.18512
 

@@ -1,7 +1,7 @@
 # Llama 3 8B at two sites with different GPUs: what compute utilisation do they reach?
 
 problem: wan_training
-schema_version: 1
+schema_version: 2
 name: two_pools
 source: Worked example of this project
 

@@ -6,7 +6,7 @@ import re
 import pytest
 
 import planner as pl
-from planner.api.examples import LEADING, examples, groups, leading
+from planner.api.examples import FABRICS, LEADING, STUDIES, examples, groups, leading
 
 EVERY = [each for group in groups() for each in examples(group)]
 
@@ -33,6 +33,14 @@ def test_the_listing_and_the_readme_lead_with_three_examples_per_core_problem(pl
             assert f"{each.name}.yaml)" in readme
             assert "schema_version: 2" in each.path.read_text()
             assert len(each.path.read_text().splitlines()) <= 40
+
+
+@pytest.mark.parametrize("group", [group for group in groups() if group != FABRICS])
+def test_one_example_per_problem_is_of_version_1_and_says_so(group):
+    lines = [line for each in examples(group) for line in each.path.read_text().splitlines()]
+    version_1 = [line for line in lines if re.match(r" *schema_version: 1\b", line)]
+    assert len(version_1) == (0 if group == STUDIES else 1)
+    assert all("one example of version 1" in line for line in version_1)
 
 
 def test_the_template_is_copied_like_an_example(planner, folder):
