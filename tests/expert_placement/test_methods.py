@@ -31,7 +31,7 @@ def test_readme_of_eplb(shipped):
 
 
 @repeated(
-    "change", ["split=even", "limits.groups_on_nodes=true", "topology.gpus=144"], quick=1, in_ci=ALL
+    "change", ["split=even", "limits.groups_on_nodes=true", "cluster.nodes=18"], quick=1, in_ci=ALL
 )
 def test_quick_is_behind_eplb_in_no_layer(shipped, change):
     ours, theirs = (pl.solve(shipped("deepseek_like", change), name) for name in ("quick", "eplb"))
