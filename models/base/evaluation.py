@@ -64,8 +64,7 @@ class PlanWarning(Record):
     """What is wrong or assumed, with its numbers, and what to do about it."""
 
     def __str__(self) -> str:
-        # `clusters` is usually derived from `cluster.pools`, and so is not in the user's file.
-        is_complete = f"`{self.field}" in self.message or self.field.startswith("clusters[")
+        is_complete = f"`{self.field}" in self.message
         return self.message if is_complete else f"{self.message} See `{self.field}`."
 
 

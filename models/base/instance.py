@@ -12,6 +12,7 @@ from pydantic import BaseModel, Field, PrivateAttr
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.defaults import Default, steps_of
+from planner.models.base.derivation import Derivation
 from planner.models.base.errors import Issue
 from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import Sidecar
@@ -61,6 +62,8 @@ class Instance(Record):
     _origin: Origin = PrivateAttr(default_factory=Origin)
     _written: Mapping[str, Any] | None = PrivateAttr(default=None)
     # What the user wrote, overrides applied; see `planner.loading.changes.written`.
+    _derivation: Derivation | None = PrivateAttr(default=None)
+    # Where its fields come from; unknown for the instance of a stored result.
 
     if not TYPE_CHECKING:
 

@@ -37,7 +37,10 @@ class Expansion:
     """As a user would write them, with units. A value of the user wins: mappings merge, unless
     their `kind` differs, and lists replace."""
     sources: dict[str, str] = field(default_factory=dict)
-    """Where errors in `fields` are reported, by path: `{"clusters": "cluster.pools"}`."""
+    """The field that a user edits to change each path, which errors and answers name instead:
+    `{"clusters[0]": "cluster.pools[1]"}`. Fields below a path keep their names."""
+    efficiencies: dict[str, float] = field(default_factory=dict)
+    """For lists such as `topology.links`, their payload rates as a share of the written rates."""
     uses: set[str] = field(default_factory=set)
     """What had an effect: `cluster`, `model` and `job.FIELD`. A note names the rest."""
     notes: list[str] = field(default_factory=list)
@@ -98,6 +101,31 @@ def single_pool(cluster: Cluster, otherwise: str = "") -> Pool:
         fix = f"Select one with `pool: {pools[0].name}`{otherwise and f', or {otherwise}'}."
         raise ExpansionError("cluster", message, fix)
     return pools[0]
+
+
+def pool_path(cluster: Cluster, pool: Pool) -> str:
+    """Return the field that describes a pool of the job."""
+    position = [each.name for each in cluster.pools].index(pool.name)
+    return f"cluster.pools[{position}]"
+
+
+def size_path(cluster: Cluster, pool: Pool) -> str:
+    """Return the field that sets how many nodes of a pool the job has."""
+    if cluster.hosts:
+        return "cluster.hosts"
+    return "cluster.nodes" if cluster.nodes else f"{pool_path(cluster, pool)}.nodes"
+
+
+def common_path(cluster: Cluster, name: str) -> str:
+    """Return a field of all the job's pools, such as `gpu.memory`."""
+    first, *others = working_pools(cluster)
+    return "cluster.pools" if others else f"{pool_path(cluster, first)}.{name}"
+
+
+def nic_rate_path(cluster: Cluster, nic: PoolNic) -> str:
+    """Return the field with the rate of the job's NICs on the fabric of `nic`."""
+    fabrics = [each.fabric for each in working_pools(cluster)[0].nics]
+    return common_path(cluster, f"nics[{fabrics.index(nic.fabric)}].bandwidth")
 
 
 def gpu_value(pool: Pool, name: str) -> float:

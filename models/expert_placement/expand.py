@@ -16,6 +16,7 @@ from planner.models.descriptions.expansion import (
     given_at,
     gpu_value,
     quantity,
+    size_path,
 )
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import interconnect
@@ -45,6 +46,11 @@ def expand(
             expansion.fields.setdefault("model", {}).update(precision)
         expansion.sources["model.bytes_per_weight"] = "job.parameter_bytes"
         expansion.uses.add("job.parameter_bytes")
+
+    # Stored violations name `redundant_experts`, whichever field sets the slots.
+    has_slots = given_at(given, "limits.slots_per_gpu") is not None
+    slots = "limits.slots_per_gpu" if has_slots else "limits.extra_slots"
+    expansion.sources["limits.redundant_experts"] = slots
     return expansion
 
 
@@ -75,7 +81,8 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
     if has_rates and given_at(given, "workload.tokens_per_pass") is not None:
         expansion.fields["topology"] |= _kernel_rates(links.pools, given)
     expansion.notes += links.notes
-    expansion.sources["topology"] = "cluster"
+    size = size_path(cluster, links.pools[0]) if len(links.pools) == 1 else "cluster"
+    expansion.sources |= {"topology": "cluster", "topology.gpus": size, "topology.nodes": size}
     expansion.uses.add("cluster")
 
 

@@ -35,7 +35,7 @@ def explain(
     layer = int(ratios.argmax())
     gpu, mean = int((load[layer] / view.speed).argmax()), load[layer].mean()
     slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
-    field = "limits.redundant_experts" if instance.balances else "objective"
+    field = view.slots_field if instance.balances else "objective"
     fair_load = mean * view.speed[gpu] / view.speed.mean()
     fair = "its share, by speed," if view.speed.min() < view.speed.max() else "the mean"
     message = (

@@ -120,7 +120,7 @@ def _size_that_fits(view: View) -> str:
     most_slots = _most_slots(view, view.gpus)
     fewest_slots = math.ceil(view.experts / view.gpus)
     if most_slots >= fewest_slots:
-        return f"use {_slots_setting(view, topology.gpus, most_slots)}"
+        return f"use {slots_setting(view, topology.gpus, most_slots)}"
 
     spare_slots = view.slots - fewest_slots
     gpus_per_node = topology.gpus // topology.nodes
@@ -132,7 +132,7 @@ def _size_that_fits(view: View) -> str:
         if slots <= most_slots:
             gpus = working + failed_gpus
             size = f"{counted(gpus, 'GPU')} in {counted(gpus // gpus_per_node, 'node')}"
-            return f"use {size} with {_slots_setting(view, gpus, slots)}"
+            return f"use {size} with {slots_setting(view, gpus, slots)}"
     return "use GPUs with more memory"
 
 
@@ -146,11 +146,11 @@ def _most_slots(view: View, gpus: int) -> int:
     return max(0, int(free / (view.layers * expert_bytes)))
 
 
-def _slots_setting(view: View, gpus: int, slots: int) -> str:
+def slots_setting(view: View, gpus: int, slots: int) -> str:
     """Return the slots of each GPU in the field that sets them in this instance."""
-    limits = view.fields.limits
-    if limits.slots_per_gpu:
-        return f"`limits.slots_per_gpu: {slots}`"
-    if limits.redundant_experts is not None:
-        return f"`limits.redundant_experts: {gpus * slots - view.experts}`"
-    return f"`limits.extra_slots: {slots - math.ceil(view.experts / gpus)}`"
+    values = {
+        "limits.slots_per_gpu": slots,
+        "limits.redundant_experts": gpus * slots - view.experts,
+        "limits.extra_slots": slots - math.ceil(view.experts / gpus),
+    }
+    return f"`{view.slots_field}: {values[view.slots_field]}`"

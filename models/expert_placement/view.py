@@ -165,6 +165,16 @@ class View:
             capacities.append((int(limits.memory // self.expert_bytes), "limits.memory"))
         return min(capacities)
 
+    @property
+    def slots_field(self) -> str:
+        """The field that sets the slots of a GPU in this instance."""
+        limits = self.fields.limits
+        if limits.slots_per_gpu:
+            return "limits.slots_per_gpu"
+        if limits.redundant_experts is not None:
+            return "limits.redundant_experts"
+        return "limits.extra_slots"
+
     @functools.cached_property
     def decoder_layers(self) -> IntArray:
         """[L] place of each MoE layer among all decoder layers."""

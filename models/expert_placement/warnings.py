@@ -286,10 +286,9 @@ def _activated_replicas(view: View, plan: Placement) -> Iterator[PlanWarning]:
         expected += (chance_active.mean(axis=0).sum(axis=1) / view.speed).max()
     stated = costs.layer_costs(view, view.profile, placed, plan.shares).sum()
     if expected > UNDERSTATED * stated:
-        has_slots = view.fields.limits.slots_per_gpu is not None
         yield PlanWarning(
             code="replicas-activated-together",
-            field="limits.slots_per_gpu" if has_slots else "limits.redundant_experts",
+            field=view.slots_field,
             message=f"{stated:.4g} activated experts assumes that one replica takes all tokens of "
             f"a step; an engine that spreads them activates {expected:.4g}. Plan without "
             "replicas, or use `objective: load`.",

@@ -85,29 +85,27 @@ def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator
     assert not isinstance(load, Loads)
 
     links = overloads(instance, load)
-    changes = [
-        f"`{link.field}` to {sufficient_rate(instance, link)}" for link in links[:MAX_NAMED_LINKS]
-    ]
+    changes = [sufficient_rate(instance, link) for link in links[:MAX_NAMED_LINKS]]
     if len(links) > MAX_NAMED_LINKS:
         changes.append(
-            f"the rate of {counted(len(links) - MAX_NAMED_LINKS, 'more overloaded link')}"
+            f"a higher rate for {counted(len(links) - MAX_NAMED_LINKS, 'more overloaded link')}"
         )
 
     # The factor is that of this plan's paths, so it is also true of a plan that is not optimal.
     peak = links[0].load / links[0].rate
     message = (
         f"{busiest.link} is at {format_percentage(peak)}, overloaded. "
-        f"Raise {' and '.join(changes)}, "
+        f"Set {' and '.join(changes)}, "
         f"or scale all demands to about {format_percentage(1 / peak)}."
     )
     yield PlanWarning(code="link-overloaded", field=links[0].field, message=message)
 
 
 def sufficient_rate(instance: FlowSplitting, link: Overload) -> str:
-    """Return the rate that ends an overload, as a value for the link's field."""
-    return (
-        f"{link.load:.7g}" if instance.is_normalised else limit(link.load, LINK_RATE, upper=False)
-    )
+    """Return the rate that ends an overload, as `field: value`."""
+    if instance.is_normalised:
+        return f"`{link.field}: {link.load:.7g}`"
+    return f"`{link.field}: {limit(link.load, LINK_RATE, upper=False)}`"
 
 
 def format_percentage(share: float) -> str:

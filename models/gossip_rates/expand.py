@@ -11,6 +11,7 @@ from planner.models.descriptions.expansion import (
     ExpansionError,
     fastest_network,
     given_at,
+    nic_rate_path,
     quantity,
     working_pools,
 )
@@ -64,6 +65,7 @@ def _between_pools(
         expansion.notes.append(
             "Each pool is one worker, whose nodes send equal shares of a message at the same time."
         )
+    expansion.sources["topology.edges"] = "cluster.links" if cluster.links else "cluster.pools"
     return {"kind": "graph", "nodes": [pool.name for pool in pools], "edges": edges}
 
 
@@ -87,4 +89,5 @@ def _between_nodes(
     expansion.notes.append(
         f"Each node of `{pool.name}` is a worker; `node0` is `{pool.host_names[0]}`."
     )
+    expansion.sources["topology.edges"] = nic_rate_path(cluster, network.nic)
     return {"kind": "family", "family": "complete", "size": [pool.nodes], **rates}

@@ -12,7 +12,9 @@ from planner.models.descriptions.expansion import (
     given_at,
     job_value,
     network_of,
+    pool_path,
     quantity,
+    size_path,
     switches_of,
     uncounted_parameters_notes,
 )
@@ -72,11 +74,24 @@ def _add_clusters(expansion: Expansion, cluster: Cluster) -> None:
             link.model_dump(mode="json", exclude_defaults=True) for link in links
         ]
     _connect_to_trunks(expansion, cluster, links)
-    uses_all_pools = len(names) == len(cluster.pools)
-    expansion.sources["clusters"] = "cluster.pools" if uses_all_pools else "cluster"
-    expansion.sources["links"] = "cluster.links" if uses_all_pools else "cluster"
+    _add_sources(expansion, cluster, links)
     expansion.uses.add("cluster")
     _add_storage(expansion, cluster)
+
+
+def _add_sources(expansion: Expansion, cluster: Cluster, links: list[Link]) -> None:
+    """Name the pool and link behind each entry; those outside the job shift their positions."""
+    sources = expansion.sources
+    sources |= {"clusters": "cluster.pools", "links": "cluster.links"}
+    for position, link in enumerate(links):
+        sources[f"links[{position}]"] = f"cluster.links[{cluster.links.index(link)}]"
+
+    for position, pool in enumerate(cluster.selected):
+        entry, source = f"clusters[{position}]", pool_path(cluster, pool)
+        sources[entry] = source
+        sources[f"{entry}.nodes"] = size_path(cluster, pool)
+        # The interface that `_connect_to_trunks` assumes follows the pool's own NICs.
+        sources[f"{entry}.nics[{len(pool.nics)}].bandwidth"] = f"{source}.nics"
 
 
 def _connect_to_trunks(expansion: Expansion, cluster: Cluster, links: list[Link]) -> None:

@@ -65,7 +65,7 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
     elif fits and tolerated >= 1 and not is_tight:
         message += (
             f" {_memory_words(tolerated)} Routing is least even in the first few hundred steps; "
-            "for more headroom, raise `job.expert_load`."
+            "for more headroom, raise `training.expert_load`."
         )
     yield PlanWarning(code="even-routing-assumed", field="model.experts", message=message)
 

@@ -18,6 +18,7 @@ from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
+    common_path,
     given_at,
     job_value,
     quantity,
@@ -53,6 +54,7 @@ def expand(
     tiers = None if cluster is None else tiers_of(cluster, by_phase=has_rings)
     if cluster is not None and tiers is not None:
         _add_machine(expansion, tiers, recipe, given)
+        expansion.sources["limits.memory"] = common_path(cluster, "gpu.memory")
         network = tiers.network if has_rings else None
         if network and (switches := switches_of(cluster, tiers.pool, network.nic)):
             expansion.fields["topology"]["levels"][-1]["switches"] = switches
@@ -245,6 +247,7 @@ def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> Non
         classes = layer_classes(model, separate_output=True)
         fields["classes"] = [x.model_dump(mode="json", exclude_defaults=True) for x in classes]
         fields["separate_output"] = True
+        expansion.sources |= {"model.parameters": "model", "model.unit_parameters": "model"}
         if model.moe_layers:
             expansion.notes.append(
                 "Experts are sharded like all other weights, without expert parallelism. To use "
@@ -276,6 +279,7 @@ def _add_batch(
     if job.framework in LIBRARIES:
         expansion.uses |= {"job.loss", "job.loss_chunks"}
     expansion.sources |= {"training": "job", "training.batch.sequences": "job.global_batch"}
+    expansion.sources["training.activations"] = "job.sequence"
     expansion.uses |= {"job.sequence", "job.flash_attention", "job.step_time", "job.framework"}
     expansion.notes += notes
 

@@ -55,8 +55,7 @@ SENDS_MORE = PlanWarning(
     code="framework-sends-more",
     field="model.gradient_bytes",
     message="At stage 1 DeepSpeed all-reduces the float32 gradients of a 16-bit model, which sends "
-    "twice what `sync_time` counts. Set `model.gradient_bytes: 2` (`job.gradient_bytes` beside a "
-    "shared `model`), or use `--method zero2`.",
+    "twice what `sync_time` counts. Set `model.gradient_bytes: 2`, or use `--method zero2`.",
 )
 
 

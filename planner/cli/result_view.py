@@ -12,6 +12,7 @@ from planner.cli import show
 from planner.formats.applicable import MainExport
 from planner.results import shown
 from planner.results.instance import known_instance
+from planner.results.messages import reasons_of, violations_of
 from planner.results.outline import Row, Section, under
 from planner.results.performance import declares_figures
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 MOST_ROWS = 20
 """Rows of violations and reasons that are shown; `--json` gives them all."""
 
-_CLUSTER = re.compile(r"(?<=node of )(`[^`]+`)|clusters\[\d+\](?=\.gpu\.link_bandwidth)")
+_CLUSTER = re.compile(r"(?<=node of )(`[^`]+`)|\[\d+\](?=\.gpu\.link_bandwidth)")
 """What differs between the warnings about the GPU links of several clusters."""
 _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
 
@@ -38,8 +39,8 @@ def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) 
     warnings(answer.warnings)
     faster(answer.faster)
     facts(answer.question)
-    violations(found.problem, found.violations)
-    reasons(found.why)
+    violations(found.problem, violations_of(found))
+    reasons(reasons_of(found))
     fixes(answer.fixes)
     if not all_metrics:
         _plan(answer.plan)

@@ -12,6 +12,7 @@ from planner.results.messages import (
     is_outdated,
     range_remark,
     reasons_of,
+    text_as_written,
     violations_of,
     warnings_of,
 )
@@ -27,7 +28,8 @@ def headline(result: ResultRecord, seconds: float | None = None) -> str:
 
     `seconds` limits the processor time of its baselines, if they have not been run yet.
     """
-    return _without_decision(result) or _compose(result, performance_of(result, seconds))
+    text = _without_decision(result) or _compose(result, performance_of(result, seconds))
+    return text_as_written(result, text)
 
 
 def _without_decision(result: ResultRecord) -> str | None:

@@ -1,10 +1,11 @@
 """The warnings, violations and reasons that views show for a result.
 
 `verify` checks the codes and amounts of violations and reasons, but not their text, so views show
-recomputed text. They fall back on the stored text only where none can be recomputed.
+recomputed text. They fall back on the stored text only where none can be recomputed. All of them name
+the fields of the user's file; see `field_names`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from planner.catalog import get
@@ -12,6 +13,7 @@ from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import PlanWarning, Reason, Violation
 from planner.models.base.rounding import CONTINUOUS
 from planner.results.assessment import matches
+from planner.results.field_names import Message, names_of
 from planner.results.instance import instance_of
 from planner.results.recompute import Findings, recompute
 from planner.results.records import ResultRecord
@@ -30,10 +32,21 @@ OUTDATED = "result-outdated"
 UNVALIDATED = "outside-validated-range"
 
 
+def as_written(result: ResultRecord, messages: Sequence[Message]) -> tuple[Message, ...]:
+    """Return warnings, reasons or violations of a result with the fields of the user's file."""
+    return names_of(result).messages(messages) if messages else ()
+
+
+def text_as_written(result: ResultRecord, text: str) -> str:
+    """Return a text about a result with the fields of the user's file, in the same type of text."""
+    return type(text)(names_of(result).text(text)) if "`" in text else text
+
+
 def reasons_of(result: ResultRecord) -> tuple[Reason, ...]:
     """Return `result.why` as recomputed from the certificate."""
     checked = _findings(result).checked if result.why else None
-    return checked.reasons if checked is not None and checked.infeasible else result.why
+    reasons = checked.reasons if checked is not None and checked.infeasible else result.why
+    return as_written(result, reasons)
 
 
 def lacks_memory(result: ResultRecord) -> bool:
@@ -44,7 +57,8 @@ def lacks_memory(result: ResultRecord) -> bool:
 def violations_of(result: ResultRecord) -> tuple[Violation, ...]:
     """Return `result.violations` as recomputed from the plan."""
     evaluation = _findings(result).evaluation if result.violations else None
-    return evaluation.violations if evaluation and evaluation.violations else result.violations
+    recomputed = evaluation.violations if evaluation else ()
+    return as_written(result, recomputed or result.violations)
 
 
 def range_remark(result: ResultRecord) -> str:
@@ -56,6 +70,11 @@ def range_remark(result: ResultRecord) -> str:
 
 def warnings_of(result: ResultRecord) -> tuple[PlanWarning, ...]:
     """Return the warnings to show; for an older result, those found by evaluating its plan."""
+    return as_written(result, derived_warnings(result))
+
+
+def derived_warnings(result: ResultRecord) -> tuple[PlanWarning, ...]:
+    """Return `warnings_of` with the fields that a result stores."""
     if range_remark(result):
         return tuple(each for each in result.warnings if each.code != UNVALIDATED)
     if "warnings" in result.model_fields_set or result.plan is None:

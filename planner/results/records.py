@@ -44,6 +44,8 @@ class Memo:
     """Wall-clock time of the comparison."""
     alternatives: tuple[Any, ...] | None = None
     """What `api.sharding_alternatives` has found for a sharding."""
+    names: Any = None
+    """The `FieldNames` of the instance."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Memo, (self.performance,)  # The parts hold closures.

@@ -1,7 +1,10 @@
 """The report of `verify`: refuted claims, unverifiable claims and recomputed values."""
 
+from pydantic import PrivateAttr
+
 from planner.models.base.evaluation import BoundSource, Objective, PlanWarning, Violation
 from planner.models.base.record import Record
+from planner.results.field_names import FieldNames
 from planner.results.html import lead, table
 from planner.results.records import Status
 from planner.results.wording import status_words
@@ -47,6 +50,9 @@ class Verification(Record):
     planner: str | None = None
     """The version that wrote the result. A later correction of its model refutes nothing."""
 
+    _names: FieldNames = PrivateAttr(default_factory=FieldNames)
+    # Gives the warnings and violations the user's fields when they are shown.
+
     def __bool__(self) -> bool:
         return self.ok
 
@@ -84,6 +90,7 @@ class Verification(Record):
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
-        rows = [(v.code, v.constraint, v.where, v.amount, v.unit) for v in self.violations]
+        violations = self._names.messages(self.violations)
+        rows = [(v.code, v.constraint, v.where, v.amount, v.unit) for v in violations]
         broken = table(("violation", "claim", "where", "amount", "unit"), rows)
-        return lead(self.summary, self.warnings) + broken
+        return lead(self.summary, self._names.messages(self.warnings)) + broken

@@ -16,6 +16,7 @@ from planner.results import run_warnings
 from planner.results.assessment import Assessment, assess
 from planner.results.claims import compare, mismatch, range_differs
 from planner.results.document import UNREADABLE, document, read, seal
+from planner.results.field_names import names_of
 from planner.results.instance import reload_instance
 from planner.results.judge import tolerance_of
 from planner.results.recompute import recompute
@@ -84,6 +85,8 @@ def verify(result: Result | str | Path, data_dir: str | Path | None = None) -> V
             ok=False, violations=tuple(file_violations), seconds=time.perf_counter() - start
         )
     verification = _verify_content(found, data_dir, file_violations)
+    if verification.warnings or verification.violations:
+        verification._names = names_of(found)
     return verification.model_copy(update={"seconds": time.perf_counter() - start})
 
 

@@ -4,6 +4,7 @@ import math
 
 from planner.models.base.evaluation import Reason
 from planner.models.base.readable import counted
+from planner.models.expert_placement.memory import slots_setting
 from planner.models.expert_placement.proofs import partitions
 from planner.models.expert_placement.proofs.packings import can_pack
 from planner.models.expert_placement.proofs.peaks import needed_moves, peak_bounds
@@ -29,9 +30,7 @@ def shortage(view: View) -> Reason | None:
     if view.width < view.experts:
         slots = -(-view.experts // view.gpus)
         message = f"{view.width} slots cannot hold {view.experts} experts; "
-        message += f"this needs `limits.slots_per_gpu: {slots}`"
-        if view.fills_slots:
-            message += f" or {slots * fields.topology.gpus - view.experts} redundant experts"
+        message += f"this needs {slots_setting(view, fields.topology.gpus, slots)}"
         field = "topology.failed_gpus" if fields.topology.failed_gpus else "limits.slots_per_gpu"
         return Reason(code=code, constraint=field, where="every layer", message=message)
     (capacity, field), needed = view.capacity, view.layers * view.slots

@@ -232,11 +232,8 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
             message = f"no plan that fits can be run with {asked}. Allow 16 bits there"
         else:
             wider = dataclasses.replace(view, **values)
-            widths = " and ".join(f"`job.{name}`" for name in values)
-            message = (
-                f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {widths} to 2, "
-                "or without a `job` the same in `model`"
-            )
+            widths = " and ".join(f"`{path}: {value}`" for path, value in change.items())
+            message = f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {widths}"
         if why_not_verifiable(wider) is not None or excludes_all(wider, min_allowed_memory(wider)):
             continue
 

@@ -13,8 +13,10 @@ from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
+    common_path,
     given_at,
     link_notes,
+    nic_rate_path,
     quantity,
     working_pools,
 )
@@ -101,9 +103,35 @@ def topology_of(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]
     expansion.fields["topology"] = topology
     if is_training and "hosts" in topology and "hosts" not in training:
         expansion.fields["workload"] = {"training": {"hosts": nodes}}
-    expansion.sources |= {"topology": f'cluster.fabrics["{nic.fabric}"]', "workload": "cluster"}
+    _add_sources(expansion, cluster, nic)
+    expansion.efficiencies |= {"topology.links": efficiency, "topology.arcs": efficiency}
     expansion.uses.add("cluster")
     return JobFabric(servers, is_cabled=cabled is not None)
+
+
+def _add_sources(expansion: Expansion, cluster: Cluster, nic: PoolNic) -> None:
+    """Name the fabric as the source of `topology`, and the pools for the rates that it lacks."""
+    nic_rate = nic_rate_path(cluster, nic)
+    gpu_rate = common_path(cluster, "gpu.link_bandwidth")
+    from_pools = {
+        "nic_rate": nic_rate,
+        "host_rates": "cluster.pools",
+        "scale_up_rate": gpu_rate,
+        "rails.scale_up_rate": gpu_rate,
+    }
+    expansion.sources["workload"] = "cluster"
+
+    written = {}
+    if (fabric := cluster.fabrics.get(nic.fabric)) is None:
+        expansion.sources |= {"topology": "cluster", "topology.link_rate": nic_rate}
+    else:
+        expansion.sources["topology"] = f'cluster.fabrics["{nic.fabric}"]'
+        written = fabric.model_dump(exclude_defaults=True)
+        if not fabric.lists_hosts:  # The pools then replace its `nic_rate`.
+            written.pop("nic_rate", None)
+    for name, source in from_pools.items():
+        if given_at(written, name) is None:
+            expansion.sources[f"topology.{name}"] = source
 
 
 def job_nodes(cluster: Cluster) -> list[str]:

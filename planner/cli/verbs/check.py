@@ -71,7 +71,7 @@ def _print_description(found: "Cluster | Transformer", *, as_json: bool) -> None
 
 
 def _print_instance(instance: "Instance", *, as_json: bool) -> None:
-    from planner.loading.validation.figures import figures
+    from planner.loading.validation.figures import figures, written_figures
 
     summarise = getattr(instance, "summary", None)
     summary = summarise() if callable(summarise) else f"{instance.problem} `{instance.name}`"
@@ -89,4 +89,4 @@ def _print_instance(instance: "Instance", *, as_json: bool) -> None:
         )
     else:
         show.wrapped(summary, "ok: ")
-        show.facts(figures(instance).items())
+        show.facts(written_figures(instance).items())

@@ -42,12 +42,13 @@ def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bo
         changed = "the same instance" if found.is_same_instance else "a changed instance"
         status = status_words(found.status, found.bound_scope)
         show.wrapped(f"{found.name}: {changed}, {status}", indent=2)
-        result_view.warnings(found.warnings)
+        as_written = found._names.messages
+        result_view.warnings(as_written(found.warnings))
         show.facts(_facts(found))
-        result_view.violations(found.problem, found.violations, "The plan violates:")
+        result_view.violations(found.problem, as_written(found.violations), "The plan violates:")
         if found.bound_holds is False and found.bound is None:
             result_view.violations(found.problem, found.refuted, "The certificate does not hold:")
-        result_view.reasons(found.why)
+        result_view.reasons(as_written(found.why))
     broken = False in (found.plan_holds, found.bound_holds)
     return Exit.REFUTED if broken else Exit.FINE
 

@@ -45,9 +45,10 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
     else:
         colour = "red" if not found.ok else "green" if found.word_of is None else "yellow"
         show.wrapped(f"{found.name or result}: {found.verdict}", indent=2, colour=colour)
-        result_view.warnings(found.warnings)
+        result_view.warnings(found._names.messages(found.warnings))
         show.facts(_facts(found))
-        result_view.violations(found.problem, sorted(found.violations, key=_rank))
+        violations = found._names.messages(found.violations)
+        result_view.violations(found.problem, sorted(violations, key=_rank))
     holds = found.ok and not (
         strict and set(found.taken_on_trust) - {UNDIGESTED_INPUT, PERFORMANCE}
     )

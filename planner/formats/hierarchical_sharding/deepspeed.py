@@ -87,6 +87,7 @@ def write(
         zero_stage,
     )
     from planner.models.hierarchical_sharding.warnings import SENDS_MORE
+    from planner.results.messages import as_written
 
     if instance.problem == "heterogeneous_training":
         return _write_for_trainer(Launch(result, instance, "DeepSpeed"), path, options)
@@ -120,7 +121,7 @@ def write(
             "model.gradient_bytes: 2, shard the optimizer (`zero1`), or export `megatron-fsdp`"
         )
     if uses_bf16_optimizer(view, sharding):
-        log.warning("%s", SENDS_MORE)
+        log.warning("%s", *as_written(result, [SENDS_MORE]))
     values = deepspeed_config(layout, zero)
     text = json.dumps(values, indent=2) + "\n"
     return write_file(path, text)

@@ -2,10 +2,10 @@
 
 import functools
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path as FilePath
-from typing import Any, NamedTuple
+from typing import Any
 
 from planner.loading.documents import files
 from planner.loading.documents.json_reader import read_json
@@ -18,6 +18,7 @@ from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.limits import DOCUMENT_BYTES, FINDINGS, TOML_BYTES
 from planner.loading.words import printable, shorten
+from planner.models.base.derivation import Derivation, RowFile
 from planner.models.base.errors import Finding, InputError
 
 INPUT_ERRORS = {
@@ -48,14 +49,6 @@ _HARD_BLANKS = re.compile(r"^[ \u00a0]+|(?<=[-:,=\[{])[ \u00a0]+", re.MULTILINE)
 _LOOKS_LIKE_TOML = re.compile(r"\s*(?:#[^\n]*\n\s*)*(?:\[\[?[\w.\" -]+\]|[\w.\"-]+\s*=)")
 
 
-class RowFile(NamedTuple):
-    """The CSV file from which the list at `path` was read, and the line of each entry."""
-
-    path: Path
-    file: str
-    lines: Sequence[int]
-
-
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Document:
     """Plain data (`None`, bool, int, float, str, list, dict) and where it was written."""
@@ -78,6 +71,10 @@ class Document:
     """What was approximated or left out in making the data from what was written."""
     source_of: Callable[[Path], Path | None] | None = None
     """Finds where a value that is not in the file was derived from."""
+    sources: Mapping[str, str] = field(default_factory=dict)
+    """As `Expansion.sources`."""
+    efficiencies: Mapping[str, float] = field(default_factory=dict)
+    """As `Expansion.efficiencies`."""
     inlined: tuple[tuple[Path, "Document"], ...] = ()
     """Paths of values that are top-level fields of other files, and those files."""
     moves: tuple[tuple[Path, Path], ...] = ()
@@ -87,6 +84,16 @@ class Document:
     @functools.cached_property
     def _root(self) -> Spot | None:
         return self.scan() if self.scan is not None else None
+
+    @property
+    def derivation(self) -> Derivation:
+        """Where the values come from; a list with an overridden entry is no longer its file's."""
+        unchanged = tuple(
+            rows
+            for rows in self.row_files
+            if not any(path[: len(rows.path)] == rows.path for path in self.touched)
+        )
+        return Derivation(sources=self.sources, efficiencies=self.efficiencies, row_files=unchanged)
 
     def place(self, path: Path, *, at_key: bool = False) -> Place | None:
         """Return where the value (or, `at_key`, the key) at `path` stands.

@@ -7,6 +7,9 @@ from typing import Any, get_args
 
 from pydantic import BaseModel
 
+from planner.catalog import get
+from planner.loading.documents.tree import exists
+from planner.loading.shared.keys import shared_paths
 from planner.models.base.instance import Instance
 from planner.models.base.quantities import Dimension, Quantity
 from planner.models.base.readable import readable
@@ -23,6 +26,25 @@ def figures(instance: BaseModel) -> dict[str, str]:
         if not (is_normalised and dimension.normalisable):
             ends = dict.fromkeys(readable(end, dimension, 6) for end in (min(values), max(values)))
             shown[path] = " to ".join(ends)
+    return shown
+
+
+def written_figures(instance: Instance) -> dict[str, str]:
+    """Return `figures` with those of `cluster`, `model` and `job` in place of the derived ones."""
+    written, problem = dict(instance._written or {}), get(instance.problem)
+    shared = shared_paths(written, problem)
+    if not shared:
+        return figures(instance)
+
+    from planner.loading.shared.expand import descriptions_in
+
+    shown = figures(descriptions_in(written, problem))
+    for field, text in figures(instance).items():
+        section, *inner = field.split(".")
+        # The user may have added only some fields to a section that is otherwise derived.
+        path = (section, *inner[:1]) if isinstance(written.get(section), dict) else (section,)
+        if exists(written, path) and path not in shared:
+            shown[field] = text
     return shown
 
 

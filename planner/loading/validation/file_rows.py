@@ -13,13 +13,14 @@ from pydantic_core import PydanticCustomError
 
 from planner.loading.data_files.decimal_signs import TableError
 from planner.loading.data_files.sidecars import KnownReader
-from planner.loading.documents.document import Document, RowFile
+from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, put
 from planner.loading.limits import ROW_CELLS, ROWS
 from planner.loading.validation.file_table import rate_table_of, table_of, takes_unit
 from planner.loading.validation.forms import Form
 from planner.loading.words import choices, quote
+from planner.models.base.derivation import RowFile
 from planner.models.base.field_errors import fix_of
 from planner.models.base.quantities import RATE, unit_in
 from planner.models.base.rate_column import rate_column
@@ -109,7 +110,7 @@ class _Opener:
             table = table_of(content, record, unit)
         if unit is not None and not any(takes_unit(x, record, unit) for x in table["columns"]):
             self._note(f"`unit: {unit}` applies to no column of {quote(file)}.")
-        self._put(table, file, path, field)
+        self._put(table, record, file, path, field)
 
     def _demands(self, data: dict[str, Any], form: Form, path: Path, field: Path) -> None:
         """Read a file that stands for all demands, for `matrix` or for `table`."""
@@ -130,7 +131,7 @@ class _Opener:
             with self._placing_errors(file, path):
                 table = rate_table_of(content, heading, pair, unit)
             self._set(path, {})
-            self._put(table, file, (*path, "pairs"), pairs)
+            self._put(table, pair, file, (*path, "pairs"), pairs)
         elif content and not is_table and _lists_sizes(content, unit):
             self._set(path, {})
             self._list(given, pair, (*path, "pairs"), pairs)
@@ -182,9 +183,11 @@ class _Opener:
             message = f"line {error.line} of {quote(file)}: {error.message}"
             raise self.document.error("sidecar-table", path, message, error.fix) from None
 
-    def _put(self, table: dict[str, Any], file: str, path: Path, field: Path) -> None:
+    def _put(self, table: dict[str, Any], record: Form, file: str, path: Path, field: Path) -> None:
         self._set(path, table)
-        row_files = (*self.document.row_files, RowFile(field, file, table["lines"]))
+        keys = {heading: record.field_for(heading) for heading in table["columns"]}
+        columns = {key.name: heading for heading, key in keys.items() if key}
+        row_files = (*self.document.row_files, RowFile(field, file, table["lines"], columns))
         self.document = replace(self.document, row_files=row_files)
 
     def _set(self, path: Path, value: Any) -> None:

@@ -6,6 +6,7 @@ from dataclasses import replace
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import counted
 from planner.results.assessment import relative_gap
+from planner.results.field_names import names_in
 from planner.results.run_warnings import input_warnings
 from planner.studies.presentation.entries import ABOUT_INPUT, Entry
 from planner.studies.presentation.table import CaseTable
@@ -76,8 +77,14 @@ def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
     return list({each.field: each for each in found if each.code in ABOUT_INPUT}.values())
 
 
-def warnings(entries: Sequence[Entry], chosen: int | None) -> Iterator[PlanWarning]:
+def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
     """Yield the warnings of the chosen case, then one per code with the worst case's message."""
+    entries = table.entries
+
+    def as_written(case: int, warning: PlanWarning) -> PlanWarning:
+        names = names_in(table.study._instance_of(table[case].variant))
+        return names.messages([warning])[0]
+
     if outdated := [entry.number for entry in entries if entry.is_outdated]:
         message = (
             f"{_cases(outdated, len(entries))}: shown as stored, but the built-in data or "
@@ -89,7 +96,7 @@ def warnings(entries: Sequence[Entry], chosen: int | None) -> Iterator[PlanWarni
     for entry in sorted(entries, key=_cost, reverse=True):
         for warning in entry.warnings:
             by_code.setdefault(warning.code, {}).setdefault(entry.number, warning)
-    of_chosen = () if chosen is None else entries[chosen].warnings
+    of_chosen = [] if chosen is None else [as_written(chosen, x) for x in entries[chosen].warnings]
     for warning in of_chosen:
         others = len(by_code.pop(warning.code, {}).keys() - {chosen})
         which = "The chosen case"
@@ -98,6 +105,7 @@ def warnings(entries: Sequence[Entry], chosen: int | None) -> Iterator[PlanWarni
         yield warning.model_copy(update={"message": f"{which}: {warning.message}"})
     for code, by_case in by_code.items():
         number, worst = next(iter(by_case.items()))
+        worst = as_written(number, worst)
         example = "" if len(set(by_case.values())) == 1 else f", for example case {number}"
         message = f"{_cases(sorted(by_case), len(entries))}{example}: {worst.message}"
         yield PlanWarning(code=code, field=worst.field, message=message)

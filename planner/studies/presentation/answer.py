@@ -105,7 +105,7 @@ class Answer:
         """The input's warnings, the chosen case's, then one of each kind with its cases."""
         chosen = self.decision.chosen if self.decision else None
         common = across_cases.about_input(self.table, chosen)
-        return (*common, *across_cases.warnings(self.table.entries, chosen))
+        return (*common, *across_cases.warnings(self.table, chosen))
 
     def sheet(self) -> Sheet:
         """Return the table that the study asks for with `choose`, `show` and `baseline`."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pydantic_core import PydanticCustomError, to_json
 
 from planner.models.base.errors import InputError
-from planner.results.messages import warnings_of
+from planner.results.messages import derived_warnings
 from planner.results.version import build
 from planner.studies.definition.cases import Base, Case
 from planner.studies.storage.rows import Row, unpack
@@ -81,7 +81,7 @@ class Registry:
         if row.warnings is None and (document := store.document(row.id)):
             with suppress(InputError):
                 result = unpack(document, self.bases[case.variant.base].read)
-                return replace(row, warnings=warnings_of(result))
+                return replace(row, warnings=derived_warnings(result))
         return row
 
     def _known(self, store: Store, version: str) -> Identities | None:

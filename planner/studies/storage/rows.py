@@ -16,7 +16,7 @@ from planner.models.base.sidecar import SidecarReader
 from planner.results.assessment import relative_gap
 from planner.results.document import parse
 from planner.results.instance import instance_of
-from planner.results.messages import reasons_of, warnings_of
+from planner.results.messages import reasons_of, derived_warnings
 from planner.results.performance import figures_of
 from planner.results.records import absent_keys
 from planner.results.result import Result
@@ -136,7 +136,7 @@ def filled(row: Row, result: Result) -> Row:
         row,
         outcome=outcome,
         message=message,
-        warnings=result.warnings or warnings_of(result),
+        warnings=result.warnings or derived_warnings(result),
         document=pack(result),
         **values,
     )

@@ -36,7 +36,7 @@ from planner.models.heterogeneous_training.measured_plans import measured_plans
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results import shown
 from planner.results.instance import instance_of
-from planner.results.messages import lacks_memory, reasons_of, warnings_of
+from planner.results.messages import lacks_memory, reasons_of, violations_of, warnings_of
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.performance import headline_parts
 from planner.results.proof import algorithm_line
@@ -123,7 +123,7 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
 
 def _advice(summary: TrainingSummary) -> Iterator[Row]:
     result = summary.result
-    for broken in result.violations:
+    for broken in violations_of(result):
         yield "violates", f"[{broken.code}] {broken.constraint}: {broken.where}"
     baseline = result.performance.baseline if result.performance else None
     if summary.mixing and not (baseline and baseline.method == "single_cluster"):

@@ -1,0 +1,26 @@
+"""Where the fields of an instance come from, if the user did not write them in that place."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+
+class RowFile(NamedTuple):
+    """The CSV file from which the list at `path` was read, and the line of each entry."""
+
+    path: tuple[str | int, ...]
+    file: str
+    lines: Sequence[int]
+    columns: Mapping[str, str]
+    """The heading of each field of an entry that the file has."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Derivation:
+    """What the loader knows of derived fields, so that answers can name the user's own."""
+
+    sources: Mapping[str, str] = field(default_factory=dict)
+    """As `Expansion.sources`."""
+    efficiencies: Mapping[str, float] = field(default_factory=dict)
+    """As `Expansion.efficiencies`."""
+    row_files: tuple[RowFile, ...] = ()
