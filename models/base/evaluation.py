@@ -64,7 +64,7 @@ class PlanWarning(Record):
     """What is wrong or assumed, with its numbers, and what to do about it."""
 
     def __str__(self) -> str:
-        is_complete = f"`{self.field}" in self.message
+        is_complete = f"`{self.field}" in self.message or f"{self.field}=" in self.message
         return self.message if is_complete else f"{self.message} See `{self.field}`."
 
 

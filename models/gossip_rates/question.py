@@ -66,6 +66,8 @@ def unused(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
     if fields.message_size is not None and view.concurrency is None and not fields.budget.link:
         used = _TRANSFER if fields.budget.bandwidth else ()
         reason = "the duration of an exchange counts only under a limit such as `budget.node: 1`"
+        if fields.objective == "edge_selection":  # It refuses that limit.
+            reason = "a selected edge exchanges at its `max_rate`"
         yield from ((path, reason) for path in timing if path not in used)
     if view.concurrency is None:
         yield concurrency, "`budget.node` is not given"

@@ -240,7 +240,9 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
         because = ", above which its reserved memory would not fit" if is_reserved else ""
         message = f"Each GPU allocates {used} of at most {limit}{because}."
         if stage.headroom:
-            message += f" `training.expert_load` takes {readable(stage.headroom, MEMORY)} of the rest."
+            message += (
+                f" `training.expert_load` takes {readable(stage.headroom, MEMORY)} of the rest."
+            )
         yield Reason(code="fullest-stage", constraint=field, where=where, message=message)
     for name, saved in sorted(sensitivity(instance, plan).items(), key=lambda item: -item[1]):
         if saved > 1e-9 * iteration.time:

@@ -67,7 +67,7 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
             f" {_memory_words(tolerated)} Routing is least even in the first few hundred steps; "
             "for more headroom, raise `training.expert_load`."
         )
-    yield PlanWarning(code="even-routing-assumed", field="model.experts", message=message)
+    yield PlanWarning(code="even-routing-assumed", field="training.expert_load", message=message)
 
 
 def _memory_words(tolerated: float) -> str:

@@ -148,14 +148,16 @@ def _remedies(recipe: Recipe) -> str:
     has_large_state = recipe.adapter is None and recipe.offload == "none"
     has_adamw = has_large_state and recipe.optimizer == "adamw"
     options = {
-        "a lower `expert_load`": (recipe.expert_load or 1) > 1,
-        "`loss: fused`": recipe.loss not in (None, "fused"),
-        "`offload: optimizer`": has_adamw and recipe.master_weights,
-        "`optimizer: adamw_8bit`": has_adamw,
-        "`master_weights: false`": has_large_state and recipe.master_weights,
-        "`adapter: {rank: 16}` (LoRA)": recipe.adapter is None,
-        "`frozen_precision: nf4` (QLoRA)": recipe.frozen_precision == "bf16",
-        "a shorter `sequence`": True,
+        "a lower `training.expert_load`": (recipe.expert_load or 1) > 1,
+        "`training.loss: fused`": recipe.loss not in (None, "fused"),
+        "`training.offload: optimizer`": has_adamw and recipe.master_weights,
+        "`training.optimizer: adamw_8bit`": has_adamw,
+        "`training.master_weights: false`": has_large_state and recipe.master_weights,
+        "`training.adapter: {rank: 16}` (LoRA)": recipe.adapter is None,
+        "`training.frozen_precision: nf4` for an adapter (QLoRA)": (
+            recipe.frozen_precision == "bf16"
+        ),
+        "a shorter `model.sequence`": True,
     }
     return f" Or change the job: {', '.join(text for text, helps in options.items() if helps)}."
 
@@ -188,7 +190,10 @@ def _missing_fabrics(view: View) -> Iterator[Reason]:
 def _no_placement(view: View) -> Reason:
     """Return the reason if some degrees pass the memory bound but cannot be placed."""
     if view.search.every_cluster:
-        message = "No feasible plan uses all clusters. Set it to false, or allow more stages."
+        message = (
+            "No feasible plan uses all clusters. Set `search.every_cluster: false`, or allow more "
+            "stages."
+        )
         return Reason(
             code="no-setting",
             constraint="search.every_cluster",

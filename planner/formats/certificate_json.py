@@ -28,7 +28,7 @@ VERSION = "planner-certificate/1"
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write the certificate with the claims it backs; `docs/` explains how to check each kind."""
-    from planner.results.messages import reasons_of
+    from planner.results.messages import derived_reasons
 
     if result.certificate is None:
         message = f"the result of `{result.method}` has no certificate"
@@ -45,7 +45,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         "bound_scope": result.bound_scope,
         "gap": result.gap,
         "certificate": result.certificate.model_dump(mode="json", by_alias=True),
-        "why": [reason.model_dump(mode="json") for reason in reasons_of(result)],
+        "why": [reason.model_dump(mode="json") for reason in derived_reasons(result)],
     }
     text = json.dumps(values, indent=1, ensure_ascii=False, allow_nan=False)
     return write_file(path, text + "\n")

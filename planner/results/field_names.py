@@ -110,7 +110,7 @@ class FieldNames:
         return path
 
     def _is_overridden(self, path: Path) -> bool:
-        """Return whether the user wrote a field, or a list around it, which replaces the derived."""
+        """Return whether the user wrote a field, or a list around it; either takes precedence."""
         around = (at(self.written, path[:depth]) for depth in range(1, len(path)))
         return exists(self.written, path) or any(isinstance(value, list) for value in around)
 

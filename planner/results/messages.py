@@ -1,8 +1,8 @@
 """The warnings, violations and reasons that views show for a result.
 
 `verify` checks the codes and amounts of violations and reasons, but not their text, so views show
-recomputed text. They fall back on the stored text only where none can be recomputed. All of them name
-the fields of the user's file; see `field_names`.
+recomputed text. They fall back on the stored text only where none can be recomputed. Either way,
+they name the fields of the user's file; see `field_names`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -44,9 +44,13 @@ def text_as_written(result: ResultRecord, text: str) -> str:
 
 def reasons_of(result: ResultRecord) -> tuple[Reason, ...]:
     """Return `result.why` as recomputed from the certificate."""
+    return as_written(result, derived_reasons(result))
+
+
+def derived_reasons(result: ResultRecord) -> tuple[Reason, ...]:
+    """Return `reasons_of` with the fields that a result stores."""
     checked = _findings(result).checked if result.why else None
-    reasons = checked.reasons if checked is not None and checked.infeasible else result.why
-    return as_written(result, reasons)
+    return checked.reasons if checked is not None and checked.infeasible else result.why
 
 
 def lacks_memory(result: ResultRecord) -> bool:

@@ -35,7 +35,9 @@ def upgrade_advice(instance: FlowSplitting, plan: GraphPlan) -> tuple[str, list[
 
     rows: list[tuple[str, str]] = []
     for link in links:
-        change = f"{sufficient_rate(instance, link)}, for {rate(link.load - link.rate)} more traffic"
+        change = (
+            f"{sufficient_rate(instance, link)}, for {rate(link.load - link.rate)} more traffic"
+        )
         rows.append((f"upgrade {ends(link)}", Aside(change)))
     if instance.view.splitting != "free":
         # Only the LP of free splits always proves that no other routing fits.

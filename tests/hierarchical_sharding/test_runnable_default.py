@@ -145,8 +145,8 @@ def test_memory_of_the_framework_counts(build):
 @pytest.mark.parametrize(
     ("is_corrected", "words"),
     [
-        (None, "with `[fsdp2, deepspeed, megatron_fsdp]` there are plans"),
-        (False, "own buffers; with `[any]` there are plans from 3.72529 GiB"),
+        (None, "with `policy.frameworks: [fsdp2, deepspeed, megatron_fsdp]` there are plans"),
+        (False, "own buffers; with `policy.frameworks: [any]` there are plans from 3.72529 GiB"),
     ],
 )
 def test_another_framework_fits(build, is_corrected, words):

@@ -91,13 +91,14 @@ def more_protocols(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:
     """Yield settings of `protocols` that search further, one at a time, as text and as rules."""
     if "pareto" not in rules.schemes:
         schemes = (*rules.schemes, "pareto")
-        yield "`protocols.schemes` with pareto", rules.model_copy(update={"schemes": schemes})
+        text = f"`protocols.schemes: [{', '.join(schemes)}]`"
+        yield text, rules.model_copy(update={"schemes": schemes})
     if rules.routes == "auto" or rules.routes < WIDER_ROUTES:
-        text = f"`protocols.routes` {WIDER_ROUTES}"
+        text = f"`protocols.routes: {WIDER_ROUTES}`"
         yield text, rules.model_copy(update={"routes": WIDER_ROUTES})
     if rules.most < WIDER_CANDIDATES:
         yield (
-            f"`protocols.most` {WIDER_CANDIDATES}",
+            f"`protocols.most: {WIDER_CANDIDATES}`",
             rules.model_copy(update={"most": WIDER_CANDIDATES}),
         )
 
@@ -107,7 +108,7 @@ def more_distillation(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:
     for kind in ("bbpssw", "dejmps", "epl"):
         if kind not in rules.distillation:
             kinds = (*rules.distillation, kind)
-            text = f"`protocols.distillation` [{', '.join(kinds)}]"
+            text = f"`protocols.distillation: [{', '.join(kinds)}]`"
             yield text, rules.model_copy(update={"distillation": kinds})
 
 

@@ -130,8 +130,8 @@ def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
             message += slow if share < 1 else ""
     if isinstance(topology, LeafSpine) and hosts and set(hosts) <= topology.host_rates.keys():
         own, usual = topology.host_rates[hosts[0]], topology.nic_rate or math.inf
-        others = f" In all, {len(hosts):,} NICs of `host_rates` need this long."
-        message += f" `{hosts[0]}` runs at {100 * own / usual:.3g}% of `nic_rate`."
+        others = f" In all, {len(hosts):,} NICs of `topology.host_rates` need this long."
+        message += f" `{hosts[0]}` runs at {100 * own / usual:.3g}% of `topology.nic_rate`."
         return Reason(
             code="busiest",
             constraint="topology.host_rates",

@@ -153,8 +153,9 @@ def suggested_fix(instance: GossipRates) -> tuple[str, str]:
     """Return the field that slows a plan down, and what to do with it."""
     if instance.objective == "edge_selection":
         is_listed = isinstance(instance.topology, EdgeList) and instance.topology.edges
-        field = "topology.edges" if is_listed else "topology.edge_table"
-        return field, f"Lower `max_rate` in `{field}`."
+        if is_listed:
+            return "topology.edges[*].max_rate", "Lower `topology.edges[*].max_rate`."
+        return "topology.edge_table", "Lower `max_rate` in `topology.edge_table`."
     also = ""
     if instance.objective == "fewest_messages":
         if instance.budget.total is not None or instance.overlay != "given":

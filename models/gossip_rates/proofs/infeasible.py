@@ -166,8 +166,7 @@ def few_edges_reason(instance: GossipRates) -> Reason:
         code="edges-too-few",
         constraint="budget.edges",
         where=f"{instance.view.max_edges} edges",
-        message=f"connecting the network needs {edges_needed(instance.view)}; "
-        "raise `edges` to that",
+        message=f"connecting the network needs `budget.edges: {edges_needed(instance.view)}`",
     )
 
 

@@ -227,13 +227,15 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
     asked = " and ".join(f"`precision.{name}: {view.bits(name)[0]}`" for name in _quantised(view))
     for change in precision_changes(view):
         values: dict[str, Any] = {path.partition(".")[2]: value for path, value in change.items()}
+        settings = " and ".join(f"`{path}: {value}`" for path, value in change.items())
         if values.keys() <= set(COLLECTIVES):
             wider = dataclasses.replace(view, precision=view.precision.model_copy(update=values))
-            message = f"no plan that fits can be run with {asked}. Allow 16 bits there"
+            message = f"no plan that fits can be run with {asked}. Set {settings}"
         else:
             wider = dataclasses.replace(view, **values)
-            widths = " and ".join(f"`{path}: {value}`" for path, value in change.items())
-            message = f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {widths}"
+            message = (
+                f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {settings}"
+            )
         if why_not_verifiable(wider) is not None or excludes_all(wider, min_allowed_memory(wider)):
             continue
 
@@ -277,7 +279,9 @@ def _reason(
             message += " with the framework's own buffers"
     if relaxed_minimum is not None:
         others = ", ".join(EXPORTED) if view.tries_exports else "any"
-        relaxed = f"with `[{others}]`" if field == "policy.frameworks" else "without that limit"
+        relaxed = "without that limit"
+        if field == "policy.frameworks":
+            relaxed = f"with `{field}: [{others}]`"
         message += f"; {relaxed} there are plans from {relaxed_minimum / 2**30:.6g} GiB"
     setting = getattr(view, {"policy.keep": "keeps"}.get(field, field.split(".")[-1]), None)
     listed = setting if isinstance(setting, tuple) else (setting,)

@@ -127,8 +127,6 @@ def _add_sources(expansion: Expansion, cluster: Cluster, nic: PoolNic) -> None:
     else:
         expansion.sources["topology"] = f'cluster.fabrics["{nic.fabric}"]'
         written = fabric.model_dump(exclude_defaults=True)
-        if not fabric.lists_hosts:  # The pools then replace its `nic_rate`.
-            written.pop("nic_rate", None)
     for name, source in from_pools.items():
         if given_at(written, name) is None:
             expansion.sources[f"topology.{name}"] = source

@@ -64,7 +64,7 @@ export const Waiting = ({ children }) => html`<p class="waiting">${children}</p>
 
 export const Warnings = ({ list = [] }) =>
   list.map(({ message, field }) => {
-    const isComplete = message.includes(`\`${field}`); // As in `PlanWarning`.
+    const isComplete = message.includes(`\`${field}`) || message.includes(`${field}=`); // As in `PlanWarning`.
     const text = isComplete ? message : `${message} See \`${field}\`.`;
     return html`<p class="warning"><strong>Warning.</strong> ${words(text)}</p>`;
   });

@@ -16,7 +16,7 @@ from planner.models.base.sidecar import SidecarReader
 from planner.results.assessment import relative_gap
 from planner.results.document import parse
 from planner.results.instance import instance_of
-from planner.results.messages import reasons_of, derived_warnings
+from planner.results.messages import derived_warnings, reasons_of
 from planner.results.performance import figures_of
 from planner.results.records import absent_keys
 from planner.results.result import Result

@@ -372,7 +372,7 @@ def _warnings(instance: FlowSplitting, run: Run) -> tuple[PlanWarning, ...]:
         return ()
     fix = "give the option `queue_pairs=1`"
     if instance.topology.kind == "leaf_spine":
-        fix = f"write `routes: per_target_or_ecmp`, or {fix}"
+        fix = f"write `workload.routes: per_target_or_ecmp`, or {fix}"
     message = (
         "Each flow is hashed once, but NCCL opens several connections, which is faster. "
         f"To count them, {fix}."

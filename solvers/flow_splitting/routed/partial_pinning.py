@@ -112,7 +112,7 @@ def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     saving = 1 - time / _time(answer)
     message = (
         f"Leaving some targets to ECMP saves about {100 * saving:.0f} % of the time. "
-        "To plan that, write `routes: per_target_or_ecmp`."
+        "To plan that, write `workload.routes: per_target_or_ecmp`."
     )
     warning = PlanWarning(code="ecmp-excluded", field="workload.routes", message=message)
     return replace(answer, warnings=(warning,))

@@ -34,7 +34,7 @@ def test_a_slow_host_sets_the_time_and_is_named():
     assert result.status == "optimal"
     reason = pl.explain(result).reasons[0]
     assert (reason.constraint, reason.where) == ("topology.host_rates", "c")
-    assert "25% of `nic_rate`" in reason.message
+    assert "25% of `topology.nic_rate`" in reason.message
     assert pl.verify(result).ok
 
 
