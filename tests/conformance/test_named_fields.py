@@ -117,7 +117,7 @@ VARIANTS = [
     Variant(
         "large model",
         TRAINING,
-        ONE_LAYOUT | {"model": "llama-2-70b", "cluster": "H100:8", "search.tensor": [4]},
+        {"model": "llama-2-70b", "cluster": "H100:8", "job.global_batch": 8},
         "job.adapter",
         "nothing-fits",
     ),

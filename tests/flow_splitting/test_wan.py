@@ -204,7 +204,7 @@ def test_an_unsplit_routing_is_kept_after_its_upgrades():
     explanation = " ".join(str(pl.explain(result)).split())
     assert "solving with `--previous`" in explanation
 
-    upgrades = dict(re.findall(r"`(\S+)` from 10 Gbit/s to (\d+ Gbit/s)", explanation))
+    upgrades = dict(re.findall(r"`(\S+): (\d+ Gbit/s)`, for", explanation))
     assert pl.solve(instance, previous=result, overrides=upgrades).value == pytest.approx(1)
 
 
@@ -264,7 +264,7 @@ def test_explain_lists_every_upgrade_and_together_they_suffice():
     assert "and more on 2 other links (see `planner explain`)" in result.headline
     assert result.metrics["excess_traffic"] == pytest.approx(17e9 / 8)
 
-    upgrades = re.findall(r"`(\S+)` from 10 Gbit/s to (\d+ Gbit/s)", str(pl.explain(result)))
+    upgrades = re.findall(r"`(\S+): (\d+ Gbit/s)`, for", str(pl.explain(result)))
     upgraded = pl.solve(instance, "ecmp", overrides=dict(upgrades))
     assert upgraded.value == pytest.approx(1)
     assert "excess_traffic" not in upgraded.metrics

@@ -85,7 +85,7 @@ def test_a_stated_load_is_a_limit():
 
     result = pl.solve(data)
     assert result.is_infeasible
-    assert "a lower `expert_load`" in result.why[0].message
+    assert "a lower `training.expert_load`" in result.why[0].message
     assert pl.solve(data, overrides={"job.expert_load": 1.8}).is_optimal
 
 

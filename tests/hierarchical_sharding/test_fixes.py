@@ -138,7 +138,7 @@ def test_a_precision_that_excludes_the_plans_is_named_with_its_fixes():
     causes = [(each.code, each.constraint) for each in result.why]
     fields = "model.gradient_bytes", "precision.gradients"
     assert causes == [("precision-excludes", field) for field in fields]
-    assert "`job.gradient_bytes`" in result.why[0].message
+    assert "`job.gradient_bytes: 2`" in " ".join(str(result).split())
     assert pl.verify(result)
 
 

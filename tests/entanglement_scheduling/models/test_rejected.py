@@ -116,7 +116,7 @@ def test_more_routes_are_proposed_where_they_serve(triangle):
     """The short way takes 303 slots to 0.95, the period has 100; the second way is quick."""
     message = why_unserved(triangle().view, 0)
     assert "takes 303 slots, its period has 100" in message
-    assert "`protocols.routes` 5" in message
+    assert "`protocols.routes: 5`" in message
     assert triangle(protocols={"routes": 5}).view.candidates[0]
 
 
