@@ -87,7 +87,8 @@ def _add_sources(expansion: Expansion, cluster: Cluster, links: list[Link]) -> N
         sources[f"links[{position}]"] = f"cluster.links[{cluster.links.index(link)}]"
 
     for position, pool in enumerate(cluster.selected):
-        entry, source = f"clusters[{position}]", pool_path(cluster, pool)
+        entry = f"clusters[{position}]"
+        source = pool_path(cluster, pool)
         sources[entry] = source
         sources[f"{entry}.nodes"] = size_path(cluster, pool)
         # The interface that `_connect_to_trunks` assumes follows the pool's own NICs.

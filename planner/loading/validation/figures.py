@@ -31,7 +31,8 @@ def figures(instance: BaseModel) -> dict[str, str]:
 
 def written_figures(instance: Instance) -> dict[str, str]:
     """Return `figures` with those of `cluster`, `model` and `job` in place of the derived ones."""
-    written, problem = dict(instance._written or {}), get(instance.problem)
+    written = dict(instance._written or {})
+    problem = get(instance.problem)
     shared = shared_paths(written, problem)
     if not shared:
         return figures(instance)
