@@ -88,6 +88,12 @@ def test_a_study_names_the_line_rate(choose):
 def test_links_that_the_user_overrides_keep_their_name_and_payload_rate():
     result = pl.solve(OVERLOADED | {"topology": {"links": LINKS}})
     assert "`topology.links[1].rate: 135 Gbit/s`" in str(pl.explain(result))
+    assert names_of(result).name("topology.links[1].latency") == "topology.links[1].latency"
+
+
+def test_an_unvalidated_copy_of_an_instance_has_no_descriptions_to_name():
+    result = pl.solve(pl.load(OVERLOADED).model_copy(update={"name": "copy"}))
+    assert names_of(result).name("topology.failed_links") == "topology.failed_links"
 
 
 def test_a_result_whose_descriptions_no_longer_load_keeps_the_derived_field(overloaded):
