@@ -274,7 +274,7 @@ def test_per_target_keeps_its_time_and_names_the_value_only_where_it_gains():
     assert not even.warnings
     (warning,) = uneven.warnings
     assert "35 %" in warning.message
-    assert "`routes: per_target_or_ecmp`" in warning.message
+    assert "`workload.routes: per_target_or_ecmp`" in warning.message
     assert not pl.verify(uneven).warnings_differ
 
 
