@@ -163,7 +163,7 @@ def test_compare_without_any_runnable_method_is_bad_input(planner, instance: Pat
 
 def test_methods_say_what_they_prove(planner, dummy_problem: Path) -> None:
     """Every method stands in a row with what it proves."""
-    rows = [line.split()[:2] for line in planner("methods", "dummy").stdout.splitlines()]
+    rows = [line.split()[:2] for line in planner("methods", "dummy", "--all").stdout.splitlines()]
     assert ["sort", "exact"] in rows
     assert ["draw", "baseline"] in rows
 
@@ -214,7 +214,7 @@ def test_export_writes_a_plan_that_evaluates(planner, instance: Path, result: Pa
     done = planner("export", "plan-json", result, "-o", "plan.json")
     assert done.exit_code == 0
     assert done.stdout == "wrote plan.json\n"
-    assert "verified: total 8" in planner("evaluate", instance, "plan.json").stdout
+    assert "this plan       8   feasible" in planner("evaluate", instance, "plan.json").stdout
 
 
 RING = {
