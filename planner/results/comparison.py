@@ -8,6 +8,7 @@ from planner.models.base.performance import SKIPPED, Figure, Performance, Practi
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
 from planner.results.gain import difference_text
+from planner.results.messages import text_as_written
 from planner.results.outline import Section
 from planner.results.performance import declared_figures, headline_parts, performance_of
 from planner.results.records import ResultRecord
@@ -203,7 +204,7 @@ def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
     if parts is None or parts.outcome or performance is None:
         return
     if performance.infeasible_baseline and performance.baseline:
-        yield _as_sentence(performance.infeasible_baseline)
+        yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
     if performance.skipped:
         yield _as_sentence(SKIPPED[performance.skipped])
     if parts.remark:

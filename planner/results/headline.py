@@ -92,7 +92,7 @@ def _with_values(result: ResultRecord, performance: Performance, parts: Headline
         usual = shown.figure_text(result.problem, figure, baseline.value)
         outcome += f", {gain_words(baseline, parts, figure.sense)} ({usual})"
     if performance.infeasible_baseline:
-        outcome += f"; {performance.infeasible_baseline}"
+        outcome += f"; {text_as_written(result, performance.infeasible_baseline)}"
     if performance.skipped:
         outcome += f"; {SKIPPED[performance.skipped]}"
     return f"{parts.decision}: {outcome}. {parts.remark}".strip()

@@ -144,7 +144,9 @@ VARIANTS = [
         "no-framework",
     ),
     Variant("experts", EXPERTS, names="limits.extra_slots"),
-    Variant("balanced", EXPERTS, {"objective": "load"}, "cluster.nodes"),
+    Variant(
+        "balanced", EXPERTS, {"workload.synthetic": {"skew": 0.01, "drift": 0}}, "cluster.nodes"
+    ),
     Variant("decoding", EXPERTS, {"objective": "activated_experts"}, "limits.extra_slots"),
     Variant("large experts", EXPERTS, {"model": {"base": "deepseek-v3"}}, "model.bytes_per_weight"),
     Variant(
