@@ -44,7 +44,7 @@ WARNINGS = {
 FULL_UTILISATION = 1 + 1e-6
 """Utilisation up to which a link counts as exactly full; solvers stop at this gap by default."""
 MAX_NAMED_LINKS = 3
-"""Overloaded links that a warning or a headline names."""
+"""Overloaded links that a warning names."""
 NOTABLE_STARTUP = 0.1
 """Start-up time, as a share of the completion time, above which it is worth a warning."""
 
@@ -90,6 +90,8 @@ def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator
         changes.append(
             f"a higher rate for {counted(len(links) - MAX_NAMED_LINKS, 'more overloaded link')}"
         )
+    if len(changes) > 2:
+        changes = [", ".join(changes[:-1]), changes[-1]]
 
     # The factor is that of this plan's paths, so it is also true of a plan that is not optimal.
     peak = links[0].load / links[0].rate
