@@ -248,9 +248,8 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
         because = ", above which its reserved memory would not fit" if is_reserved else ""
         message = f"Each GPU has {spare} left of the {limit} that it may allocate{because}."
         if stage.headroom:
-            message += (
-                f" `job.expert_load` takes {readable(stage.headroom, MEMORY)} of what is left."
-            )
+            headroom = readable(stage.headroom, MEMORY)
+            message += f" `training.expert_load` takes {headroom} of what is left."
         yield Reason(code="fullest-stage", constraint=field, where=where, message=message)
     yield from _faster_links(instance, iteration)
     yield _under_noise(instance, plan)

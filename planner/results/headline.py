@@ -7,7 +7,13 @@ from planner.models.base.performance import SKIPPED, Performance
 from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.gain import difference_words, gain_words, is_plan_better
-from planner.results.messages import is_outdated, reasons_of, violations_of, warnings_of
+from planner.results.messages import (
+    is_outdated,
+    reasons_of,
+    text_as_written,
+    violations_of,
+    warnings_of,
+)
 from planner.results.performance import headline_parts, performance_of
 from planner.results.records import ResultRecord
 from planner.results.wording import STOPS, no_plan
@@ -31,6 +37,7 @@ def headline(result: ResultRecord, seconds: float | None = None) -> str:
         return _with_values(result, performance, parts)
 
     reason = parts.reason or _gain(performance, parts)
+    reason = reason and text_as_written(result, reason)
     return f"{parts.decision}: {reason}." if reason else f"{parts.decision}."
 
 
@@ -85,7 +92,7 @@ def _with_values(result: ResultRecord, performance: Performance, parts: Headline
         usual = shown.figure_text(result.problem, figure, baseline.value)
         outcome += f", {gain_words(baseline, parts, figure.sense)} ({usual})"
     if performance.infeasible_baseline:
-        outcome += f"; {performance.infeasible_baseline}"
+        outcome += f"; {text_as_written(result, performance.infeasible_baseline)}"
     if performance.skipped:
         outcome += f"; {SKIPPED[performance.skipped]}"
     return f"{parts.decision}: {outcome}. {parts.remark}".strip()

@@ -47,7 +47,8 @@ def with_upgrades(
 
     rows: list[tuple[str, str]] = []
     for link in links:
-        change = f"`{link.field}` from {rate(link.rate)} to {sufficient_rate(instance, link)}"
+        missing = rate(link.load - link.rate)
+        change = f"{sufficient_rate(instance, link)}, for {missing} more traffic"
         rows.append((f"upgrade {' - '.join(ends(link))}", Aside(change)))
     if instance.view.splitting != "free":
         # These rates have no margin, and a search that cannot split freely may miss this routing.

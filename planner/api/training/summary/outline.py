@@ -38,7 +38,7 @@ from planner.results import shown
 from planner.results.caveats import caveat_rows, decisive_warnings
 from planner.results.comparison import comparison_table
 from planner.results.instance import instance_of
-from planner.results.messages import lacks_memory, reasons_of
+from planner.results.messages import lacks_memory, reasons_of, violations_of
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.performance import headline_parts
 from planner.results.proof import proof_rows
@@ -129,7 +129,7 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
 
 def _advice(summary: TrainingSummary) -> Iterator[Row]:
     result = summary.result
-    for broken in result.violations:
+    for broken in violations_of(result):
         yield "violates", f"[{broken.code}] {broken.constraint}: {broken.where}"
     baseline = result.performance.baseline if result.performance else None
     if summary.mixing and not (baseline and baseline.method == "single_cluster"):
