@@ -13,7 +13,7 @@ from planner.cli import show
 from planner.formats.applicable import MainExport
 from planner.results import shown
 from planner.results.instance import known_instance
-from planner.results.messages import reasons_of, violations_of
+from planner.results.messages import bottleneck_text, reasons_of, violations_of
 from planner.results.outline import Row, Section
 
 if TYPE_CHECKING:
@@ -113,12 +113,7 @@ def _suggestion(sentence: str, usage: str) -> None:
 
 def binding(found: "Sequence[Reason]") -> None:
     """Write what binds a plan, one line each, after an empty line."""
-    # Metrics are no field that anybody can change.
-    fields = (
-        "" if one.constraint.startswith("metrics.") else f"{one.constraint}, " for one in found
-    )
-    rows = [f"{field}{one.where}: {one.message}" for field, one in zip(fields, found, strict=True)]
-    _rows("Bottlenecks:", rows)
+    _rows("Bottlenecks:", [bottleneck_text(one) for one in found])
 
 
 def _table(section: Section, *, may_hide_columns: bool = False) -> None:

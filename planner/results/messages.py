@@ -53,6 +53,15 @@ def derived_reasons(result: ResultRecord) -> tuple[Reason, ...]:
     return checked.reasons if checked is not None and checked.infeasible else result.why
 
 
+def bottleneck_text(reason: Reason) -> str:
+    """Return the place of a bottleneck, its cause, and the field to change."""
+    text = f"{reason.where}: {reason.message}"
+    # Metrics are no field that anybody can change.
+    if reason.constraint.startswith("metrics.") or f"`{reason.constraint}" in text:
+        return text
+    return f"{text} See `{reason.constraint}`."
+
+
 def lacks_memory(result: ResultRecord) -> bool:
     """Return whether there is no plan because every layout runs out of memory."""
     return result.is_infeasible and any(reason.code == "nothing-fits" for reason in result.why)

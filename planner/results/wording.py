@@ -27,7 +27,7 @@ _SCOPES = {
     "offered protocols and shortened periods": "candidate protocols and periods in a timetable",
     "uninterrupted tasks": "non-preemptive tasks",
     "plans that dispatch by rank": "a fixed job priority order",
-    "every edge": "every edge kept",
+    "every edge": "every link kept",
 }
 """How a stored `bound_scope` is shown, where not as it is stored."""
 _SCOPES |= {f"{scope} and {ADDED}": f"{words} and {ADDED}" for scope, words in _SCOPES.items()}
