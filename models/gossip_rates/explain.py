@@ -20,7 +20,7 @@ REASONS = {
         "Workers at their limit of concurrent exchanges, or of their NIC (`planner explain`).",
         "the hub of a star",
     ),
-    "binding-budget": (
+    "binding-total": (
         "The exchanges use the whole of `budget.total`.",
         "the default of one exchange per second",
     ),
@@ -87,7 +87,7 @@ def _spent_budget(instance: GossipRates, rate: FloatArray) -> Reason | None:
         return None
     message = "The exchanges use the whole budget."
     return Reason(
-        code="binding-budget", constraint="budget.total", where="all links", message=message
+        code="binding-total", constraint="budget.total", where="all links", message=message
     )
 
 

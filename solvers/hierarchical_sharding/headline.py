@@ -224,7 +224,7 @@ def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome
     view, metrics = instance.view, outcome.metrics
     first, *others = {share.sharding for share in shares_of(view, plan)}
     ways = (math.prod(x) for x in (first.parameters, first.gradients, first.optimizer))
-    short = "params/grads/optimizer over {}/{}/{} GPUs".format(*ways)
+    short = "params/grads/opt {}/{}/{}-way".format(*ways)
     if first.secondary != first.parameters:
         short += f", hpZ over {math.prod(first.secondary)}"
     if name := _standard_name(view, {first}):

@@ -101,14 +101,14 @@ def test_from_the_template_to_the_export_and_the_report(problem):
     views = [(done["solve", FILE], answer_of(result, is_short=True))]
     views += [
         (done["solve", FILE] + done["explain", RESULT], answer),
-        (result._repr_html_(), answer),
+        (result._repr_html_(), answer_of(result, is_short=True)),
     ]
     # The report of a training job has the longer summary of `planner train`.
     views += [(page, answer)] * (problem.name != "heterogeneous_training")
     for view, shown in views:
         text = html.unescape(re.sub(r"</?code>|`", "", view))
-        rows = [*shown.question, *shown.plan.rows, *shown.metrics]
-        rows += [] if view.endswith(done["explain", RESULT]) else [shown.proof[0]]
+        rows = [*shown.comparison.rows, *shown.question, *shown.plan.rows, *shown.metrics]
+        rows += [[text] for label, text in shown.proof if label == "proof"]
         for cell in (shown.headline, *(cell for row in rows for cell in row)):
             assert cell.replace("`", "") in text
     assert shlex.join(["planner", *steps[0]]) in html.unescape(page)

@@ -45,7 +45,9 @@ def quoted_losses(result: pl.Result) -> Iterator[tuple[str, float]]:
         return
     for quoted in (performance.baseline, *performance.other_baselines):
         # Such a baseline names the field that it violates, or the framework that it needs.
-        breaks_requirement = "`" in quoted.description or "in FSDP2" in quoted.description
+        breaks_requirement = (
+            "`" in quoted.description + quoted.note or "in FSDP2" in quoted.description
+        )
         may_win = quoted.is_advised or quoted.is_tie or breaks_requirement
         if quoted.gain is not None and not may_win:
             yield quoted.name, 1 / quoted.gain - 1

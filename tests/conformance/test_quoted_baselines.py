@@ -116,7 +116,7 @@ def test_a_quoted_baseline_is_evaluated_and_keeps_the_requirements(name, seed):
             continue
         own = evaluated(data, result, quoted)
         for violation in own.violations:
-            assert f"`{violation.constraint}`" in quoted.description
+            assert f"`{violation.constraint}`" in quoted.note
         assert quoted.objective == pytest.approx(own.value)
         if not own.violations:
             assert quoted.value == pytest.approx(own.performance.figure.value)

@@ -68,7 +68,7 @@ def test_a_training_job_takes_the_selected_nodes_in_order(is_cabled, rails):
     instance = pl.load(HEAD | {"cluster": cluster, "workload": TRAINING})
     flows, names = instance.view.steps[0].flows, instance.topology.host_names()
     assert [names[host] for host in flows.source_host] == ["n3/0", "n3/1", "n1/0", "n1/1"]
-    assert len(instance.origin.notes) == 1  # That on the efficiency.
+    assert not instance.origin.notes
 
 
 @pytest.mark.parametrize(

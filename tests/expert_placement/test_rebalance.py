@@ -295,7 +295,7 @@ def test_the_answer_names_the_price_of_moves(make):
     instance = make(2, {"loads": [[90, 90, 10, 10]]}, migration=migration)
     result = pl.solve(instance)
     assert result.value == 110
-    assert "10 of the objective are the price of moves" in str(result)
+    assert "The moves add 10 to the objective." in str(pl.explain(result))
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -25,9 +25,7 @@ def test_hub_of_a_star_is_busy():
     assert found["binding-worker"].constraint == "budget.node"
 
 
-@pytest.mark.parametrize(
-    ("name", "code"), [("node", "binding-worker"), ("total", "binding-budget")]
-)
+@pytest.mark.parametrize(("name", "code"), [("node", "binding-worker"), ("total", "binding-total")])
 def test_the_only_binding_limit_has_the_stated_effect(name, code):
     def star(limit, **more):
         return family("star", 5, budget={name: limit, **more}, objective="fastest_mixing")

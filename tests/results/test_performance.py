@@ -202,7 +202,7 @@ def test_comparison_that_ran_out_of_time_is_named_and_made_later(path_file, monk
     with monkeypatch.context() as patch:
         patch.setattr(gain, "reached", expire)
         shown = " ".join(run("solve", path_file).stdout.split())
-    assert "the time limit left no time to compare" in shown
+    assert "The time limit left no time to compare" in shown
     stored = pl.Result.load("path.result.json")
     assert stored.stored_performance.skipped == "time_limit"
     assert (stored.performance.skipped, stored.performance.gain > 1) == (None, True)

@@ -303,7 +303,7 @@ def _plan(result: Result) -> Iterator[str]:
     if result.value is None:
         return
     if result.violations:
-        yield f"GiB {breakdown_words(Iteration(instance.view, plan, simulate=False))}"
+        yield breakdown_words(Iteration(instance.view, plan, simulate=False))
     else:
         yield _speed(result)
         teraflops = words.rounded(result, figure(result, "flops_per_gpu") / 1e12)

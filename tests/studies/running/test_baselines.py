@@ -38,8 +38,11 @@ def test_the_main_process_loads_each_case_once_and_runs_no_baseline(study, monke
         patch.setattr(performance, "_compared", lambda *_: pytest.fail("compared here"))
         study.check()
         run = study.run(1)
+        assert list(loads.values()) == [1, 1, 1]
         assert "ECMP" in str(run)
-    assert list(loads.values()) == [1, 1, 1]
+
+    # The one warning that is shown loads its case again, to name the user's field.
+    assert list(loads.values()) == [1, 2, 1]
     stored = [row.performance for row in study.results().rows]
     assert stored == [entry.result().performance for entry in run]
 
