@@ -9,6 +9,7 @@ from html import escape
 from pathlib import Path
 
 from planner.api.sharding_alternatives import FasterLayout, Fix, faster_layout, fixes_of
+from planner.catalog import get
 from planner.formats.applicable import MainExport, main_export
 from planner.models.base.errors import PlannerError
 from planner.models.base.readable import Aside
@@ -224,7 +225,10 @@ def _further_baselines(result: Result) -> list[Row]:
 
 def _question(result: Result) -> list[Row]:
     instance = known_instance(result)
-    return [] if instance is None else list(instance._question())
+    if instance is None:
+        return []
+    hook = get(result.problem).model.question
+    return list(hook(instance) if hook else instance._question())
 
 
 def _training(result: Result) -> tuple[list[Row], list[Row]] | None:
