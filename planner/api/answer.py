@@ -9,7 +9,6 @@ from html import escape
 from pathlib import Path
 
 from planner.api.sharding_alternatives import FasterLayout, Fix, faster_layout, fixes_of
-from planner.catalog import get
 from planner.formats.applicable import MainExport, main_export
 from planner.models.base.errors import PlannerError
 from planner.models.base.readable import Aside
@@ -17,7 +16,7 @@ from planner.models.base.table import Table
 from planner.results import html, shown
 from planner.results.caveats import caveat_rows, decisive_warnings
 from planner.results.comparison import MAX_BASELINES, comparison_table, practices_of
-from planner.results.instance import known_instance
+from planner.results.instance import known_instance, question_rows
 from planner.results.messages import is_outdated, reasons_of
 from planner.results.outline import Outline, Row, Section, asides, under, without_asides
 from planner.results.performance import declares_figures, headline_parts
@@ -225,10 +224,7 @@ def _further_baselines(result: Result) -> list[Row]:
 
 def _question(result: Result) -> list[Row]:
     instance = known_instance(result)
-    if instance is None:
-        return []
-    hook = get(result.problem).model.question
-    return list(hook(instance) if hook else instance._question())
+    return [] if instance is None else question_rows(instance)
 
 
 def _training(result: Result) -> tuple[list[Row], list[Row]] | None:

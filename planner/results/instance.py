@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from planner.catalog import get
 from planner.loading.validation.validate import folder_reader
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance
@@ -25,6 +26,12 @@ def known_instance(result: ResultRecord) -> Instance | None:
         return instance_of(result)
     except InputError:
         return None
+
+
+def question_rows(instance: Instance) -> list[tuple[str, str]]:
+    """Return the rows that restate a question: its problem's, or else the instance's summary."""
+    hook = get(instance.problem).model.question
+    return list(hook(instance) if hook else instance._question())
 
 
 def reload_instance(result: ResultRecord, data_dir: str | Path | None = None) -> Instance:

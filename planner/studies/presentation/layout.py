@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from planner.models.base.errors import CapabilityError, InputError
 from planner.results import html, shown
-from planner.results.instance import known_instance
+from planner.results.instance import known_instance, question_rows
 from planner.results.outline import Row
 from planner.results.wording import plans_with
 from planner.studies.definition.labels import intact_cases
@@ -47,7 +47,7 @@ def question(answer: Answer) -> Question:
         instance = table.study._instance_of(entry.variant)
     if instance is None:
         return Question("", [])
-    rows = job_rows(table, instance) or list(instance._question())
+    rows = job_rows(table, instance) or question_rows(instance)
     varied = [name for name in table.axes if name not in ("method", "seed")]
     changed = [name for name in varied if entry.labels[name] != table.intact.get(name)]
     if not (rows and varied):
