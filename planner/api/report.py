@@ -17,7 +17,7 @@ from planner.pictures.page import Report, page
 from planner.results import shown
 from planner.results.outline import Outline, Section
 from planner.results.plan_table import cells, plan_table
-from planner.results.proof import algorithm_line
+from planner.results.proof import proof_rows
 from planner.results.result import Result
 
 PLAN_ROWS = 500
@@ -27,51 +27,61 @@ LIMITS = ("method", "time_limit", "gap", "workers")
 
 def result_report(result: Result) -> Report:
     """Return the report of a result; raises `InputError` where side-cars are missing."""
-    explanation = explain(result)
-    why = "Bottlenecks" if result.has_plan else "Why there is no plan"
-    reasons = [
-        (
-            each.where
-            if each.constraint.startswith("metrics.")
-            else f"`{each.constraint}` {each.where}",
-            each.message,
-        )
-        for each in explanation.reasons
-    ]
-    written = unabridged(result.instance.written, result.instance.data)
     answer = answer_of(result)
-    reasons += [(f"It fits {fix.label}", fix.usage) for fix in answer.fixes]
-    if answer.faster:
-        reasons.insert(0, ("data parallelism", f"{answer.faster.label}: `{answer.faster.usage}`"))
     summary = _training_outline(result)
-    is_summarised = bool(summary or (answer.plan.rows and not answer.plan.head))
+    reasons = _reasons(result, answer, is_folded=bool(summary))
+
+    leading = [] if summary else _answer_sections(answer)
+    sections = []
+    if summary or answer.comparison.rows:
+        sections.append(reasons)
+    else:  # Without a feasible plan, the reasons are the answer.
+        leading.insert(0, reasons)
+
+    if summary or (answer.plan.rows and not answer.plan.head):
+        sections.append(_plan(result, "Stages" if summary else "Whole plan"))
+    written = unabridged(result.instance.written, result.instance.data)
+    sections += [
+        _baselines(result),
+        Section("All metrics", rows=metric_rows(result, every=True), is_folded=True),
+        Section("Instance", listing=instance_text(written), is_folded=True),
+        Section(
+            "Provenance",
+            rows=list(_provenance(result)),
+            listing=_commands(result),
+            is_folded=bool(summary),
+        ),
+    ]
+
     return page(
         title=result.instance.name,
         kind="Training plan" if summary else get(result.problem).title,
-        headline=(summary or explanation).headline,
+        headline=(summary or answer).headline,
         description=result.instance.data.get("description"),
-        leading=[*([] if summary else _answer_sections(answer)), _export(result)],
+        leading=[*leading, _export(result)],
         comparison=answer.comparison,
         warnings=(summary or answer).warnings,
         outline=summary,
         draw=lambda: pictures_of(result),
         opening=1,
-        sections=[
-            Section(
-                "Violations" if result.violations else why, rows=reasons, is_folded=bool(summary)
-            ),
-            _plan(result, "Stages" if summary else "Whole plan") if is_summarised else Section(""),
-            _baselines(result),
-            Section("All metrics", rows=metric_rows(result, every=True), is_folded=True),
-            Section("Instance", listing=instance_text(written), is_folded=True),
-            Section(
-                "Provenance",
-                rows=list(_provenance(result)),
-                listing=_commands(result),
-                is_folded=bool(summary),
-            ),
-        ],
+        sections=sections,
     )
+
+
+def _reasons(result: Result, answer: Answer, *, is_folded: bool) -> Section:
+    """Return the bottlenecks, violations or causes of infeasibility, and the changes that help."""
+    rows = []
+    if answer.faster:
+        rows.append(("data parallelism", f"{answer.faster.label}: `{answer.faster.usage}`"))
+    for reason in explain(result).reasons:
+        if reason.constraint.startswith("metrics."):
+            rows.append((reason.where, reason.message))
+        else:
+            rows.append((f"`{reason.constraint}` {reason.where}", reason.message))
+    rows += [(f"It fits {fix.label}", fix.usage) for fix in answer.fixes]
+
+    title = "Bottlenecks" if result.has_plan else "Why there is no plan"
+    return Section("Violations" if result.violations else title, rows=rows, is_folded=is_folded)
 
 
 def _training_outline(result: Result) -> Outline | None:
@@ -89,7 +99,8 @@ def _answer_sections(answer: Answer) -> list[Section]:
         plan = [answer.plan, Section("", rows=answer.metrics)]
     else:
         plan = [Section("Plan", rows=[*answer.plan.rows, *answer.metrics])]
-    return [*plan, Section("Question", rows=answer.question), Section("Proof", rows=answer.proof)]
+    proof, _ = answer.proof  # The method stands under "Provenance".
+    return [*plan, Section("Question", rows=answer.question), Section("Proof", rows=[proof])]
 
 
 def _export(result: Result) -> Section:
@@ -123,7 +134,7 @@ def _plan(result: Result, title: str) -> Section:
 
 def _provenance(result: Result) -> Iterator[tuple[str, str]]:
     made = result.provenance
-    yield "method", algorithm_line(result)
+    yield proof_rows(result)[-1]
     yield from (("note", note) for note in made.notes)
     asked = {"seed": made.seed, **made.options}
     yield "options", ", ".join(f"{a} {b}" for a, b in asked.items() if b is not None)

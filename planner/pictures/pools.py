@@ -52,7 +52,7 @@ def _table(iteration: Iteration) -> list[dict[str, str]]:
     """Return a row for each run of equal stages."""
     rows = [
         {
-            "cluster": cluster_names(iteration.view, place),
+            "pool": cluster_names(iteration.view, place),
             "layers": str(stage.layers),
             "TP": str(stage.tensor),
             "recomputation": stage.recompute,

@@ -2,9 +2,9 @@
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import Aside
-from planner.results.messages import UNVALIDATED, range_remark
+from planner.results.messages import UNVALIDATED, range_remark, warnings_of
 from planner.results.outline import Row, under
-from planner.results.performance import shown_warnings
+from planner.results.performance import ADVISED
 from planner.results.records import ResultRecord
 from planner.results.shown import time_range
 
@@ -18,12 +18,13 @@ def is_caveat(result: ResultRecord, warning: PlanWarning) -> bool:
 
 
 def decisive_warnings(result: ResultRecord) -> list[PlanWarning]:
-    """Return the warnings that stand below the table of an answer."""
-    return [each for each in shown_warnings(result) if not is_caveat(result, each)]
+    """Return the warnings that stand below the table; the sentence advises a baseline itself."""
+    warnings = (each for each in warnings_of(result) if each.code != ADVISED)
+    return [each for each in warnings if not is_caveat(result, each)]
 
 
 def caveat_rows(result: ResultRecord) -> list[Row]:
     """Return the caveats, for `explain`, the report and the page."""
-    texts = [str(each) for each in shown_warnings(result) if is_caveat(result, each)]
+    texts = [str(each) for each in warnings_of(result) if is_caveat(result, each)]
     texts.append(range_remark(result).strip())
     return under("accuracy", (Aside(text) for text in texts if text))

@@ -123,7 +123,7 @@ def _baseline_rows(comparison: Comparison) -> Iterator[tuple[str, Values, str]]:
 
         notes = [practice.note]
         if practice.is_advised:
-            notes.insert(0, "advised")
+            notes.append(f"advised (method {practice.method})" if practice.method else "advised")
         yield practice.description.removeprefix("the "), values, "; ".join(filter(None, notes))
 
 

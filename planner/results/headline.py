@@ -1,7 +1,6 @@
 """The first sentence of an answer: the decision and its gain, or why there is no plan."""
 
 import re
-from itertools import groupby
 
 from planner.models.base.performance import SKIPPED, Performance
 from planner.models.base.readable import counted
@@ -14,7 +13,7 @@ from planner.results.messages import (
     violations_of,
     warnings_of,
 )
-from planner.results.performance import headline_parts, performance_of
+from planner.results.performance import declares_figures, headline_parts, performance_of
 from planner.results.records import ResultRecord
 from planner.results.wording import STOPS, no_plan
 from planner.solvers.conflict import CONFLICT
@@ -116,16 +115,18 @@ def _conflict(result: ResultRecord) -> str | None:
 
 def _infeasible(result: ResultRecord) -> str:
     claim = "exists" if result.is_extended else "satisfies the constraints"
-    verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}."
+    verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}"
     if conflict := _conflict(result):
-        return f"{verdict} {conflict}"
+        return f"{verdict}. {conflict}"
+
     reasons = reasons_of(result)
-    # A quantum network in `mode: auto` lists the reasons of one mode, then those of the other.
-    by_mode = groupby(reasons, key=lambda reason: reason.code == "reservation-rejected")
-    for label, (_, (cause, *_)) in zip(("First cause", "In the other mode"), by_mode, strict=False):
-        sentence = re.split(r"(?<=\.) (?=[A-Z`])", cause.message)[0].removesuffix(".")
-        verdict += f" {label} (`{cause.constraint}`, {cause.where}): {sentence}."
-    return verdict
+    if not reasons:
+        return f"{verdict}."
+    cause = reasons[0]
+    if declares_figures(result.problem):  # The causes follow in full.
+        return f"{verdict}, because of `{cause.constraint}`."
+    sentence = re.split(r"(?<=\.) (?=[A-Z`])", cause.message)[0].removesuffix(".")
+    return f"{verdict}. First cause (`{cause.constraint}`, {cause.where}): {sentence}."
 
 
 def _violating(result: ResultRecord) -> str:

@@ -109,7 +109,9 @@ def test_a_program_gets_the_advice_that_a_person_gets(tmp_path):
     assert (found["baseline"]["method"], found["baseline"]["is_advised"]) == ("ecmp_tuned", True)
     assert [each["code"] for each in stored["warnings"]].count("baseline-advised") == 1
     result = pl.solve(file)
-    assert "warning: Prefer tuned ECMP to this plan" in str(result)
+    assert "advised (method ecmp_tuned)" in " ".join(str(result).split())
+    assert "Prefer" not in str(result)
+    assert "baseline-advised" in [each.code for each in pl.explain(result).warnings]
     twice = with_performance(with_performance(result))
     assert [each.code for each in twice.warnings].count("baseline-advised") == 1
     assert pl.verify(twice).ok

@@ -255,7 +255,7 @@ def test_trainer_jobs_are_described_in_the_terms_of_the_trainer(framework, shard
     )
     settings = f"{name}, batch 2 per device, gradient accumulation 3, gradient checkpointing."
     assert settings in summary.result.headline
-    assert not re.search("TP|PP|Megatron|overlap_tensor|nics", str(summary))
+    assert not re.search("TP|PP|Megatron|overlap_tensor|nics|no plan", str(summary))
 
 
 @pytest.mark.exhaustive

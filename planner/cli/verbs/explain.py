@@ -51,7 +51,7 @@ def command(
         from planner.formats.applicable import main_export
 
         show.wrapped(found.headline)
-        result_view.warnings(found.warnings)
+        result_view.warnings(found._printed_warnings)
         has_plan = found.status in ("optimal", "feasible")
         (result_view.binding if has_plan else result_view.reasons)(found.reasons)
         result_view.facts(found.details)

@@ -16,7 +16,7 @@ import {
   Trouble,
   useAction,
   Waiting,
-  Warnings,
+  warning,
   words,
 } from "./parts.js";
 import { Curves } from "./solve.js";
@@ -95,13 +95,13 @@ export function Look({ job, path, request, draft, points, view: { data, error },
 }
 
 const Answer = ({ job, view }) => html`<div class="buttons">
-    <${Status} job=${job} warnings=${view.explanation.warnings} />
+    <${Status} job=${job} warnings=${view.answer.warnings} />
     ${view.on_trust && html`<span class="badge feasible">solver-reported, not verified</span>`}
     ${job.stopped_by && html`<span class="badge">${STOPS[job.stopped_by]}</span>`}
   </div>
   <h2>${headline(view.explanation.headline)}</h2>
   <${Compared} table=${view.answer.comparison} />
-  <${Warnings} list=${view.explanation.warnings} />`;
+  ${view.answer.warnings.map(warning)}`;
 
 function Plan({ view }) {
   const { head, rows } = view.answer.plan;

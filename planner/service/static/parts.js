@@ -62,11 +62,12 @@ export function Trouble({ error }) {
 
 export const Waiting = ({ children }) => html`<p class="waiting">${children}</p>`;
 
+export const warning = (text) => html`<p class="warning"><strong>Warning.</strong> ${words(text)}</p>`;
+
 export const Warnings = ({ list = [] }) =>
   list.map(({ message, field }) => {
     const isComplete = message.includes(`\`${field}`) || message.includes(`${field}=`); // As in `PlanWarning`.
-    const text = isComplete ? message : `${message} See \`${field}\`.`;
-    return html`<p class="warning"><strong>Warning.</strong> ${words(text)}</p>`;
+    return warning(isComplete ? message : `${message} See \`${field}\`.`);
   });
 
 export function Status({ job, warnings = [] }) {

@@ -69,10 +69,9 @@ def _per_gpu(result: Result, iteration: Iteration) -> KeyMetric:
     mfu = f"at an MFU of {100 * figure(result, 'mfu'):.0f} %"
 
     teraflops = f"{rounded(result, figure(result, 'flops_per_gpu') / 1e12)} TFLOP/s"
-    definition = f"The MFU is a share of the {precision} peak"
     if not (view.training.uses_trainer or view.training.adapter):
         teraflops += ", as Megatron-LM logs it"
-        definition += ", and includes masked attention, as in PaLM"
+    definition = f"The MFU is a share of the {precision} peak, and also counts masked attention"
 
     rate = tokens_per_second(result, 1 / figure(result, "gpus"))
     return KeyMetric(

@@ -96,7 +96,7 @@ def plan_outline(summary: TrainingSummary) -> Outline:
         warnings=list(filter(None, [summary.launch_refusal, *warnings])),
         question=(),
         metrics=key_metrics(result, iteration),
-        answer=[Section("Plan", rows=rows)] if rows else [],
+        answer=[] if result.value is None else [Section("Plan", rows=rows)],
         basis=[],
         comparison=comparison_table(result),
     )
