@@ -135,7 +135,8 @@ def _faster_training(
         return None
     speedup = seconds / search.objective
     return FasterLayout(
-        label=f"It runs {speedup:.1f}x as fast {fix.label} "
+        label=f"Prefer another kind of parallelism. The job runs {speedup:.1f}x as fast "
+        f"{fix.label} "
         f"({quantity(search.objective, 's')} per step with "
         f"{layout_words(training, search.solution)})",
         overrides=fix.overrides,

@@ -29,6 +29,7 @@ class _Notes(logging.Handler):
             if text in self._emitted:
                 return
             self._emitted.add(text)
+            text = f"note: {text}"  # It stands above the answer, and is not its first sentence.
         for line in text.splitlines():
             sys.stderr.write(show.fitted(line, sys.stderr, indent=2) + "\n")
 

@@ -203,7 +203,11 @@ def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
     parts, performance = headline_parts(result), performance_of(result)
     if parts is None or parts.outcome or performance is None:
         return
-    if performance.infeasible_baseline and performance.baseline:
+    baseline = performance.baseline
+    is_quoted = not (parts.reason or parts.against)
+    if baseline and baseline.is_tie and is_quoted and not baseline.is_advised:
+        yield f"If you use {baseline.description} today, you can keep to that."
+    if performance.infeasible_baseline and baseline:
         yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
     if performance.skipped:
         yield _as_sentence(SKIPPED[performance.skipped])

@@ -78,7 +78,7 @@ def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
 def how_to_change(instance: HeterogeneousTraining) -> str:
     """Return examples of options that change the assumptions of this job."""
     training = instance.view.training
-    hardware, software = "job.memory_share=0.85", "job.overlap_tensor=true"
+    hardware, software = "job.memory_share=0.95", "job.overlap_tensor=true"
     if sum(pool.nodes for pool in instance.clusters) > 1:
         has_many_nics = any(nic.count > 4 for nic in instance.clusters[0].nics)
         hardware = f"'cluster.pools[0].nics[0].count={4 if has_many_nics else 8}'"
@@ -90,7 +90,7 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
     is_small = sum(pool.gpus for pool in pools) == 1 or all(x.gpu.link == "pcie" for x in pools)
     suits_trl = is_small and training.effective_framework == "megatron"
     trl = "To fine-tune with TRL, add --framework transformers. Also: " if suits_trl else ""
-    return f"{trl}--set {hardware}, --set {software}, or --save-instance FILE"
+    return f"{trl}for example --set {hardware} or --set {software}; see also --save-instance FILE"
 
 
 def _pool(pool: Cluster, *, has_network: bool) -> str:

@@ -197,7 +197,8 @@ def setting_rows(iteration: Iteration) -> Iterator[Row]:
         settings.append(f"optimizer sharded over {last.replicas}")
     if view.transformer.moe_layers and plan.expert * plan.stages[0].tensor > 1:
         settings.append(f"ETP {plan.expert_tensor}")
-    settings.append(f"micro-batch size {plan.micro_batch} ({iteration.batches:,} per step)")
+    batches = "1 micro-batch" if iteration.batches == 1 else f"{iteration.batches:,} micro-batches"
+    settings.append(f"{batches} of size {plan.micro_batch} per step")
     settings.append(recomputation_words(plan))
     if last.follows_torchtitan and last.chunks_loss:
         settings.append("chunked loss")
