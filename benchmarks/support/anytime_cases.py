@@ -28,7 +28,7 @@ from benchmarks.subjects.training import heterogeneous_training, training_layout
 from benchmarks.support import projects
 from benchmarks.support.driver import ROOT
 from instances.generators.warehouse import warehouse
-from planner.models.expert_placement.samples import synthetic_trace
+from planner.models.expert_placement.variants.samples import synthetic_trace
 
 Data = dict[str, Any]
 

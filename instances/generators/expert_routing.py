@@ -4,7 +4,7 @@ from pathlib import Path
 
 import numpy as np
 
-from planner.models.expert_placement.samples import synthetic_trace
+from planner.models.expert_placement.variants.samples import synthetic_trace
 
 FOLDER = Path(__file__).parents[1] / "expert_placement"
 

@@ -7,7 +7,7 @@ import numpy as np
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement import costs
+from planner.models.expert_placement.costs import objectives as costs
 from planner.models.expert_placement.evaluate import excesses
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement

@@ -8,12 +8,12 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Evaluation, Objective, Violation
-from planner.models.expert_placement import costs
+from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.evaluation.metric_values import METRICS, measure, resident
+from planner.models.expert_placement.evaluation.warnings import find_warnings
 from planner.models.expert_placement.instance import ExpertPlacement
-from planner.models.expert_placement.metrics import METRICS, measure, resident
 from planner.models.expert_placement.plan import Placement, held_out_pair
 from planner.models.expert_placement.view import View, holdings
-from planner.models.expert_placement.warnings import find_warnings
 
 VIOLATIONS = {
     "expert-unknown": ("A slot holds an expert that the layer does not have.", "expert 8 of 8"),

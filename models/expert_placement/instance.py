@@ -9,12 +9,12 @@ from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import Sidecar
-from planner.models.expert_placement.fields import MOVE_PRICE, Fields, Goal
 from planner.models.expert_placement.input import former
-from planner.models.expert_placement.inputs.arrays import InvalidFieldError
-from planner.models.expert_placement.inputs.routing import read_routing
-from planner.models.expert_placement.question import question, unused
-from planner.models.expert_placement.validation import find_issues, find_size_issues
+from planner.models.expert_placement.input.arrays import InvalidFieldError
+from planner.models.expert_placement.input.fields import MOVE_PRICE, Fields, Goal
+from planner.models.expert_placement.input.routing import read_routing
+from planner.models.expert_placement.reporting.question import question, unused
+from planner.models.expert_placement.validation.checks import find_issues, find_size_issues
 from planner.models.expert_placement.view import View, compile_view
 
 

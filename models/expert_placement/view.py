@@ -7,15 +7,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.fields import Fields, Model, Split
-from planner.models.expert_placement.inputs.arrays import (
+from planner.models.expert_placement.input.arrays import (
     InvalidFieldError,
     amounts_of,
     array_of,
     ids_of,
 )
-from planner.models.expert_placement.inputs.pins import allowed_gpus
-from planner.models.expert_placement.inputs.routing import (
+from planner.models.expert_placement.input.fields import Fields, Model, Split
+from planner.models.expert_placement.input.pins import allowed_gpus
+from planner.models.expert_placement.input.routing import (
     Routing,
     misshapen,
     moe_rows,

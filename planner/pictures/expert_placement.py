@@ -7,7 +7,7 @@ from matplotlib.figure import Figure
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.timeline import Timeline
-from planner.models.expert_placement import costs
+from planner.models.expert_placement.costs import objectives as costs
 from planner.models.expert_placement.evaluate import malformations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -19,7 +19,7 @@ from planner.pictures.picture import MOST_ROWS, Picture, guarded
 from planner.pictures.style import ORANGE, SKY, canvas, name_axis, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
-from planner.solvers.expert_placement.rivals import baseline_placement, scored_placement
+from planner.solvers.expert_placement.reporting.rivals import baseline_placement, scored_placement
 
 MOST_GPUS = 32
 """Rows of the placement."""

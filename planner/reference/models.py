@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.hf_config import model_types
 from planner.models.descriptions.transformer import Transformer
-from planner.models.expert_placement.engine_support import FAMILIES, SGLANG, VLLM
+from planner.models.expert_placement.input.engine_support import FAMILIES, SGLANG, VLLM
 from planner.reference.entries import Index
 from planner.reference.fields import sections
 

@@ -6,8 +6,8 @@ are in `load/` (load balancing) and `traffic/` (communication costs); both use `
 `planner.models.expert_placement`.
 """
 
-from planner.solvers.expert_placement import headline
 from planner.solvers.expert_placement.methods import METHODS, verification_seconds
+from planner.solvers.expert_placement.reporting import headline
 from planner.solvers.problem_solver import ProblemSolver
 
 recheck_seconds = verification_seconds  # Released name.

@@ -2,19 +2,19 @@
 
 from collections.abc import Callable
 
-from planner.models.expert_placement.certificate import (
+from planner.models.expert_placement.input.fields import LOAD_OBJECTIVES
+from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.proofs import packings, partitions, replica_sets, step_packings
+from planner.models.expert_placement.proofs.certificate import (
     PartitionCertificate,
     PeakCertificate,
     WindowCertificate,
 )
-from planner.models.expert_placement.fields import LOAD_OBJECTIVES
-from planner.models.expert_placement.instance import ExpertPlacement
-from planner.models.expert_placement.proofs import packings, partitions, replica_sets, step_packings
 from planner.models.expert_placement.proofs.shared_replicas import check_seconds
 from planner.solvers.contract import Answer, Method
 
 _HERE = "planner.solvers.expert_placement"
-_INITIAL_SOLUTION = f"{_HERE}.baselines:report_initial_solution"
+_INITIAL_SOLUTION = f"{_HERE}.baselines.placements:report_initial_solution"
 _EFFORT = "Multiplier for the search length; 1 by default."
 _PARTITIONS = ("affinity", "max_link", "fan_out")
 
@@ -119,7 +119,7 @@ METHODS = (
         name="packing",
         proves="exact",
         summary="Min-max bin packing: one ILP for replica counts and GPUs, proved by enumeration.",
-        entry=f"{_HERE}.load.packing_ilp:solve",
+        entry=f"{_HERE}.search.load.packing:solve",
         isolated=True,
         opening=_INITIAL_SOLUTION,
         refuses=_supports(LOAD_OBJECTIVES, _refuses_packing),
@@ -131,7 +131,7 @@ METHODS = (
         name="balance",
         proves="bounded",
         summary="Local search: replica counts, their GPUs and the nodes of expert groups.",
-        entry=f"{_HERE}.load.balance:solve",
+        entry=f"{_HERE}.search.load.balance:solve",
         uses_seed=True,
         is_quick=_is_small,
         opening=_INITIAL_SOLUTION,
@@ -148,7 +148,7 @@ METHODS = (
         name="quick",
         proves="bounded",
         summary="Greedy packing and local search: EPLB's steps, then a few rounds of moves.",
-        entry=f"{_HERE}.load.balance:quick",
+        entry=f"{_HERE}.search.load.balance:quick",
         duplicates_auto=True,
         opening=_INITIAL_SOLUTION,
         is_quick=lambda instance: (
@@ -160,7 +160,7 @@ METHODS = (
         name="assignment",
         proves="exact",
         summary="Linear assignment: one per pair of layers; needs one expert per GPU.",
-        entry=f"{_HERE}.traffic.exact:assignment",
+        entry=f"{_HERE}.search.traffic.exact:assignment",
         is_quick=_is_small,
         opening=_INITIAL_SOLUTION,
         refuses=_supports(("affinity",), _refuses_assignment),
@@ -171,7 +171,7 @@ METHODS = (
         name="viterbi",
         proves="exact",
         summary="Viterbi algorithm: all partitions of every layer; any distances and load cap.",
-        entry=f"{_HERE}.traffic.exact:viterbi",
+        entry=f"{_HERE}.search.traffic.exact:viterbi",
         opening=_INITIAL_SOLUTION,
         is_quick=lambda instance: partitions.work(instance.view) < 2e7,
         refuses=_supports(_PARTITIONS, _refuses_viterbi),
@@ -182,7 +182,7 @@ METHODS = (
         name="local_search",
         proves="bounded",
         summary="Annealing and iterated local search: sub-graph, spectral and semidefinite bounds.",
-        entry=f"{_HERE}.traffic.search:solve",
+        entry=f"{_HERE}.search.traffic.search:solve",
         uses_seed=True,
         is_quick=_is_small,
         opening=_INITIAL_SOLUTION,
@@ -202,7 +202,7 @@ METHODS = (
         name="flow",
         proves="exact",
         summary="Min-cost flow: from experts to GPU slots, with a dual certificate.",
-        entry=f"{_HERE}.traffic.min_cost_flow:solve",
+        entry=f"{_HERE}.search.traffic.min_cost_flow:solve",
         is_quick=_is_small,
         opening=_INITIAL_SOLUTION,
         refuses=_supports(("distance",)),
@@ -213,7 +213,7 @@ METHODS = (
         name="eplb",
         proves="baseline",
         summary="DeepSeek's EPLB: a reimplementation; hierarchical with `limits.groups_on_nodes`.",
-        entry=f"{_HERE}.baselines:eplb",
+        entry=f"{_HERE}.baselines.placements:eplb",
         refuses=_refuses_eplb,
     ),
     Method(
@@ -221,7 +221,7 @@ METHODS = (
         proves="baseline",
         summary="ExFlow: its ILP in PuLP, nodes first; stops after 60 s unless a time limit is "
         "set.",
-        entry=f"{_HERE}.traffic.exflow:solve",
+        entry=f"{_HERE}.baselines.exflow:solve",
         isolated=True,
         refuses=_supports(("affinity",), _refuses_exflow),
     ),
@@ -229,21 +229,21 @@ METHODS = (
         name="contiguous",
         proves="baseline",
         summary="Experts in index order, the default of serving engines.",
-        entry=f"{_HERE}.baselines:contiguous_baseline",
+        entry=f"{_HERE}.baselines.placements:contiguous_baseline",
         refuses=_refuses_pins,
     ),
     Method(
         name="in_force",
         proves="baseline",
         summary="The current placement, unchanged.",
-        entry=f"{_HERE}.baselines:current_baseline",
+        entry=f"{_HERE}.baselines.placements:current_baseline",
         refuses=_refuses_current,
     ),
     Method(
         name="random",
         proves="baseline",
         summary="Experts in random order; statistics over 20 samples.",
-        entry=f"{_HERE}.baselines:random_baseline",
+        entry=f"{_HERE}.baselines.placements:random_baseline",
         refuses=_refuses_pins,
         uses_seed=True,
     ),

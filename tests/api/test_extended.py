@@ -277,7 +277,7 @@ def test_a_start_is_kept_if_the_solver_returns_a_worse_solution(monkeypatch):
 
 
 def test_an_expert_model_is_counted_by_its_variables():
-    from planner.solvers.expert_placement.formulation import LINEAR
+    from planner.solvers.expert_placement.formulation.builder import LINEAR
 
     template = pl.new("expert_placement")
     small = {"model.base": "gpt-oss-20b"}

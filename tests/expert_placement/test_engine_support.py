@@ -10,12 +10,12 @@ import planner as pl
 from planner.formats.applicable import main_export
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.transformer import Transformer
-from planner.models.expert_placement.engine_support import FAMILIES, TP_SIZES, family_of
-from planner.models.expert_placement.fields import named_sizes
+from planner.models.expert_placement.input.engine_support import FAMILIES, TP_SIZES, family_of
+from planner.models.expert_placement.input.fields import named_sizes
 from planner.models.expert_placement.plan import Placement
 from planner.results.instance import instance_of
 from planner.results.performance import headline_parts
-from planner.solvers.expert_placement.headline import headline
+from planner.solvers.expert_placement.reporting.headline import headline
 from planner.solvers.headline import Outcome
 
 

@@ -8,9 +8,9 @@ import pytest
 from repeats import repeated
 
 import planner as pl
-from planner.models.expert_placement.costs import total_cost
+from planner.models.expert_placement.costs.objectives import total_cost
 from planner.models.expert_placement.evaluate import constraint_violations
-from planner.models.expert_placement.samples import synthetic_trace
+from planner.models.expert_placement.variants.samples import synthetic_trace
 
 LOADS = {"loads": [[9, 8, 2, 1]]}
 

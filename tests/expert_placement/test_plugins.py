@@ -15,7 +15,7 @@ from repeats import ALL, repeated
 from planner import plugins
 from planner.plugins import balancer
 from planner.plugins.balancer import Balancer
-from planner.solvers.expert_placement.load.greedy import eplb
+from planner.solvers.expert_placement.common.greedy import eplb
 
 LOG = logging.getLogger("engine")
 CONTIGUOUS = np.array([[0, 1, 2, 3]])

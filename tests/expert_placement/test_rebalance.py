@@ -10,7 +10,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.solvers.expert_placement.load.greedy import eplb
+from planner.solvers.expert_placement.common.greedy import eplb
 from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.history import weighted_steps
 from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood

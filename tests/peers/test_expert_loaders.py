@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.expert_placement.engine_support import FAMILIES, SGLANG, VLLM
+from planner.models.expert_placement.input.engine_support import FAMILIES, SGLANG, VLLM
 
 pytest.importorskip("torch")
 if not all(map(importlib.util.find_spec, ("sglang", "vllm", "compressed_tensors"))):

@@ -32,12 +32,12 @@ from scipy import sparse
 import planner as pl
 from benchmarks.support.balancers import EPLB, Layout, engine_module, eplb, initial_placement
 from benchmarks.support.driver import DATA, Case, Figure
-from planner.models.expert_placement.costs import total_cost
+from planner.models.expert_placement.costs.objectives import total_cost
 from planner.models.expert_placement.plan import into_slots
-from planner.models.expert_placement.samples import synthetic_trace
+from planner.models.expert_placement.variants.samples import synthetic_trace
 from planner.solvers.contract import Run
-from planner.solvers.expert_placement.load import balance
-from planner.solvers.expert_placement.traffic.chain import LayerChain, balanced_assignment
+from planner.solvers.expert_placement.search.load import balance
+from planner.solvers.expert_placement.search.traffic.chain import LayerChain, balanced_assignment
 
 LIMIT = 20.0
 """Seconds for ExFlow's programme, and for ours on recorded routing."""

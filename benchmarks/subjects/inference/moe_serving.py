@@ -31,7 +31,7 @@ import pandas as pd
 
 import planner as pl
 from benchmarks.support.driver import DATA
-from planner.models.expert_placement.layer_time import exchange_time, kernel_time
+from planner.models.expert_placement.costs.layer_time import exchange_time, kernel_time
 
 FOLDER = DATA / "moe_serving"
 TOPICS = ("coding", "humanities", "reasoning", "roleplay")

@@ -6,7 +6,7 @@ Each is set only where it can matter, so that other instances keep their digests
 from typing import TypeVar
 
 from planner.models.base.former import switched_on
-from planner.models.expert_placement.fields import Fields
+from planner.models.expert_placement.input.fields import Fields
 
 Given = TypeVar("Given", bound=Fields)
 

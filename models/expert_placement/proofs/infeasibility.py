@@ -4,7 +4,7 @@ import math
 
 from planner.models.base.evaluation import Reason
 from planner.models.base.readable import counted
-from planner.models.expert_placement.memory import slots_setting
+from planner.models.expert_placement.costs.memory import slots_setting
 from planner.models.expert_placement.proofs import partitions
 from planner.models.expert_placement.proofs.packings import can_pack
 from planner.models.expert_placement.proofs.peaks import needed_moves, peak_bounds

@@ -18,8 +18,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower
-from planner.models.expert_placement.certificate import Window
-from planner.models.expert_placement.inputs.routing import pair_counts
+from planner.models.expert_placement.input.routing import pair_counts
+from planner.models.expert_placement.proofs.certificate import Window
 from planner.models.expert_placement.view import View
 
 _EPS = math.ulp(1.0)

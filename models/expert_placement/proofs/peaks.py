@@ -12,7 +12,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower
-from planner.models.expert_placement.costs import slot_loads
+from planner.models.expert_placement.costs.objectives import slot_loads
 from planner.models.expert_placement.proofs.partitions import labelled_partitions, partition_count
 from planner.models.expert_placement.proofs.pinned import feasible_assignments, pinned_peak_bounds
 from planner.models.expert_placement.view import View

@@ -12,19 +12,21 @@ PROBLEM = Problem(
     schema_version=2,
     models="planner.models.expert_placement",
     solvers="planner.solvers.expert_placement",
-    expand="planner.models.expert_placement.expand:expand",
+    expand="planner.models.expert_placement.input.expand:expand",
     takes_model_name=True,
-    samples="planner.models.expert_placement.samples:draw",
-    enumerate_optimum="planner.models.expert_placement.enumeration:optimum",
-    from_table="planner.models.expert_placement.from_table:from_table",
+    samples="planner.models.expert_placement.variants.samples:draw",
+    enumerate_optimum="planner.models.expert_placement.variants.enumeration:optimum",
+    from_table="planner.models.expert_placement.reporting.from_table:from_table",
     array_form="planner.models.expert_placement.array_form:ExpertMaps",
     formulations={
-        "linear": "planner.solvers.expert_placement.formulation:LINEAR",
-        "cp": "planner.solvers.expert_placement.formulation:CP",
+        "linear": "planner.solvers.expert_placement.formulation.builder:LINEAR",
+        "cp": "planner.solvers.expert_placement.formulation.builder:CP",
     },
     instances="instances/expert_placement",
     failure_fields=("failed_gpus",),
     main_exports={"sglang": "placement.json", "eplb": "eplb.json", "exflow": "exflow.csv"},
-    scenarios={name: f"planner.models.expert_placement.scenarios:{name}" for name in _SCENARIOS},
+    scenarios={
+        name: f"planner.models.expert_placement.variants.scenarios:{name}" for name in _SCENARIOS
+    },
     shortfalls={"experts-exceed-memory": "exceeds the memory"},
 )

@@ -5,9 +5,13 @@ import logging
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.expert_placement import costs
-from planner.models.expert_placement.fields import Split
-from planner.models.expert_placement.metrics import balance_with, peak_to_average, step_balance
+from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.evaluation.metric_values import (
+    balance_with,
+    peak_to_average,
+    step_balance,
+)
+from planner.models.expert_placement.input.fields import Split
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 

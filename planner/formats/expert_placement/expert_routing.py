@@ -40,9 +40,9 @@ from planner.loading.data_files.tables import Row, TableError, find_separator, r
 from planner.loading.limits import CELL
 from planner.loading.words import choices, fold
 from planner.models.base.sidecar import SidecarContent
-from planner.models.expert_placement.fields import MAX_SIZE
-from planner.models.expert_placement.inputs import labels
-from planner.models.expert_placement.inputs.arrays import from_archive, from_table
+from planner.models.expert_placement.input import labels
+from planner.models.expert_placement.input.arrays import from_archive, from_table
+from planner.models.expert_placement.input.fields import MAX_SIZE
 
 FORMAT = Format(
     name="expert-routing",

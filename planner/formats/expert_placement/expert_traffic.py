@@ -10,7 +10,7 @@ from planner.formats.expert_placement import maps
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement import costs
+from planner.models.expert_placement.costs import objectives as costs
 from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(

@@ -17,11 +17,11 @@ from planner.loading.output import write_file
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import AuditError, CapabilityError
 from planner.models.base.rounding import agrees
-from planner.models.expert_placement.costs import total_cost
+from planner.models.expert_placement.costs.memory import does_not_fit
+from planner.models.expert_placement.costs.objectives import total_cost
 from planner.models.expert_placement.evaluate import malformations
-from planner.models.expert_placement.fields import MAX_SIZE, named_sizes
-from planner.models.expert_placement.inputs.arrays import ids_of
-from planner.models.expert_placement.memory import does_not_fit
+from planner.models.expert_placement.input.arrays import ids_of
+from planner.models.expert_placement.input.fields import MAX_SIZE, named_sizes
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings
 

@@ -11,8 +11,8 @@ from pydantic import ValidationError
 from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.fields import MAX_SIZE, MOVE_PRICE, Goal, Model, Split
-from planner.models.expert_placement.inputs.arrays import amounts_of, ids_of
+from planner.models.expert_placement.input.arrays import amounts_of, ids_of
+from planner.models.expert_placement.input.fields import MAX_SIZE, MOVE_PRICE, Goal, Model, Split
 
 OPTIONS = {
     "model": "model name, such as `deepseek-v3` (default: take the sizes from the recording)",

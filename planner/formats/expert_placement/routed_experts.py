@@ -33,7 +33,7 @@ from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.npz import read_npy
 from planner.loading.documents.json_reader import unique_keys
-from planner.models.expert_placement.fields import MAX_SIZE, Split
+from planner.models.expert_placement.input.fields import MAX_SIZE, Split
 
 FORMAT = Format(
     name="routed-experts",

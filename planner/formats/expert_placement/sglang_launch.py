@@ -8,7 +8,7 @@ import math
 from dataclasses import dataclass
 
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.engine_support import (
+from planner.models.expert_placement.input.engine_support import (
     SGLANG,
     TP_SIZES,
     Family,

@@ -34,9 +34,9 @@ from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement import costs
-from planner.models.expert_placement.fields import MAX_SIZE
-from planner.models.expert_placement.inputs.arrays import ids_of
+from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.input.arrays import ids_of
+from planner.models.expert_placement.input.fields import MAX_SIZE
 
 FORMAT = Format(
     name="sglang-recorder",

@@ -36,8 +36,8 @@ from planner.formats.yaml_writer import InstanceData
 from planner.loading.documents.json_reader import unique_keys
 from planner.loading.documents.text import decode
 from planner.models.base.arrays import IntArray
-from planner.models.expert_placement import costs
-from planner.models.expert_placement.fields import MAX_SIZE
+from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.input.fields import MAX_SIZE
 
 FORMAT = Format(
     name="trtllm-statistics",

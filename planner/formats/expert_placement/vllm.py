@@ -15,7 +15,7 @@ from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.engine_support import VLLM, family_of, plug_in_advice
+from planner.models.expert_placement.input.engine_support import VLLM, family_of, plug_in_advice
 from planner.models.expert_placement.instance import ExpertPlacement
 
 MODELS = (

@@ -1,0 +1,330 @@
+"""Input schema of expert placement: the model, the GPUs, the recorded routing and the limits."""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
+
+from pydantic import BeforeValidator, Field, field_validator, model_validator
+
+from planner.models.base.field_errors import field_error
+from planner.models.base.former import FORMER, Correction
+from planner.models.base.instance import Instance
+from planner.models.base.numbers import NUMBER, SHARE, WHOLE
+from planner.models.base.quantities import Compute, LinkRate, Rate, Size
+from planner.models.base.record import Count, Index, Name, Record, Text
+from planner.models.descriptions import names
+from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.tables import Edition, NamedRecord
+from planner.models.descriptions.transformer import Transformer
+from planner.models.expert_placement.input.arrays import Numbers
+
+INPUT_ERRORS = {
+    "moe-model-unknown": (
+        "No mixture-of-experts model has this name.",
+        "`model: {name: qwen3}`",
+        "Use one of the names in the message, or give the sizes.",
+    ),
+}
+
+MAX_SIZE = 4096
+"""Maximum number of layers, of experts in a layer, and of GPUs."""
+MOVE_PRICE = 7e-5
+"""The default `migration.relative_price`, which is that of `planner.rebalance`."""
+
+
+def _as_list(value: object) -> object:
+    return [value] if isinstance(value, str | int) else value
+
+
+BoundedCount = Annotated[int, Field(strict=True, ge=1, le=MAX_SIZE), WHOLE]
+BoundedIndex = Annotated[int, Field(strict=True, ge=0, le=MAX_SIZE), WHOLE]
+Cost = Annotated[float, Field(ge=0, le=1e15), NUMBER]
+Factor = Annotated[float, Field(ge=1e-6, le=1e9), NUMBER]
+Places = Annotated[tuple[Name, ...], BeforeValidator(_as_list)]
+Split = Literal["even", "uneven", "nearest", "by_rank"]
+Goal = Literal[
+    "load", "step_load", "activated_experts", "affinity", "max_link", "fan_out", "distance"
+]
+LOAD_OBJECTIVES = ("step_load", "load", "activated_experts")
+"""The objectives that are the peak of a load."""
+
+
+class Model(NamedRecord):
+    """A mixture-of-experts (MoE) model: a name, sizes, or a name with some sizes overridden."""
+
+    name: Text | None = None
+    """A known model, such as `deepseek-v3`, `qwen3-235b`, `kimi-k2` or `mixtral-8x7b`."""
+    layers: BoundedCount | None = None
+    """MoE layers; by default those of the workload."""
+    experts: BoundedCount | None = None
+    """Routed experts per layer; by default taken from the loads. Required with a trace."""
+    experts_per_token: BoundedCount | None = None
+    """Routed experts per token and layer (top-k)."""
+    shared_experts: BoundedIndex | None = None
+    """Shared experts, run on each token's own GPU; they affect only the time estimates."""
+    groups: BoundedCount | None = None
+    """Groups of consecutive experts in group-limited routing."""
+    dense_layers: tuple[BoundedIndex, ...] | None = None
+    """Decoder layers without experts, counted from 0. Their rows in the workload are skipped."""
+    hidden: Count | None = None
+    """Hidden size of a dispatched token."""
+    intermediate: Count | None = None
+    """Intermediate size of an expert, which has 3 x `hidden` x `intermediate` weights."""
+    bytes_per_weight: Factor = 2.0
+    """2 for BF16, 1 for FP8."""
+    bytes_per_activation: Factor = 2.0
+    """Mean over dispatch and combine: 1.5 for FP8 dispatch and BF16 combine."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _by_name(cls, value: object) -> object:
+        return {"name": value} if isinstance(value, str) else value
+
+    @field_validator("name")
+    @classmethod
+    def _in_catalog(cls, name: str | None) -> str | None:
+        # Stored results are read without tables; there the name is only a label for exports.
+        if name is None or not (catalog := model_catalog()):
+            return name
+        with_experts = {
+            key: entry
+            for key, entry in catalog.items()
+            if {"moe", "experts"} & set(catalog.get(entry.get("base", key), {}))
+        }
+        key = names.find(
+            name,
+            catalog if names.matches(name, catalog) else with_experts,
+            code="moe-model-unknown",
+            what="mixture-of-experts model",
+            otherwise="give the sizes and no name",
+        )
+        named_sizes(key)  # Refuses a model whose experts cannot be described.
+        return key
+
+    def completed(self) -> "Model":
+        """Return the model with the sizes of its name wherever none is given."""
+        sizes = named_sizes(self.name, self.edition)
+        missing = {key: size for key, size in sizes.items() if getattr(self, key) is None}
+        return self.model_copy(update=missing)
+
+
+def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, Any]:
+    """Return the fields of `Model` for a key of the catalog; none for any other name."""
+    entry = model_catalog(edition).get(name or "")
+    if entry is None:
+        return {}
+    if "moe" not in entry:
+        return moe_sizes(Transformer.model_validate(model_fields_of(name, edition)))
+    return {key: tuple(x) if isinstance(x, list) else x for key, x in entry["moe"].items()}
+
+
+def moe_sizes(model: Transformer) -> dict[str, Any]:
+    """Return the fields of `Model` for a shared description, or raise a validation error."""
+    label = f"`{model.name}`" if model.name else "the model"
+    if model.experts and not model.moe_layers:
+        message = f"{label} has only dense layers with `layers: {model.layers}`"
+        raise field_error("moe-model-unknown", message, "Remove `model.layers`, or raise it.")
+    if not model.moe_layers:
+        fix = "Use a mixture-of-experts model, such as `deepseek-v3`."
+        raise field_error("moe-model-unknown", f"{label} has no experts", fix)
+    width = model.effective_expert_feed_forward
+    shared, remainder = divmod(model.shared_feed_forward or 0, width)
+    if remainder or not model.gated:
+        what = (
+            "shared experts of a different width"
+            if remainder
+            else "experts with two weight matrices"
+        )
+        fix = "Give `layers`, `experts`, `experts_per_token`, `hidden` and `intermediate` instead."
+        raise field_error(
+            "model-unsupported", f"{label} has {what}, which are not modelled here", fix
+        )
+    sizes = {
+        "layers": len(model.moe_layers),
+        "experts": model.experts,
+        "experts_per_token": model.experts_per_token,
+        "shared_experts": shared,
+        "groups": model.expert_groups,
+        "dense_layers": tuple(sorted(set(range(model.layers)).difference(model.moe_layers))),
+        "hidden": model.effective_expert_latent,
+        "intermediate": width,
+    }
+    return {field: size for field, size in sizes.items() if size}
+
+
+class Topology(Record):
+    """The GPUs of one expert-parallel (EP) group, numbered from 0, node by node."""
+
+    gpus: BoundedCount
+    """Total number of GPUs."""
+    nodes: BoundedCount = 1
+    """Number of nodes, all of equal size."""
+    tensor_parallel: BoundedCount = 1
+    """vLLM-Ascend's `--tensor-parallel-size`, which changes the replica that each rank uses."""
+    intra_node_cost: Cost = 1.0
+    """Cost of sending a token to another GPU of the same node."""
+    inter_node_cost: Cost = 2.0
+    """Cost of sending a token to another node: 2 in ExFlow, about 9 for NVLink and InfiniBand."""
+    distance: Numbers | None = None
+    """Cost matrix between GPUs, with a zero diagonal; replaces the two costs above."""
+    speeds: tuple[Factor, ...] | None = None
+    """Relative speed of each GPU; its load is divided by it."""
+    failed_gpus: tuple[Index, ...] = ()
+    """Failed GPUs. The plan uses the remaining GPUs, in order."""
+    attention_gpus: tuple[Index, ...] | None = None
+    """For `distance`: the GPU that dispatches each MoE layer, then the one that collects the last.
+    By default the layers are spread over the GPUs in order."""
+    gpu_bandwidth: Rate | None = None
+    """Intra-node bandwidth of a GPU, per direction; for time estimates."""
+    node_bandwidth: LinkRate | None = None
+    """Bandwidth of a node over all its NICs, per direction; for time estimates."""
+    gpu_compute: Compute | None = None
+    """Sustained FLOP/s of a GPU of speed 1; for time estimates."""
+    gpu_compute_8bit: Compute | None = None
+    """The same with weights of one byte; by default `gpu_compute`."""
+    gpu_compute_4bit: Compute | None = None
+    """The same with weights of half a byte; by default `gpu_compute`."""
+    gpu_memory_bandwidth: Rate | None = None
+    """Sustained rate at which that GPU reads weights; for time estimates."""
+    gpu_memory: Size | None = None
+    """Memory of the smallest GPU; a plan whose weights exceed it says so, and is not exported."""
+
+
+class Synthetic(Record):
+    """Log-normal loads in the shape of the model: 20 steps of 16,384 tokens."""
+
+    skew: Annotated[float, Field(ge=0, le=2), NUMBER]
+    """Standard deviation of the log load between experts; about 0.7 for DeepSeek-V3."""
+    drift: Annotated[float, Field(ge=0, le=2), NUMBER]
+    """Standard deviation of an expert's log load between steps; about 0.2 for DeepSeek-V3."""
+
+
+class Workload(Record):
+    """Recorded routing (a `trace`, or `loads`, `transitions` or both), or `synthetic` loads."""
+
+    trace: Numbers | None = None
+    """Expert ids [tokens, layers] or [tokens, layers, k], the primary one first; -1 is padding."""
+    loads: Numbers | None = None
+    """Routed tokens [layers, experts] or [steps, layers, experts]."""
+    transitions: Numbers | None = None
+    """Tokens [layers - 1, experts, experts] from an expert to one of the next layer."""
+    synthetic: Synthetic | None = None
+    """Generated loads, used if there is no recording. They serve sizing, not deployment."""
+    cumulative: bool | None = None
+    """Whether `loads` are readings of counters that are never reset; the steps are then the
+    differences between readings. If not given, loads that never fall get a warning."""
+    held_back: Annotated[float, Field(ge=0, lt=1), SHARE] | None = None
+    """Fraction of the tokens or steps, taken from the end, that is held out for evaluation. By
+    default 20 % if there are at least 100 tokens or 5 steps; 0 plans on all. `step_load` holds
+    out from 2 steps on, for a trial plan, and then plans on all.
+    """
+    pairs: Literal["primary", "all"] = "primary"
+    """Whether transitions in a trace count primary experts only, or all k x k pairs."""
+    batch_tokens: Count = 256
+    """Consecutive tokens of a trace that form one step."""
+    tokens_per_pass: Count | None = None
+    """Tokens of one forward pass, over all GPUs; in decoding, the running requests. Time estimates
+    need it, because a recorded step may be a whole window. It does not change the plan."""
+    timed_by_pass: Correction = None
+    """Whether `compute_time` needs `tokens_per_pass`; release 0.2.0 counted only FLOPs."""
+    risk: Annotated[float, Field(ge=0, le=100), NUMBER, FORMER] = 0.0
+    """Superseded by `step_load`. For `load`: standard deviations to add to each expert's mean."""
+
+    @property
+    def is_synthetic(self) -> bool:
+        """Whether there is no recording."""
+        return self.trace is None and self.loads is None and self.transitions is None
+
+
+class Migration(Record):
+    """The current placement. A move is a replica that a GPU needs and does not yet hold."""
+
+    placement: Numbers
+    """Expert in each slot [layers, slots] of all `topology.gpus`; -1 for none."""
+    price: Cost = 0.0
+    """Penalty per move, added to the objective `step_load`, `load` or `activated_experts`."""
+    relative_price: Annotated[float, Field(ge=0, le=1e6), NUMBER] | None = None
+    """The penalty as a share of a GPU's mean load in a layer, for a load objective with no `price`.
+    Version 2 sets 7e-5 unless moves are limited; `price: 0` makes them free."""
+
+
+class Limits(Record):
+    """Constraints on the placement."""
+
+    redundant_experts: BoundedIndex | None = None
+    """Extra replicas per layer; experts plus replicas must be a multiple of the GPUs."""
+    slots_per_gpu: BoundedCount | None = None
+    """Slots per GPU and layer, instead of `redundant_experts`; by default the minimum. Spare slots
+    hold replicas for the load objectives, and stay empty otherwise.
+    """
+    extra_slots: BoundedIndex = 0
+    """Slots per GPU and layer beyond the minimum, unless one of the two fields above is given."""
+    distinct_gpus: bool = True
+    """Whether the replicas of an expert must be on different GPUs; EPLB has no such rule."""
+    groups_on_nodes: bool = False
+    """EPLB's hierarchical policy: every node holds the same number of whole groups, with all their
+    replicas. Ignored, as in EPLB, if the groups cannot be divided evenly among equal nodes.
+    """
+    peak_to_average: Annotated[float, Field(ge=1, le=1e9), NUMBER] | None = None
+    """For `affinity`, `max_link` and `fan_out`: cap on the max / mean GPU load in each layer."""
+    moves: Index | None = None
+    """For the load objectives: maximum number of moves over all layers."""
+    moves_per_gpu: Index | None = None
+    """The same for the replicas that one GPU receives in one layer. GPUs copy in parallel, so the
+    busiest one sets the pause.
+    """
+    experts_per_gpu: Count | None = None
+    """Maximum slots per GPU over all layers. For `distance`, empty slots do not count."""
+    memory: Size | None = None
+    """The same limit, given as GPU memory for routed experts."""
+
+
+class Fields(Instance):
+    """The fields of an instance of expert placement."""
+
+    problem: Literal["expert_placement"]
+    """Name of the problem in the catalog."""
+    schema_version: Literal[1, 2]
+    """Version of the input format."""
+    model: Model = Model()
+    """The model."""
+    runtime_model: Literal["dispatch_combine", "hierarchical", "context_coherent"] = (
+        "dispatch_combine"
+    )
+    """`dispatch_combine`: a token returns to its GPU after every layer (vLLM, SGLang,
+    TensorRT-LLM). `hierarchical`: so too, and it crosses the network once per node (DeepEP).
+    `context_coherent`: it stays where its expert was (ExFlow)."""
+    split: Split = "even"
+    """How the engine divides an expert's tokens among its replicas. `even`: equally (TensorRT-LLM,
+    vLLM, SGLang without an all-to-all backend). `nearest`: a rank prefers its own GPU, then its
+    node (SGLang with an all-to-all backend such as DeepEP). `by_rank`: each rank uses one fixed
+    replica (vLLM-Ascend). `uneven`: in shares that the plan chooses."""
+    topology: Topology
+    """The GPUs."""
+    workload: Workload
+    """The recorded routing; use separate instances for prefill and decode."""
+    migration: Migration | None = None
+    """The current placement, for re-planning with few moves."""
+    objective: Goal = "load"
+    """The metric to minimise, summed over the layers. In version 2 the default is `step_load` if
+    there are several steps."""
+    limits: Limits = Limits()
+    """Constraints on the placement."""
+    pin: Annotated[Mapping[Name, Places], Field(max_length=50_000)] = {}
+    """Keeps an expert, with all its replicas, on the given GPUs or nodes: `layer_0_expert_3:
+    gpu_1`, or for all MoE layers `expert_3: [node_0, gpu_9]`. Names may contain `*`.
+    """
+
+    @property
+    def balances(self) -> bool:
+        """Whether the objective is the peak of a load."""
+        return self.objective in LOAD_OBJECTIVES
+
+    @property
+    def limits_moves(self) -> bool:
+        """Whether there is a limit on moves."""
+        return self.limits.moves is not None or self.limits.moves_per_gpu is not None
+
+    @property
+    def has_all_to_all(self) -> bool:
+        """Whether every GPU dispatches tokens in every layer, and gets them back."""
+        return self.runtime_model != "context_coherent" and self.objective != "distance"

@@ -1,0 +1,50 @@
+"""Synthetic expert loads from a log-normal factor model.
+
+Results store only its parameters, so the counts must never change. The random numbers therefore
+come from SHAKE-128; numpy's distributions may differ between versions.
+"""
+
+import hashlib
+import math
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.expert_placement.input.arrays import InvalidFieldError
+from planner.models.expert_placement.input.fields import Model, Synthetic
+
+MAX_EXPERTS = 500_000
+STEPS = 20
+TOKENS_PER_STEP = 16_384
+TOPICS = 4
+"""Factors that raise or lower the loads of many experts together."""
+TOPIC_SHARE = 0.7
+"""Share of the variance between steps that the topics explain; the rest is independent noise."""
+
+
+def synthetic_loads(spread: Synthetic, model: Model) -> FloatArray:
+    """Return integer token counts [steps, layers, experts]; raises `InvalidFieldError`."""
+    layers, experts, top_k = model.layers, model.experts, model.experts_per_token or 1
+    if not layers or not experts or layers * experts > MAX_EXPERTS:
+        message = f"this needs the model's shape, with at most {MAX_EXPERTS:,} experts in all"
+        fix = "Name a model with `model.base`, or give `model.layers` and `model.experts`."
+        raise InvalidFieldError("routing-shape", "workload.synthetic", message, fix)
+    mix = normal("mix", STEPS, TOPICS)
+    topics = np.tensordot(mix, normal("topic", TOPICS, layers, experts), 1)
+    noise = normal("noise", STEPS, layers, experts)
+    change = math.sqrt(TOPIC_SHARE / TOPICS) * topics + math.sqrt(1 - TOPIC_SHARE) * noise
+    weight = np.exp(spread.skew * normal("popularity", layers, experts) + spread.drift * change)
+    return np.asarray(np.rint(TOKENS_PER_STEP * top_k * weight / weight.sum(axis=2, keepdims=True)))
+
+
+def normal(stream: str, *shape: int) -> FloatArray:
+    """Return nearly standard normal numbers, each the sum of 12 uniform bytes (Irwin-Hall)."""
+    data = hashlib.shake_128(stream.encode()).digest(12 * math.prod(shape))
+    sums = np.frombuffer(data, dtype=np.uint8).reshape(*shape, 12).sum(axis=-1)
+    return np.asarray(sums / 255 - 6)
+
+
+def uniform(stream: str, *shape: int) -> FloatArray:
+    """Return uniform numbers from 0 to below 1."""
+    data = hashlib.shake_128(stream.encode()).digest(4 * math.prod(shape))
+    return np.asarray(np.frombuffer(data, dtype="<u4").reshape(shape) / 2.0**32)

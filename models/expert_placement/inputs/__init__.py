@@ -1,1 +1,0 @@
-"""Parsing of an instance's data: `arrays` with their table `labels`, then `routing` and `pins`."""

@@ -1,0 +1,87 @@
+"""The wrapper around every method: infeasibility check, held-out trial, options and answer."""
+
+import functools
+from collections.abc import Callable
+from dataclasses import replace
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.artefacts import Certificate
+from planner.models.base.errors import refuse
+from planner.models.expert_placement.costs.objectives import total_cost
+from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.plan import Placement, Trial
+from planner.models.expert_placement.proofs.certificate import ShortageCertificate
+from planner.models.expert_placement.proofs.infeasibility import shortage
+from planner.models.expert_placement.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.engines.threads import blas_threads
+from planner.solvers.expert_placement.common.pins import GroupAssignmentError
+
+NO_GROUP_ASSIGNMENT = "No plan was found that keeps both `pin` and `limits.groups_on_nodes`."
+LOOSE = "The bound allows a new placement in every step, so it may be out of reach."
+
+
+def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:
+    """Wrap `solve` as a method's entry point; `solve` may assume enough slots, memory and moves."""
+
+    @functools.wraps(solve)
+    def entry(instance: ExpertPlacement, run: Run) -> Answer:
+        if shortage(instance.view) is not None:
+            return infeasible_answer()
+        with blas_threads(run.budget.workers):
+            try:
+                answer = _with_trial(solve, instance.view, run)
+            except GroupAssignmentError:
+                answer = Answer(notes=(NO_GROUP_ASSIGNMENT,))
+        bound = max(getattr(answer.certificate, "bound", float("inf")), answer.solver_bound or 0.0)
+        if instance.view.sums_steps and (answer.objective or 0.0) > bound * (1 + 1e-4):
+            answer = replace(answer, notes=(*answer.notes, LOOSE))
+        return replace(answer, stopped_by=run.stopping() or answer.stopped_by)
+
+    return entry
+
+
+def _with_trial(solve: Callable[[View, Run], Answer], view: View, run: Run) -> Answer:
+    """Plan on all steps, and again without the held-out ones if time is left."""
+    answer = solve(view, run)
+    if view.trial is None or not isinstance(answer.plan, Placement) or run.stopping():
+        return answer
+    run.report("search", answer=answer, bound=getattr(answer.certificate, "bound", None))
+    trial_run = run.part()
+    trial_run.options = run.options
+    plan = solve(view.trial, trial_run).plan
+    if not isinstance(plan, Placement):
+        return answer
+    trial = Trial(experts=plan.experts, shares=plan.shares, checksum=view.trial.profile.checksum)
+    return replace(answer, plan=answer.plan.model_copy(update={"trial": trial}))
+
+
+def infeasible_answer(layer: int | None = None) -> Answer:
+    """Return the answer of an infeasible instance; `layer` is one that exceeds the load cap."""
+    return Answer(infeasible=True, certificate=ShortageCertificate(layer=layer))
+
+
+def answer_of(
+    view: View, placed: IntArray, proof: Certificate | None = None, shares: FloatArray | None = None
+) -> Answer:
+    """Return the answer with a placement [L, G, c]."""
+    plan = Placement(experts=placed.reshape(view.layers, -1), shares=shares)
+    return Answer(plan=plan, objective=total_cost(view, placed, shares), certificate=proof)
+
+
+def effort(run: Run) -> float:
+    """Return the option `effort`; raises `InputError`."""
+    value = run.options.get("effort", 1.0)
+    if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value <= 1e6:
+        fix = "Give a number above 0, up to 1e6."
+        raise refuse("option-value", f"{value!r} is not a valid factor", fix, "options.effort")
+    return float(value)
+
+
+def bool_option(run: Run, name: str) -> bool | None:
+    """Return an option that is true, false or not given; raises `InputError`."""
+    value = run.options.get(name)
+    if value is None or isinstance(value, bool):
+        return value
+    message = f"{value!r} is neither true nor false"
+    raise refuse("option-value", message, "Write true or false.", f"options.{name}")

@@ -1,0 +1,133 @@
+"""The time of an MoE layer, by hand, against a published kernel time and against a simulation."""
+
+import math
+
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.models.expert_placement.costs.layer_time import kernel_time
+from planner.results.comparison import comparison_table
+from planner.results.performance import headline_parts
+
+MODEL = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
+RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "gpu_bandwidth": "4 GB/s"}
+"""A token takes 1 us of arithmetic and 1 us on the link; an expert is read in 10 us."""
+DEEPSEEK = {"experts_per_token": 8, "hidden": 7168, "intermediate": 2048, "bytes_per_weight": 1}
+
+
+@pytest.fixture
+def timed(make):
+    """Return the experts' and the exchange's microseconds in one layer on two GPUs."""
+
+    def microseconds(loads, tokens, slots=(0, 1, 2, 3), topology=(), model=(), **fields):
+        workload = {"loads": loads, "tokens_per_pass": tokens, "held_back": 0}
+        fields |= {"model": MODEL | dict(model), "limits": {"slots_per_gpu": len(slots) // 2}}
+        instance = make({"gpus": 2} | RATES | dict(topology), workload, **fields)
+        metrics = pl.evaluate(instance, {"kind": "placement", "experts": [slots]}).metrics
+        experts = metrics["layer_compute_time"]
+        return 1e6 * experts, 1e6 * (metrics["layer_time"] - experts)
+
+    return microseconds
+
+
+def deepseek(loads, tokens, spare=0):
+    return {
+        "problem": "expert_placement",
+        "model": DEEPSEEK,
+        "cluster": {"base": "dgx_h100", "nodes": 2},
+        "limits": {"extra_slots": spare},
+        "workload": {"loads": loads, "tokens_per_pass": tokens},
+    }
+
+
+def test_a_recorded_pass_by_hand(timed):
+    # The first GPU has more tokens, but the second reads two experts.
+    loads = [[18, 0, 10, 5]]
+    assert timed(loads, 33) == pytest.approx((22 + 25, 26 + 9 / 0.485))
+    assert timed(loads, 33, topology={"speeds": [1, 0.5]})[0] == pytest.approx(2 * 47)
+    with_shared, _ = timed(loads, 33, model={"shared_experts": 1})
+    assert with_shared == pytest.approx(22 + math.hypot(30, 15 + 16.5))
+
+
+@pytest.mark.parametrize(("runtime", "sent"), [("dispatch_combine", 8), ("hierarchical", 6)])
+def test_the_exchange_between_nodes(timed, runtime, sent):
+    # Eight remote tokens choose two experts each, and three in four reach this node.
+    network = {"nodes": 2, "node_bandwidth": "1 GB/s"}
+    fields = {"topology": network, "model": {"experts_per_token": 2}, "runtime_model": runtime}
+    assert timed([[8, 8, 8, 8]], 16, **fields)[1] == pytest.approx(49 + 4 * sent)
+
+
+def test_short_steps_are_merged_into_a_pass(timed):
+    assert timed([[[18, 0, 0, 0]], [[0, 0, 10, 5]]], 33) == timed([[18, 0, 10, 5]], 33)
+
+
+@pytest.mark.parametrize("window", [1, 1e6])
+@pytest.mark.parametrize("tokens", [8, 64, 4096])
+def test_windows_and_frequencies_agree_with_simulated_passes(timed, window, tokens):
+    rng, slots = np.random.default_rng(0), [*range(30), 1, 0]
+    mix = rng.dirichlet(np.ones(30))
+    passes = rng.multinomial(tokens, (mix / np.bincount(slots))[slots], 5000).reshape(-1, 2, 16)
+    expected = 22 + np.hypot(10 * (passes > 0).sum(2), passes.sum(2)).max(1).mean()
+    loads = mix if window == 1 else np.rint(window * mix)
+    assert timed([loads], tokens, slots)[0] == pytest.approx(expected, rel=0.03)
+
+
+def test_the_published_decode_kernel():
+    """aiconfigurator 095f58a, `wideep_generation_moe_perf`: 16 experts of 16 tokens on an H100."""
+    metrics = pl.solve(deepseek(np.full((3, 2, 256), 16), 512), "contiguous").metrics
+    assert metrics["layer_compute_time"] == pytest.approx(277.3e-6, rel=0.02)
+    assert metrics["compute_time"] == pytest.approx(3 * 2 * metrics["layer_compute_time"])
+
+
+@pytest.mark.parametrize(
+    ("cluster", "size", "peak"), [("dgx_h100", 1, 1979), ("dgx_h100", 2, 989), ("dgx_a100", 1, 312)]
+)
+def test_flops_are_at_the_weights_precision(cluster, size, peak):
+    changes = {"cluster.base": cluster, "model.layers": 1, "model.bytes_per_weight": size}
+    view = pl.load(pl.new("expert_placement"), overrides=changes).view
+    expected = 22e-6 + 1000 * 6 * 2048 * 768 / (0.615e12 * peak)
+    assert kernel_time(view, active=0, tokens=1000) == pytest.approx(expected)
+
+
+@pytest.mark.parametrize(("tokens", "skew", "helps"), [(512, 0.7, False), (65536, 1.6, True)])
+def test_spare_slots_slow_decoding_and_speed_up_a_skewed_prefill(tokens, skew, helps):
+    loads = np.random.default_rng(0).lognormal(0, skew, (2, 256))
+    none, two = (pl.solve(deepseek(loads, tokens, spare), "quick") for spare in (0, 2))
+    assert (two.metrics["layer_time"] < none.metrics["layer_time"]) == helps
+    assert ("faster" in dict(headline_parts(two).details)) != helps
+    assert comparison_table(two).head[1:3] == ("time per MoE layer", "max/mean load")
+    assert two.performance.baseline.name == "EPLB"
+    assert two.metrics["replica_memory"] == 2 * 2 * 3 * 7168 * 2048
+    assert pl.verify(two).ok
+
+
+def test_no_time_is_stated_without_the_size_of_a_pass():
+    instance = pl.load(deepseek([[16] * 256], None))
+    assert not {"layer_time", "compute_time", "time_proxy"} & set(
+        pl.solve(instance, "eplb").metrics
+    )
+    assert "`workload.tokens_per_pass`" in dict(instance._question())["pass"]
+
+
+def test_even_loads_still_wait_for_the_busiest_gpu(timed):
+    # The larger half of 100 fair coin tosses is 53.98 on average.
+    assert timed([[0.25] * 4], 100)[1] == pytest.approx(26 + 53.98 / 2 / 0.485, rel=0.015)
+
+
+def test_the_published_exchange():
+    """aiconfigurator 095f58a, `wideep_deepep_ll_perf`: 96 tokens on each of 16 H100."""
+    data, in_fp8 = deepseek([[48] * 256], 96 * 16), {"model.bytes_per_activation": 1.5}
+    metrics = pl.solve(data, "contiguous", overrides=in_fp8).metrics
+    exchange = metrics["layer_time"] - metrics["layer_compute_time"]
+    assert exchange == pytest.approx(81.2e-6 + 145.8e-6, rel=0.03)
+
+
+def test_the_headline_gives_the_time_of_eplb():
+    data = deepseek([np.arange(256) + 0.5], 65536)
+    own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
+    rows = comparison_table(own).rows
+    assert own.headline.endswith("1.9x slower than EPLB.")
+    for row, result in zip(rows, (own, eplb), strict=True):
+        assert row[1] == f"{1e3 * result.metrics['layer_time']:.1f} ms"
+        assert row[2] == f"{result.metrics['peak_to_average']:.2f}"
