@@ -7,8 +7,8 @@ import numpy as np
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs import objectives as costs
-from planner.models.expert_placement.evaluate import excesses
+from planner.models.expert_placement.costs.objectives import by_layer, total_costs
+from planner.models.expert_placement.evaluation.violations import excesses
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 
@@ -35,10 +35,10 @@ class ExpertMaps(ArrayForm):
         """Evaluate maps [plan, layer, slot]; one that lacks an expert has no value."""
         view = self.view
         placed = plans.reshape(len(plans), view.layers, view.gpus, view.slots)
-        feasible = np.asarray(costs.by_layer(placed, view.experts).all(axis=(1, 2)))
+        feasible = np.asarray(by_layer(placed, view.experts).all(axis=(1, 2)))
         value = np.full(len(plans), np.nan)
         if feasible.any():
-            value[feasible] = costs.total_costs(view, placed[feasible])
+            value[feasible] = total_costs(view, placed[feasible])
         for excess in excesses(view, placed):
             feasible &= (excess.amount <= 0).reshape(len(plans), -1).all(axis=1)
         return Scores(value, feasible)

@@ -13,8 +13,8 @@ from planner.models.expert_placement.input import former
 from planner.models.expert_placement.input.arrays import InvalidFieldError
 from planner.models.expert_placement.input.fields import MOVE_PRICE, Fields, Goal
 from planner.models.expert_placement.input.routing import read_routing
-from planner.models.expert_placement.reporting.question import question, unused
 from planner.models.expert_placement.validation.checks import find_issues, find_size_issues
+from planner.models.expert_placement.validation.unused import unused
 from planner.models.expert_placement.view import View, compile_view
 
 
@@ -66,9 +66,6 @@ class ExpertPlacement(Fields):
     def _named_figures(self) -> dict[str, Any]:
         return {"model": self.model.completed()} if self.model.name else {}
 
-    def _question(self) -> Iterator[tuple[str, str]]:
-        return question(self, self.view)
-
     def _unused(self) -> Iterator[tuple[str, str]]:
         return unused(self)
 
@@ -81,7 +78,7 @@ class ExpertPlacement(Fields):
         )
 
     def cross_check(self) -> Iterator[Issue]:
-        """Yield the validation errors that involve several fields; see `validation`."""
+        """Yield the validation errors that involve several fields; see `validation/`."""
         try:
             yield from list(find_issues(self)) or find_size_issues(self.view)
         except InvalidFieldError as error:

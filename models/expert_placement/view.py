@@ -15,12 +15,7 @@ from planner.models.expert_placement.input.arrays import (
 )
 from planner.models.expert_placement.input.fields import Fields, Model, Split
 from planner.models.expert_placement.input.pins import allowed_gpus
-from planner.models.expert_placement.input.routing import (
-    Routing,
-    misshapen,
-    moe_rows,
-    read_routing,
-)
+from planner.models.expert_placement.input.routing import Routing, misshapen, moe_rows, read_routing
 from planner.models.expert_placement.replica_rules import ByRank, Nearest, ReplicaRule
 
 BoolArray = NDArray[np.bool_]

@@ -7,8 +7,13 @@ from matplotlib.figure import Figure
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.timeline import Timeline
-from planner.models.expert_placement.costs import objectives as costs
-from planner.models.expert_placement.evaluate import malformations
+from planner.models.expert_placement.costs.objectives import (
+    by_expert,
+    gpu_loads,
+    link_traffic,
+    slot_loads,
+)
+from planner.models.expert_placement.evaluation.violations import malformations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
@@ -31,7 +36,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     if any(malformations(view, plan)):
         return ()
     placed = plan.by_gpu(view)
-    copies = costs.by_expert(placed, view.experts)
+    copies = by_expert(placed, view.experts)
     found = [_placement(view, placed, copies)]
     if not view.fields.balances:
         found.append(_traffic(result, view, placed))
@@ -89,10 +94,10 @@ def _load(result: Result, view: View, plan: Placement) -> Picture:
     if baseline := baseline_of(result):
         usual, split = baseline_placement(view, earlier, result.method, baseline)
         if view.fields.balances:  # EPLB's own split may differ from that of the instance.
-            tokens[baseline.name] = costs.slot_loads(routing.loads, usual, split).sum(axis=2)
+            tokens[baseline.name] = slot_loads(routing.loads, usual, split).sum(axis=2)
         else:
-            tokens[baseline.name] = costs.gpu_loads(view, routing, usual, split)
-    tokens["plan"] = costs.gpu_loads(view, routing, placed, shares)
+            tokens[baseline.name] = gpu_loads(view, routing, usual, split)
+    tokens["plan"] = gpu_loads(view, routing, placed, shares)
     mean = np.maximum(routing.loads.sum(axis=1, keepdims=True) / view.speed.sum(), 1e-300)
     loads = {name: each / view.speed / mean for name, each in tokens.items()}
     matrices = {name: each.T for name, each in loads.items()}
@@ -160,7 +165,7 @@ def _copies(view: View, copies: IntArray) -> Picture:
 @guarded
 def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
     def between_gpus(slots: IntArray) -> FloatArray:
-        tokens = sum(costs.link_traffic(view, slots, None), np.zeros_like(view.distance))
+        tokens = sum(link_traffic(view, slots, None), np.zeros_like(view.distance))
         return np.where(np.eye(view.gpus), np.nan, tokens)
 
     planned = between_gpus(placed)

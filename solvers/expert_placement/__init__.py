@@ -1,13 +1,21 @@
 """Methods of expert placement; importing them loads no solver.
 
-Start with `methods`, the table of methods, and `answers`, the wrapper around each. The algorithms
-are in `load/` (load balancing) and `traffic/` (communication costs); both use `symmetry` and
-`pins`. `baselines`, `formulation` and `headline` come last. The notation is that of
-`planner.models.expert_placement`.
+They put the experts of each MoE layer, and replicas of busy ones, into the slots of GPUs. The load
+objectives are min-max bin packing, solved by local search from EPLB's placement, or by an ILP for
+small layers. The traffic objectives are graph partitioning, solved by annealing, or exactly in
+special cases. The notation is that of `planner.models.expert_placement`.
+
+Read in this order:
+
+1. `formulation/load_ilp.py` and `formulation/affinity_ilp.py`: the mathematics.
+2. `methods.py`: which instance goes to which method. `common/answers.py` wraps each of them.
+3. `search/load/balance.py`, the default search, and `search/traffic/search.py`.
+4. `baselines/`, and `reporting/`, which compares a plan with them.
 """
 
 from planner.solvers.expert_placement.methods import METHODS, verification_seconds
 from planner.solvers.expert_placement.reporting import headline
+from planner.solvers.expert_placement.reporting.figures import figures
 from planner.solvers.problem_solver import ProblemSolver
 
 recheck_seconds = verification_seconds  # Released name.
@@ -16,5 +24,5 @@ SOLVER = ProblemSolver(
     methods=METHODS,
     verification_seconds=verification_seconds,
     headline=headline.headline,
-    figures=headline.figures,
+    figures=figures,
 )

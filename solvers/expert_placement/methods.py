@@ -14,7 +14,7 @@ from planner.models.expert_placement.proofs.shared_replicas import check_seconds
 from planner.solvers.contract import Answer, Method
 
 _HERE = "planner.solvers.expert_placement"
-_INITIAL_SOLUTION = f"{_HERE}.baselines.placements:report_initial_solution"
+_INITIAL_SOLUTION = f"{_HERE}.search.initial_solution:report_initial_solution"
 _EFFORT = "Multiplier for the search length; 1 by default."
 _PARTITIONS = ("affinity", "max_link", "fan_out")
 

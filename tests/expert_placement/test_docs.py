@@ -4,8 +4,23 @@ import re
 from pathlib import Path
 
 import planner as pl
+from planner.solvers.expert_placement.formulation import affinity_ilp, load_ilp
 
 PAGE = Path(__file__).parents[2] / "docs/problems/expert_placement.md"
+
+
+def documented_constraints():
+    table = PAGE.read_text().split("| constraint |")[1].split("\n\n")[0]
+    return set(re.findall(r"^\| `(\w+)`", table, re.MULTILINE))
+
+
+def test_each_constraint_is_stated_and_has_a_function_of_its_name():
+    stated = set()
+    for module in (load_ilp, affinity_ilp):
+        names = set(re.findall(r"^ +\d+\. (\w+)", module.__doc__, re.MULTILINE))
+        assert {f"add_{name}" for name in names} == {x for x in vars(module) if "add_" in x}
+        stated |= names
+    assert stated == documented_constraints()
 
 
 def test_the_page_names_every_family_of_constraints(make):
@@ -21,6 +36,5 @@ def test_the_page_names_every_family_of_constraints(make):
     rows = [row for each in instances for row in pl.formulate(each, "linear").model.constraints()]
     with_cpsat = pl.formulate(instances[0], "cp").model
     rows += with_cpsat.proto.constraints
-    table = PAGE.read_text().split("| constraint |")[1].split("\n\n")[0]
     families = {re.split(r"_(\d|changes)", row.name)[0] for row in rows}
-    assert families == set(re.findall(r"^\| `(\w+)`", table, re.MULTILINE))
+    assert families == documented_constraints()

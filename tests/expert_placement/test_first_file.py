@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.models.expert_placement.reporting.question import question
 from planner.results.comparison import comparison_table
 
 TEMPLATE = Path(__file__).parents[2] / "models/expert_placement/template.yaml"
@@ -74,7 +75,7 @@ def test_answer_and_export_say_that_loads_are_synthetic(tmp_path, caplog):
 def test_a_recording_replaces_synthetic_loads():
     instance = small(synthetic={"skew": 1, "drift": 1})
     assert (instance.view.profile.steps == STEPS).all()
-    assert dict(instance._question())["routing"] == "4 recorded steps"
+    assert dict(question(instance))["routing"] == "4 recorded steps"
 
 
 def test_synthetic_loads_need_a_shape():

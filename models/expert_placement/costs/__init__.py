@@ -1,1 +1,1 @@
-"""TODO."""
+"""What a placement costs: the `objectives` in tokens, the `layer_time`, and GPU `memory`."""

@@ -14,8 +14,8 @@ from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.input.synthetic import normal, uniform
 from planner.models.expert_placement.view import View
 
-LAUNCH_TIME, MEMORY_EFFICIENCY, COMPUTE_EFFICIENCY = 22e-6, 0.83, 0.615
-"""Seconds, and shares of the data-sheet rates; fitted to InferSim's FP8 grouped GEMMs on H800."""
+LAUNCH_TIME = 22e-6
+"""Seconds; fitted together with the efficiencies of `input/expand.py`."""
 NODE_LATENCY, NETWORK_LATENCY, LINK_EFFICIENCY = 26e-6, 49e-6, 0.485
 """Seconds, and the share of `gpu_bandwidth`; fitted to DeepEP's low-latency kernels on H100."""
 PASSES = 200

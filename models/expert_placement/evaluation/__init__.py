@@ -1,1 +1,1 @@
-"""TODO."""
+"""The parts of `evaluate`: `violations`, `metric_values` and `warnings`."""

@@ -8,17 +8,26 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric
-from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure
-from planner.models.base.quantities import DURATION, SIZE
-from planner.models.expert_placement.costs import objectives as costs
 from planner.models.expert_placement.costs.layer_time import layer_times, missing_fields
+from planner.models.expert_placement.costs.objectives import (
+    chain_traffic,
+    expert_gpus,
+    fan_out,
+    gpu_loads,
+    layer_costs,
+    link_traffic,
+    moves,
+    shares_of,
+    slot_loads,
+    step_loads,
+)
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.replica_rules import Nearest
 from planner.models.expert_placement.view import MAX_ENTRIES, View
 
-METRICS = {
+OBJECTIVES = {
     "load": Measure(
         meaning="Load (tokens / speed) of each layer's busiest GPU, summed, plus the penalty for "
         "moves.",
@@ -52,140 +61,14 @@ METRICS = {
         meaning="Tokens times the distance from attention to expert and on to the next attention.",
         label="token distance",
     ),
-    "profile_to_contiguous": Measure(
-        meaning="Objective, without moves, relative to the contiguous placement.",
-        label="relative to contiguous",
-        is_main=True,
-    ),
-    "evaluation_to_contiguous": Measure(
-        meaning="`profile_to_contiguous` on held-out tokens.",
-        label="relative to contiguous, held out",
-    ),
-    "evaluation_objective": Measure(meaning="Objective, without moves, on held-out tokens."),
-    "peak_load": Measure(
-        meaning="Load (tokens / speed) of the busiest GPU, per layer.", unit="tokens"
-    ),
-    "peak_to_average": Measure(
-        meaning="Max / mean load of the GPUs, mean over layers.",
-        label="max / mean of summed loads",
-        is_main=True,
-    ),
-    "evaluation_peak_to_average": Measure(
-        meaning="`peak_to_average` on held-out tokens.",
-        label="max / mean of summed loads, held out",
-    ),
-    "step_balance": Measure(
-        meaning="Sum of max / sum of mean load over steps and layers.",
-        label="max / mean load per step, profiled",
-        is_main=True,
-    ),
-    "evaluation_step_peak_to_average": Measure(
-        meaning="Sum of max / sum of mean over held-out steps, mean over layers.",
-        label="max / mean load per step, held out",
-        is_main=True,
-    ),
-    "peak_to_average_by_layer": Measure(meaning="Max / mean load in each layer."),
-    "peak_to_average_worst": Measure(
-        meaning="Max / mean load in the worst layer.",
-        limit_field=LimitField("limits.peak_to_average"),
-    ),
-    "peak_to_average_weighted": Measure(meaning="Sum of max / sum of mean over layers."),
-    "peak_to_average_nearest": Measure(
-        meaning="Mean of max / mean if each rank spreads its tokens over all its nearest replicas "
-        "(GRACE-MoE). This is not SGLang's rule, `split: nearest`."
-    ),
-    "peak_to_average_sglang": Measure(
-        meaning="`peak_to_average` under `split: nearest`, for a plan made for another split.",
-        label="max / mean of summed loads in SGLang with DeepEP",
-        is_main=True,
-    ),
-    "balancedness_vllm": Measure(
-        meaning="Sum of mean / sum of max over layers (vLLM).", sense="max"
-    ),
-    "balancedness_sglang": Measure(meaning="Mean / max, mean over layers (SGLang).", sense="max"),
-    "imbalance_ratio_trtllm": Measure(
-        meaning="(Max - mean) / mean, mean over layers (TensorRT-LLM)."
-    ),
-    "hops_per_token": Measure(meaning="`affinity` per token, as reported by ExFlow.", is_main=True),
-    "evaluation_hops_per_token": Measure(
-        meaning="`affinity` per token on held-out tokens.",
-        label="hops per token, held out",
-        is_main=True,
-    ),
-    "cross_gpu_share": Measure(meaning="Share of transitions that change GPU."),
-    "cross_node_share": Measure(meaning="Share of transitions that change node."),
-    "gpus_per_token": Measure(meaning="GPUs that a token reaches in a layer, its own included."),
-    "nodes_per_token": Measure(meaning="Nodes that a token reaches in a layer, its own included."),
-    "intra_node_traffic": Measure(meaning="Traffic between GPUs of the same node.", unit="tokens"),
-    "inter_node_traffic": Measure(meaning="Traffic between nodes.", unit="tokens"),
-    "busiest_link": Measure(meaning="The GPU pair with the most traffic over all layers."),
-    "busiest_link_traffic": Measure(meaning="Traffic of that pair.", unit="tokens"),
-    "layer_time": Measure(
-        meaning="Mean time of an MoE layer in a pass of `workload.tokens_per_pass` tokens: the "
-        "slowest GPU's weight reads and FLOPs, plus dispatch and combine.",
-        label="MoE layer time, profiled",
-        unit=DURATION,
-        is_main=True,
-    ),
-    "layer_compute_time": Measure(meaning="`layer_time` without the exchange.", unit=DURATION),
-    "compute_time": Measure(
-        meaning="`layer_compute_time`, summed over the layers and all passes of the profile.",
-        unit=DURATION,
-    ),
-    "transfer_time": Measure(
-        meaning="Transfer time of the busiest GPU port plus the busiest node port, summed over "
-        "all-to-alls.",
-        unit=DURATION,
-    ),
-    "time_proxy": Measure(
-        meaning="Compute plus communication time, without latency or overlap.", unit=DURATION
-    ),
-    "time_proxy_worst": Measure(
-        meaning="Compute plus communication time of the slowest layer.", unit=DURATION
-    ),
-    "redundant_experts": Measure(meaning="Extra replicas per layer."),
-    "experts_per_gpu": Measure(
-        meaning="Slots of the fullest GPU over all layers.",
-        limit_field=LimitField("limits.experts_per_gpu", is_count=True),
-    ),
-    "memory_per_gpu": Measure(
-        meaning="Memory for the experts of the fullest GPU.",
-        label="memory per GPU",
-        unit=SIZE,
-        limit_field=LimitField("limits.memory", unit=SIZE),
-    ),
-    "replica_memory": Measure(
-        meaning="Memory for the extra replicas, mean over the GPUs.",
-        label="replica memory per GPU",
-        unit=SIZE,
-        is_main=True,
-    ),
-    "moves": Measure(
-        meaning="Replicas that must be copied to a GPU.",
-        label="replicas moved",
-        is_main=True,
-        limit_field=LimitField("limits.moves", is_count=True),
-    ),
-    "moves_per_gpu": Measure(
-        meaning="Most replicas that one GPU receives in one layer.",
-        limit_field=LimitField("limits.moves_per_gpu", is_count=True),
-    ),
-    "migration_size": Measure(meaning="Size of the moved replicas.", unit=SIZE),
-    "migration_time": Measure(
-        meaning="Time to copy them sequentially at the lower of the two bandwidths.", unit=DURATION
-    ),
-    "migration_pause": Measure(
-        meaning="Time to copy them in parallel: in each layer, that of the GPU that receives most, "
-        "at the lower of `gpu_bandwidth` and its share of `node_bandwidth`.",
-        unit=DURATION,
-    ),
 }
+"""The objectives, whose units are part of an evaluation."""
 
 
 def measure(view: View, plan: Placement, pair: tuple[View, Placement] | None) -> dict[str, Metric]:
     """Return the metrics of a well-formed plan, and the held-out ones of its `held_out_pair`."""
     placed, shares = plan.by_gpu(view), plan.shares
-    load = costs.gpu_loads(view, view.profile, placed, shares)
+    load = gpu_loads(view, view.profile, placed, shares)
     metrics: dict[str, Metric] = {
         "profile_to_contiguous": _against_contiguous(view, view.profile, plan)[1],
         **_balance_metrics(view, load),
@@ -200,11 +83,11 @@ def measure(view: View, plan: Placement, pair: tuple[View, Placement] | None) ->
             in_sglang = Nearest(ranks=view.gpus, node=view.node).shares(placed)
             metrics["peak_to_average_sglang"] = balance_with(view, view.profile, placed, in_sglang)
     elif view.profile.trace is not None:
-        gpu_of, tokens = costs.expert_gpus(placed, view.experts), len(view.profile.trace)
+        gpu_of, tokens = expert_gpus(placed, view.experts), len(view.profile.trace)
         for name, part in (("gpus_per_token", gpu_of), ("nodes_per_token", view.node[gpu_of])):
-            metrics[name] = float(costs.fan_out(view.profile, part).mean() / tokens)
+            metrics[name] = float(fan_out(view.profile, part).mean() / tokens)
     if view.profile.step_count > 1 and (view.fields.balances or not view.fills_slots):
-        metrics["step_balance"] = step_balance(view, placed, costs.shares_of(view, placed, shares))
+        metrics["step_balance"] = step_balance(view, placed, shares_of(view, placed, shares))
     if pair is None:
         return metrics
     scored_view, scored_plan = pair
@@ -212,10 +95,10 @@ def measure(view: View, plan: Placement, pair: tuple[View, Placement] | None) ->
         placed, shares = scored_plan.by_gpu(view), scored_plan.shares
         cost, ratio = _against_contiguous(view, held_out, scored_plan)
         metrics |= {"evaluation_objective": cost, "evaluation_to_contiguous": ratio}
-        load = costs.gpu_loads(view, held_out, placed, shares)
+        load = gpu_loads(view, held_out, placed, shares)
         metrics["evaluation_peak_to_average"] = float(peak_to_average(view, load).mean())
         if view.fields.objective in ("load", "step_load"):
-            peak = costs.step_loads(view, held_out, placed, costs.shares_of(view, placed, shares))
+            peak = step_loads(view, held_out, placed, shares_of(view, placed, shares))
             ratios = peak_to_average(view, load, peak)
             metrics["evaluation_step_peak_to_average"] = float(ratios.mean())
         if chain := _transition_metrics(view, held_out, placed):
@@ -232,7 +115,7 @@ def peak_to_average(view: View, load: FloatArray, peak: FloatArray | None = None
 
 def step_balance(view: View, placed: IntArray, shares: FloatArray | None) -> float:
     """Return the sum of max over the sum of mean load, over the profile's steps and layers."""
-    peak = costs.step_loads(view, view.profile, placed, shares).sum()
+    peak = step_loads(view, view.profile, placed, shares).sum()
     return float(peak * view.speed.sum() / view.profile.loads.sum()) if peak else 1.0
 
 
@@ -240,7 +123,7 @@ def balance_with(
     view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
 ) -> float:
     """Return the mean `peak_to_average` of the layers with these `shares`; `None` means equal."""
-    load = costs.slot_loads(routing.loads, placed, shares).sum(axis=2)
+    load = slot_loads(routing.loads, placed, shares).sum(axis=2)
     return float(peak_to_average(view, load).mean())
 
 
@@ -253,8 +136,8 @@ def _against_contiguous(
     view: View, routing: Routing, plan: Placement
 ) -> tuple[float, float | None]:
     """Return the plan's cost, and its ratio to that of the contiguous placement."""
-    cost = float(costs.layer_costs(view, routing, plan.by_gpu(view), plan.shares).sum())
-    reference = float(costs.layer_costs(view, routing, contiguous(view)).sum())
+    cost = float(layer_costs(view, routing, plan.by_gpu(view), plan.shares).sum())
+    reference = float(layer_costs(view, routing, contiguous(view)).sum())
     return cost, cost / reference if reference else None
 
 
@@ -275,7 +158,7 @@ def _balance_metrics(view: View, load: FloatArray) -> dict[str, Metric]:
 
 
 def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
-    """Return [L, G]: what `costs.dispatch` gives for equal demands, slot by slot."""
+    """Return [L, G]: what `dispatch` gives for equal demands, slot by slot."""
     layer, node = np.arange(view.layers)[:, None, None], view.node[:, None]
     gpu, size = np.arange(view.gpus)[:, None], np.bincount(view.node)[node]
 
@@ -288,7 +171,7 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
     own, in_node = 1 / summed(gpu, ones), summed(node, ones)
     near = (size - summed(node, own)) / in_node
     far = (view.gpus - summed(anywhere, size / in_node)) / summed(anywhere, ones)
-    return np.asarray(costs.slot_loads(view.profile.loads, placed, own + near + far).sum(axis=2))
+    return np.asarray(slot_loads(view.profile.loads, placed, own + near + far).sum(axis=2))
 
 
 def _transition_metrics(view: View, routing: Routing, placed: IntArray) -> dict[str, Metric]:
@@ -298,7 +181,7 @@ def _transition_metrics(view: View, routing: Routing, placed: IntArray) -> dict[
     applies |= fields.objective in ("affinity", "max_link")
     if not (applies and routing.has_transitions) or view.layers * view.experts**2 > MAX_ENTRIES:
         return {}
-    traffic = costs.chain_traffic(view, routing, placed)
+    traffic = chain_traffic(view, routing, placed)
     links, total, weighted = traffic.sum(axis=0), traffic.sum(), traffic * view.distance
     if not total:
         return {}
@@ -315,7 +198,7 @@ def _transition_metrics(view: View, routing: Routing, placed: IntArray) -> dict[
 
 
 def _traffic_metrics(view: View, plan: Placement, load: FloatArray) -> dict[str, Metric]:
-    exchanges = list(costs.link_traffic(view, plan.by_gpu(view), plan.shares))
+    exchanges = list(link_traffic(view, plan.by_gpu(view), plan.shares))
     if not exchanges:
         return {}
     traffic = np.array(exchanges) * ~np.eye(view.gpus, dtype=bool)
@@ -339,7 +222,7 @@ def _time_metrics(
     per_pass: dict[str, Metric] = {}
     if work.tokens_per_pass and not missing_fields(view):
         placed, trace = plan.by_gpu(view), view.profile.trace
-        layers = layer_times(view, view.profile, placed, costs.shares_of(view, placed, plan.shares))
+        layers = layer_times(view, view.profile, placed, shares_of(view, placed, plan.shares))
         tokens = load.sum(axis=1) / (model.experts_per_token or 1) if trace is None else len(trace)
         times["compute_time"] = layers.experts * tokens / work.tokens_per_pass
         per_pass["layer_compute_time"] = float(layers.experts.mean())
@@ -383,13 +266,14 @@ def _memory_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
         replicas = int((placed >= 0).sum()) - view.layers * view.experts
         metrics["replica_memory"] = replicas * size / view.gpus
     if view.current is not None:
-        received = costs.moves(view, placed)
-        metrics |= {"moves": (moves := int(received.sum())), "moves_per_gpu": int(received.max())}
+        received = moves(view, placed)
+        move_count = int(received.sum())
+        metrics |= {"moves": move_count, "moves_per_gpu": int(received.max())}
         rates = [topology.gpu_bandwidth, topology.node_bandwidth if view.nodes > 1 else None]
         if size:
-            metrics["migration_size"] = moves * size
+            metrics["migration_size"] = move_count * size
         if size and any(rates):
-            metrics["migration_time"] = moves * size / min(rate for rate in rates if rate)
+            metrics["migration_time"] = move_count * size / min(rate for rate in rates if rate)
             sharers = (1, topology.gpus // topology.nodes)
             slowest = min(rate / gpus for rate, gpus in zip(rates, sharers, strict=True) if rate)
             metrics["migration_pause"] = int(received.max(axis=1).sum()) * size / slowest

@@ -9,8 +9,8 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import readable
-from planner.models.expert_placement.costs import objectives as costs
 from planner.models.expert_placement.costs.memory import missing_memory, other_weights
+from planner.models.expert_placement.costs.objectives import by_expert, layer_costs, slot_loads
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 
@@ -223,7 +223,7 @@ def _remote_nodes(view: View, experts: IntArray) -> float:
     groups, top_k = view.node_groups, view.model.experts_per_token or 8
     drawn = min(groups // 2, top_k)
     for layer, loads in enumerate(view.profile.loads.reshape(view.layers, groups, -1) + 1e-9):
-        replicas = costs.by_expert(experts[layer].reshape(nodes, -1), view.experts)
+        replicas = by_expert(experts[layer].reshape(nodes, -1), view.experts)
         hit = replicas / replicas.sum(axis=0)
         if view.fields.split == "nearest":  # Only the nodes without a replica send.
             hit *= (replicas == 0).sum(axis=0) / (nodes - 1)
@@ -278,13 +278,13 @@ def _missing_data(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWar
 def _activated_replicas(view: View, plan: Placement) -> Iterator[PlanWarning]:
     """Compare the objective with its value if each token picks a replica independently."""
     placed = plan.by_gpu(view)
-    shares = costs.slot_loads(np.ones_like(view.profile.loads), placed, plan.shares)
+    shares = slot_loads(np.ones_like(view.profile.loads), placed, plan.shares)
     expected = 0.0
     for layer, slots in enumerate(placed):
         tokens = view.profile.by_step(layer)[:, slots]
         chance_active = 1 - (1 - shares[layer]) ** tokens
         expected += (chance_active.mean(axis=0).sum(axis=1) / view.speed).max()
-    stated = costs.layer_costs(view, view.profile, placed, plan.shares).sum()
+    stated = layer_costs(view, view.profile, placed, plan.shares).sum()
     if expected > UNDERSTATED * stated:
         yield PlanWarning(
             code="replicas-activated-together",

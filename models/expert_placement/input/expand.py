@@ -21,10 +21,11 @@ from planner.models.descriptions.expansion import (
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import interconnect
 from planner.models.descriptions.transformer import Tensor, Transformer
-from planner.models.expert_placement.costs.layer_time import COMPUTE_EFFICIENCY, MEMORY_EFFICIENCY
 from planner.models.expert_placement.input.engine_support import FAMILIES
 from planner.models.expert_placement.input.fields import MAX_SIZE, moe_sizes, named_sizes
 
+MEMORY_EFFICIENCY, COMPUTE_EFFICIENCY = 0.83, 0.615
+"""Shares of the data-sheet rates; fitted to InferSim's FP8 grouped GEMMs on H800."""
 _OTHER_COSTS = ("distance", "intra_node_cost")
 """Fields of `topology` with which the user sets the unit of costs."""
 

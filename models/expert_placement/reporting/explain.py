@@ -5,7 +5,12 @@ from dataclasses import replace
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import (
+    gpu_loads,
+    shares_of,
+    slot_loads,
+    step_loads,
+)
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.evaluation.metric_values import peak_to_average
 from planner.models.expert_placement.input.routing import Routing
@@ -30,16 +35,16 @@ def explain(
     """Return the least balanced layer with the field that would relieve it."""
     view = instance.view
     placed = plan.by_gpu(view)
-    load = costs.gpu_loads(view, view.profile, placed, plan.shares)
-    shares = costs.shares_of(view, placed, plan.shares)
-    peak = costs.step_loads(view, view.profile, placed, shares) if view.sums_steps else None
+    load = gpu_loads(view, view.profile, placed, plan.shares)
+    shares = shares_of(view, placed, plan.shares)
+    peak = step_loads(view, view.profile, placed, shares) if view.sums_steps else None
     ratios = peak_to_average(view, load, peak)
     layer = int(ratios.argmax())
     if instance.balances and ratios[layer] < BALANCED_RATIO:
         return [_balanced(view, plan)]
 
     gpu = int((load[layer] / view.speed).argmax())
-    slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
+    slots = slot_loads(view.profile.loads, placed, shares)[layer, gpu]
     fair = "its share by speed" if view.speed.min() < view.speed.max() else "the mean load"
     busiest = "the busiest GPU of a step" if view.sums_steps else f"GPU {view.working[gpu]}"
     sentences = [
@@ -102,7 +107,7 @@ def _balanced(view: View, plan: Placement) -> Reason:
 
 def _are_steps_balanced(view: View, routing: Routing, plan: Placement) -> bool:
     placed = plan.by_gpu(view)
-    peaks = costs.step_loads(view, routing, placed, costs.shares_of(view, placed, plan.shares))
+    peaks = step_loads(view, routing, placed, shares_of(view, placed, plan.shares))
     return bool(peaks.sum() <= BALANCED_RATIO * routing.loads.sum() / view.speed.sum())
 
 

@@ -1,4 +1,4 @@
-"""The rows that restate an instance in its answer, and the fields that its objective ignores."""
+"""The rows that restate an instance in its answer."""
 
 from collections.abc import Iterator
 
@@ -6,6 +6,7 @@ from planner.models.base.quantities import SIZE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement.costs.layer_time import missing_fields
 from planner.models.expert_placement.input.fields import MOVE_PRICE, Fields
+from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.view import View
 
 _SPLITS = {
@@ -30,33 +31,34 @@ _RUNTIMES = {
 }
 
 
-def question(fields: Fields, view: View) -> Iterator[tuple[str, str]]:
+def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
     """Yield the model, the GPUs, the routing, the objective and the assumptions."""
+    view = instance.view
     shape = f"{counted(view.layers, 'MoE layer')} of {counted(view.experts, 'expert')}"
     yield "model", f"{view.model.name}, {shape}" if view.model.name else shape
 
     system = f"{counted(view.gpus, 'GPU')} on {counted(view.nodes, 'node')}"
     system += f", each with {counted(view.slots, 'slot')} per layer"
-    if fields.limits.memory:
-        system += f" and {readable(fields.limits.memory, SIZE)} for experts"
-    elif fields.topology.gpu_memory:
-        system += f" and {readable(fields.topology.gpu_memory, SIZE)}"
+    if instance.limits.memory:
+        system += f" and {readable(instance.limits.memory, SIZE)} for experts"
+    elif instance.topology.gpu_memory:
+        system += f" and {readable(instance.topology.gpu_memory, SIZE)}"
     yield "system", system
 
-    yield "routing", _routing(fields, view)
+    yield "routing", _routing(instance, view)
     if view.evaluation is not None:
         yield "", Aside("`workload.held_back: 0` plans on the whole recording.")
-    if fields.workload.tokens_per_pass or (fields.balances and fields.has_all_to_all):
-        yield "pass", _forward_pass(fields, view)
-    yield "objective", f"{_OBJECTIVES[fields.objective]} (`{fields.objective}`)"
+    if instance.workload.tokens_per_pass or (instance.balances and instance.has_all_to_all):
+        yield "pass", _forward_pass(instance, view)
+    yield "objective", f"{_OBJECTIVES[instance.objective]} (`{instance.objective}`)"
 
     if view.price:
-        unit = "experts" if fields.objective == "activated_experts" else "tokens"
+        unit = "experts" if instance.objective == "activated_experts" else "tokens"
         saving = f"each must lower the peak by {view.price:,g} {unit}"
         yield "moves", f"{saving}; `migration.price: 0` makes them free"
-    elif fields.limits_moves:
+    elif instance.limits_moves:
         yield "moves", f"free up to the limit; `migration.relative_price: {MOVE_PRICE}` saves some"
-    if assumed := list(_assumptions(fields, view)):
+    if assumed := list(_assumptions(instance, view)):
         yield "assumed", "; ".join(assumed)
 
 
@@ -106,20 +108,3 @@ def _forward_pass(fields: Fields, view: View) -> str:
         lacking = f"`{missing[0]}`" if len(missing) == 1 else " and ".join(needs)
         return f"{size}; not timed without {lacking}"
     return size if fields.has_all_to_all else f"{size}; only dispatch and combine are timed"
-
-
-def unused(fields: Fields) -> Iterator[tuple[str, str]]:
-    """Yield the fields that others override, or that the objective does not read."""
-    work, limits = fields.workload, fields.limits
-    if not work.is_synthetic:
-        yield "workload.synthetic", "the recording is used instead"
-    if work.trace is None:
-        yield "workload.batch_tokens", "only a trace is divided into steps"
-        yield "workload.pairs", "only a trace has pairs of experts to count"
-    if limits.slots_per_gpu or limits.redundant_experts is not None:
-        yield "limits.extra_slots", "`redundant_experts` or `slots_per_gpu` sets the slots"
-    if fields.migration and fields.migration.price:
-        yield "migration.relative_price", "`migration.price` is used instead"
-    if fields.balances:
-        for name in ("intra_node_cost", "inter_node_cost", "distance"):
-            yield f"topology.{name}", f"`{fields.objective}` counts load, not traffic"

@@ -1,1 +1,1 @@
-"""TODO."""
+"""What `instance` reports about its fields: the errors of `checks`, and `unused` fields."""

@@ -1,1 +1,1 @@
-"""TODO."""
+"""For studies and tests: random `samples`, `scenarios`, and the optimum by `enumeration`."""

@@ -6,7 +6,7 @@ import math
 import numpy as np
 
 from planner.models.expert_placement.costs.objectives import total_cost
-from planner.models.expert_placement.evaluate import constraint_violations
+from planner.models.expert_placement.evaluation.violations import constraint_violations
 from planner.models.expert_placement.instance import ExpertPlacement
 
 MAX_PLACEMENTS = 20_000

@@ -5,7 +5,7 @@ import logging
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import gpu_loads
 from planner.models.expert_placement.evaluation.metric_values import (
     balance_with,
     peak_to_average,
@@ -38,7 +38,7 @@ def state_balance(
     if view.evaluation is not None:
         held_out = balance_with(view, view.evaluation, placed, shares)
         text += f" ({held_out:.{DIGITS}f} on the held-out tokens)"
-    planned = peak_to_average(view, costs.gpu_loads(view, view.profile, placed, plan.shares)).mean()
+    planned = peak_to_average(view, gpu_loads(view, view.profile, placed, plan.shares)).mean()
     if round(actual, DIGITS) > round(planned, DIGITS):
         text += f", not the planned {planned:.{DIGITS}f}. "
         text += f"To plan for that, solve with `{_settings_for(view, split)}`"

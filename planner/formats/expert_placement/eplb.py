@@ -10,7 +10,7 @@ from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import by_expert
 from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(
@@ -26,7 +26,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     """Write the maps; the slots of an expert rise, and -1 pads them."""
     view = instance.view
     rows = maps.placement_of(result, view).reshape(view.layers, -1)
-    copies = costs.by_expert(rows, view.experts)
+    copies = by_expert(rows, view.experts)
     slots = np.full((*copies.shape, copies.max()), -1)
     slots[np.arange(copies.max()) < copies[:, :, None]] = rows.argsort(kind="stable").ravel()
     values = {"phy2log": rows.tolist(), "log2phy": slots.tolist(), "logcnt": copies.tolist()}

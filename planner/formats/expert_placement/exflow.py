@@ -10,7 +10,7 @@ from planner.formats.options import Options
 from planner.loading.data_files.csv_table import read_csv
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import by_expert, expert_gpus
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import into_slots
 
@@ -28,9 +28,9 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     """Write the table; raises `CapabilityError` for a plan with copies."""
     view = instance.view
     placed = maps.placement_of(result, view, filled=False)
-    if costs.by_expert(placed, view.experts).max() > 1:
+    if by_expert(placed, view.experts).max() > 1:
         raise CapabilityError("ExFlow does not support replicas; plan without redundant experts")
-    lines = [f"{at},{gpu}\n" for at, gpu in enumerate(costs.expert_gpus(placed, view.experts).flat)]
+    lines = [f"{at},{gpu}\n" for at, gpu in enumerate(expert_gpus(placed, view.experts).flat)]
 
     def read(draft: Path) -> IntArray:
         gpus = read_csv(draft.read_bytes(), path.name)[0]["Node"]

@@ -16,18 +16,8 @@ from numpy.typing import NDArray
 
 from planner.formats.accounting import note, note_unused, note_unused_keys, unknown_keys
 from planner.formats.expert_placement import maps
-from planner.formats.expert_placement.files import (
-    read_bytes,
-    read_values,
-    reading,
-    sources,
-)
-from planner.formats.expert_placement.recorded import (
-    OPTIONS,
-    instance_of,
-    joined,
-    named_model,
-)
+from planner.formats.expert_placement.files import read_bytes, read_values, reading, sources
+from planner.formats.expert_placement.recorded import OPTIONS, instance_of, joined, named_model
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.pasted import pasted_text

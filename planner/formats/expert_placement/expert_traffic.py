@@ -10,7 +10,7 @@ from planner.formats.expert_placement import maps
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import link_traffic
 from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(
@@ -30,7 +30,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     placed = maps.placement_of(result, view, filled=False)
     if instance.runtime_model == "context_coherent" and not view.profile.has_transitions:
         raise CapabilityError("the traffic of this runtime needs a trace or transitions")
-    links = sum(costs.link_traffic(view, placed, result.plan.shares), np.zeros_like(view.distance))
+    links = sum(link_traffic(view, placed, result.plan.shares), np.zeros_like(view.distance))
     size, gpus = (view.model.hidden or 0) * view.model.bytes_per_activation, view.working.tolist()
     rows = (
         (gpus[source], gpus[target], float(tokens), float(tokens * size) if size else None)

@@ -19,7 +19,7 @@ from planner.models.base.errors import AuditError, CapabilityError
 from planner.models.base.rounding import agrees
 from planner.models.expert_placement.costs.memory import does_not_fit
 from planner.models.expert_placement.costs.objectives import total_cost
-from planner.models.expert_placement.evaluate import malformations
+from planner.models.expert_placement.evaluation.violations import malformations
 from planner.models.expert_placement.input.arrays import ids_of
 from planner.models.expert_placement.input.fields import MAX_SIZE, named_sizes
 from planner.models.expert_placement.plan import Placement

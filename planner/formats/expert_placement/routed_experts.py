@@ -15,11 +15,7 @@ from numpy.typing import NDArray
 
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.expert_placement import maps
-from planner.formats.expert_placement.files import (
-    read_bytes,
-    reading,
-    sources,
-)
+from planner.formats.expert_placement.files import read_bytes, reading, sources
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
     instance_of,

@@ -18,16 +18,12 @@ from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.input.engine_support import (
-    SGLANG,
-    Family,
-    family_of,
-    sglang_refusal,
-)
+from planner.models.expert_placement.input.engine_support import SGLANG, Family, family_of
 from planner.models.expert_placement.input.fields import Split
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.replica_rules import Nearest, Replicas, run_totals
+from planner.models.expert_placement.reporting.engine_advice import sglang_refusal
 from planner.models.expert_placement.view import View
 
 FORMAT = Format(

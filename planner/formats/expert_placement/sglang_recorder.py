@@ -17,11 +17,7 @@ from numpy.typing import NDArray
 
 from planner.formats.accounting import note, note_unused_keys, unknown_keys
 from planner.formats.expert_placement import maps
-from planner.formats.expert_placement.files import (
-    read_values,
-    reading,
-    sources,
-)
+from planner.formats.expert_placement.files import read_values, reading, sources
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
     add_pass_size,
@@ -34,7 +30,7 @@ from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import by_expert
 from planner.models.expert_placement.input.arrays import ids_of
 from planner.models.expert_placement.input.fields import MAX_SIZE
 
@@ -159,7 +155,7 @@ class _Recording:
         counts = np.asarray(record["global_physical_count"])
         if counts.shape != logical.shape:
             raise ValueError(f"the counts of pass {number} do not fit the map of the dump")
-        loads = costs.by_expert(logical, int(logical.max()) + 1, counts).astype(np.int64)
+        loads = by_expert(logical, int(logical.max()) + 1, counts).astype(np.int64)
         self.passes[number] = self.passes.get(number, 0) + loads
 
     def whole(self) -> tuple[str, NDArray[Any]]:

@@ -17,11 +17,7 @@ from numpy.typing import NDArray
 
 from planner.formats.accounting import note
 from planner.formats.expert_placement import maps
-from planner.formats.expert_placement.files import (
-    read_bytes,
-    reading,
-    sources,
-)
+from planner.formats.expert_placement.files import read_bytes, reading, sources
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
     add_pass_size,
@@ -36,7 +32,7 @@ from planner.formats.yaml_writer import InstanceData
 from planner.loading.documents.json_reader import unique_keys
 from planner.loading.documents.text import decode
 from planner.models.base.arrays import IntArray
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import by_expert
 from planner.models.expert_placement.input.fields import MAX_SIZE
 
 FORMAT = Format(
@@ -125,7 +121,7 @@ def _per_expert(counts: NDArray[Any], layers: IntArray, options: Options) -> NDA
     if missing := [layer for layer in recorded if layer not in placed]:
         message = f"it lacks layer {missing[0]} of the recording"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
-    tokens = costs.by_expert(placement[np.searchsorted(placed, layers)], experts, counts)
+    tokens = by_expert(placement[np.searchsorted(placed, layers)], experts, counts)
     note(f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`.")
     return tokens.astype(counts.dtype)
 

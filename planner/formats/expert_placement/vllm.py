@@ -15,8 +15,9 @@ from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.input.engine_support import VLLM, family_of, plug_in_advice
+from planner.models.expert_placement.input.engine_support import VLLM, family_of
 from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.reporting.engine_advice import plug_in_advice
 
 MODELS = (
     f"{VLLM} loads a placement only for DeepSeek-V4.1 on AMD gfx950 GPUs, with "

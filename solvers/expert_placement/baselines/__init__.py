@@ -1,1 +1,1 @@
-"""TODO."""
+"""Current practice and published methods: EPLB and other simple `placements`, and `exflow`."""

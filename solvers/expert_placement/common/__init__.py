@@ -1,1 +1,5 @@
-"""TODO."""
+"""What searches, baselines and formulations share.
+
+`answers` wraps every method. `greedy` is EPLB's heuristic, `shares` divides tokens among replicas,
+`pins` repairs placements, and `symmetry` relabels interchangeable GPUs.
+"""

@@ -1,1 +1,5 @@
-"""TODO."""
+"""The integer programs: `load_ilp` for HiGHS or CP-SAT, and `affinity_ilp` for HiGHS.
+
+`builder` offers them to `planner.formulate`. `scaled_program` scales and names the rows of the
+first, and `decoding` reads placements from solutions.
+"""

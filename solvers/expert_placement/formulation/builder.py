@@ -1,18 +1,17 @@
-"""The integer programs of `packing` (load) and `exflow` (affinity) for `planner.formulate`.
+"""The integer programs for `planner.formulate`: which instances they accept, and what they expose.
 
-Both expose the variables `copies[layer, expert, gpu]`, the replicas of an expert on a GPU. The
-first minimises the summed peak GPU loads, the second the cost of tokens that change GPU between
-layers.
+Both expose the variables `copies[layer, expert, gpu]`, the replicas of an expert on a GPU.
 """
 
 from collections.abc import Callable, Set
+from functools import partial
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs.objectives import by_expert, slot_loads
-from planner.models.expert_placement.evaluation.metric_values import METRICS
+from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, into_slots
 from planner.models.expert_placement.proofs import replica_sets
@@ -20,7 +19,13 @@ from planner.models.expert_placement.proofs.peaks import layer_bounds
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
-from planner.solvers.expert_placement.search.load.packing import PackingProgram, has_integer_loads
+from planner.solvers.expert_placement.formulation.decoding import chosen_parts, load_placement
+from planner.solvers.expert_placement.formulation.load_ilp import (
+    PRICING_CONSTRAINTS,
+    add_served,
+    build_load_ilp,
+)
+from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
 from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
 
 _KEPT, _HEAVIEST, _REPLICATED = 100, 20, 300
@@ -93,54 +98,35 @@ def _load_formulation(view: View, library: Library) -> Formulation:
     layers = list(range(view.layers))
     # An infinite bound cannot be written as a row; the other rows then admit no plan either.
     bounds = np.nan_to_num(layer_bounds(view), posinf=0)
-    program = PackingProgram(view, layers, bounds, is_integral=library == "cpsat")
+    program, counts = build_load_ilp(view, layers, bounds, is_integral=library == "cpsat")
+    add_served(program, counts)
+
     copies = {
         (layer, expert, gpu): count
-        for layer, by_gpu in enumerate(program.counts)
-        for gpu, counts in zip(view.working.tolist(), by_gpu, strict=True)
-        for expert, count in enumerate(counts)
+        for layer, by_gpu in enumerate(counts)
+        for gpu, on_gpu in zip(view.working.tolist(), by_gpu, strict=True)
+        for expert, count in enumerate(on_gpu)
     }
-    scale, cost_rows = 1 / program.scale, program.separate_costs()
-    return _formulation(view, library, program.model, copies, scale, program.placement, cost_rows)
+    placement = partial(load_placement, program, counts)
+    scale, cost_rows = 1 / program.scale, program.row_names(PRICING_CONSTRAINTS)
+    return _formulation(view, library, program.model, copies, scale, placement, cost_rows)
 
 
 def _affinity_formulation(view: View) -> Formulation:
-    """Return ExFlow's program for GPUs, with its crossings counted once more between nodes."""
-    import pulp
+    # That module loads PuLP, which a refusal does not need.
+    from planner.solvers.expert_placement.formulation.affinity_ilp import build_affinity_ilp
 
-    from planner.solvers.expert_placement.baselines.exflow import add_assignment, add_crossings
-
-    costs, transitions = _level_costs(view), view.profile.transitions
+    costs = _level_costs(view)
     assert costs is not None
-    gpu_cost, node_cost = costs
-    problem = pulp.LpProblem("affinity")
-    on_gpu = add_assignment(problem, view.layers, [view.slots] * view.gpus)
-    on_node = np.empty((view.layers, view.experts, view.nodes), dtype=object)
-    for layer, expert, node in np.ndindex(on_node.shape):
-        on_node[layer, expert, node] = pulp.lpSum(on_gpu[layer, expert, view.node == node])
-    levels = {"gpu": (gpu_cost, on_gpu), "node": (node_cost, on_node)}
-    problem += pulp.lpSum(
-        cost * float(transitions[pair]) * crosses
-        for name, (cost, member) in levels.items()
-        if cost
-        for pair, crosses in add_crossings(problem, transitions, member, f"changes_{name}").items()
-    )
-    if view.allowed is not None:
-        for layer, gpu, expert in np.argwhere(~view.allowed).tolist():
-            on_gpu[layer, expert, gpu].upBound = 0
-    if view.fields.limits.peak_to_average is not None:
-        for layer, gpu in np.ndindex(view.layers, view.gpus):
-            load = pulp.lpDot(view.profile.loads[layer].tolist(), list(on_gpu[layer, :, gpu]))
-            cap = float(view.load_cap[layer] * view.speed[gpu])
-            problem += load <= cap, f"load_cap_{layer}_{gpu}"
+    problem, on_gpu = build_affinity_ilp(view, *costs)
+
     copies = {
         (layer, expert, int(view.working[gpu])): binary
         for (layer, expert, gpu), binary in np.ndenumerate(on_gpu)
     }
 
     def placement(_: FloatArray) -> IntArray:
-        values = np.array([binary.varValue for binary in on_gpu.flat]).reshape(on_gpu.shape)
-        return into_slots(view, values.argmax(axis=2))
+        return into_slots(view, chosen_parts(on_gpu))
 
     return _formulation(view, "pulp", problem, copies, 1.0, placement)
 
@@ -178,7 +164,7 @@ def _formulation(
         model=model,
         variables=name_variables({"copies": copies}),
         objective=objective,
-        unit=str(METRICS[objective].unit),
+        unit=str(OBJECTIVES[objective].unit),
         scale=scale,
         scope="every placement within the limits",
         decode=decode,

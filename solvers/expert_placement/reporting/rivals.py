@@ -8,8 +8,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.performance import Practice
-from planner.models.expert_placement.costs import objectives as costs
 from planner.models.expert_placement.costs.layer_time import layer_times
+from planner.models.expert_placement.costs.objectives import layer_costs, peaks_by_step, shares_of
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
@@ -36,10 +36,10 @@ class Rival(NamedTuple):
 def rivals(view: View, earlier: View, method: str) -> Iterator[Rival]:
     """Yield the baselines of a balanced plan by `method`; EPLB plans on the view `earlier`."""
     if (current := view.current) is not None and view.held.any(axis=1).all():
-        yield Rival(replace(CURRENT, short="current"), current, costs.shares_of(view, current))
+        yield Rival(replace(CURRENT, short="current"), current, shares_of(view, current))
     if method == "eplb":
         placed = contiguous(view)
-        yield Rival(CONTIGUOUS, placed, costs.shares_of(view, placed))
+        yield Rival(CONTIGUOUS, placed, shares_of(view, placed))
         return
 
     yield engine_eplb(earlier)
@@ -58,7 +58,7 @@ def engine_eplb(view: View) -> Rival:
     placed = eplb_placement(replace(view, groups=groups or view.groups), view.profile.loads)
 
     baseline = Baseline(name="hierarchical EPLB" if groups else "EPLB", short="EPLB", method="eplb")
-    return Rival(baseline, placed, costs.shares_of(view, placed) if is_ascend else None)
+    return Rival(baseline, placed, shares_of(view, placed) if is_ascend else None)
 
 
 def baseline_placement(
@@ -72,14 +72,14 @@ def baseline_placement(
         found = rivals(view, earlier, method)
         return next((placed, shares) for x, placed, shares in found if x.method == practice.method)
     placed = contiguous(view) if view.current is None else view.current
-    return placed, costs.shares_of(view, placed)
+    return placed, shares_of(view, placed)
 
 
 def scored_placement(view: View, plan: Placement) -> tuple[View, IntArray, FloatArray | None]:
     """Return the view that holds steps out, with the placement and shares that were made for it."""
     earlier, scored = scored_pair(view, plan) or (view, plan)
     placed = scored.by_gpu(view)
-    return earlier, placed, costs.shares_of(view, placed, scored.shares)
+    return earlier, placed, shares_of(view, placed, scored.shares)
 
 
 def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) -> float:
@@ -88,9 +88,9 @@ def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) ->
     if name == "layer_time":
         return layer_times(view, routing, placed, shares).mean
     if name == "peak_activation":
-        return float(costs.layer_costs(view, routing, placed, shares).sum())
+        return float(layer_costs(view, routing, placed, shares).sum())
     mean = routing.loads.sum() / view.speed.sum() or 1.0
-    return float(costs.peaks_by_step(view, routing, placed, shares).sum() / mean)
+    return float(peaks_by_step(view, routing, placed, shares).sum() / mean)
 
 
 def is_within_noise(own: FloatArray, other: FloatArray) -> bool:

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.expert_placement.evaluate import VIOLATIONS
+from planner.models.expert_placement.evaluation.violations import VIOLATIONS
 from planner.models.expert_placement.plan import contiguous
 
 TRACE = np.random.default_rng(0).random((40, 3, 8)).argsort()[:, :, :2]

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import dispatch
 
 LOADS = {"loads": [[8, 4, 2, 2]]}
 TWO_NODES = {"gpus": 4, "nodes": 2}
@@ -47,9 +47,7 @@ def test_nearest_loads_agree_with_the_recursion(make):
         make({"gpus": 6, "nodes": 3}, LOADS, limits={"slots_per_gpu": 2}),
         [0, 0, 1, 2, 0, 3, 0, 1, 3, 3, 3, 2],
     )
-    taken = costs.dispatch(instance.view, np.tile(LOADS["loads"], (6, 1)), np.reshape(row, (6, 2)))[
-        1
-    ]
+    taken = dispatch(instance.view, np.tile(LOADS["loads"], (6, 1)), np.reshape(row, (6, 2)))[1]
     assert worth(instance, [row]).metrics["peak_to_average_nearest"] == pytest.approx(
         taken.sum(axis=1).max() / 16
     )

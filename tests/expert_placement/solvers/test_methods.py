@@ -15,7 +15,7 @@ from planner.models.expert_placement.proofs.locality import chain_bound
 from planner.models.expert_placement.variants import scenarios
 from planner.models.expert_placement.variants.samples import synthetic_trace
 from planner.solvers.contract import Run
-from planner.solvers.expert_placement.baselines.placements import report_initial_solution
+from planner.solvers.expert_placement.search.initial_solution import report_initial_solution
 from planner.solvers.expert_placement.search.traffic import search
 from planner.solvers.expert_placement.search.traffic.chain import denoise_transitions
 from planner.solvers.expert_placement.search.traffic.exact import viterbi
@@ -236,7 +236,7 @@ def test_the_initial_solution_uses_the_allowed_moves(make, monkeypatch):
         limits={"moves": 2},
     )
     monkeypatch.setattr(
-        "planner.solvers.expert_placement.baselines.placements.INITIAL_MIGRATION_SECONDS", None
+        "planner.solvers.expert_placement.search.initial_solution.INITIAL_MIGRATION_SECONDS", None
     )
     run = Run()
     report_initial_solution(instance, run)

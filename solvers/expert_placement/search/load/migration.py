@@ -9,7 +9,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs.objectives import moves, split_peaks, step_peaks
-from planner.models.expert_placement.evaluate import surplus_groups
+from planner.models.expert_placement.evaluation.violations import surplus_groups
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.pins import assign_groups, repair_layer_pins

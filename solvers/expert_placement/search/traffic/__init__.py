@@ -2,5 +2,5 @@
 
 `search` drives the local search. Read `chain` (affinity), `restarts`, `max_link`, `fan_out` and
 `load_cap` for its plans, then `bounds` and `semidefinite` for its lower bounds. `exact` and
-`min_cost_flow` solve special cases to optimality, and `exflow` is a baseline.
+`min_cost_flow` solve special cases to optimality.
 """

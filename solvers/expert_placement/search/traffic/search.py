@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.expert_placement.costs import objectives as costs
+from planner.models.expert_placement.costs.objectives import dispatch, expert_gpus, token_locations
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.certificate import FanOutCertificate, WindowCertificate
 from planner.models.expert_placement.proofs.infeasibility import overload
@@ -200,7 +200,7 @@ def _start_within_cap(view: View, run: Run) -> IntArray | Answer:
     )
     over = np.flatnonzero(batch.peaks(placed) > view.load_cap)
     if not len(over):
-        return costs.expert_gpus(placed, view.width)
+        return expert_gpus(placed, view.width)
     for layer in over.tolist():
         if not run.stopping() and overload(view, layer) is not None:
             return infeasible_answer(layer)
@@ -251,7 +251,7 @@ def _add_replicas(view: View, placed: IntArray) -> IntArray:
 
     Tokens on a replica's GPU need not travel to the expert, and continue from that GPU instead.
     """
-    gpu_of, counts = costs.expert_gpus(placed, view.experts), view.profile.transitions
+    gpu_of, counts = expert_gpus(placed, view.experts), view.profile.transitions
     demand = np.zeros((view.gpus, view.experts))
     for layer, slots in enumerate(placed):
         saving = view.distance[:, gpu_of[layer]] if layer > 0 else np.zeros_like(demand)
@@ -268,6 +268,6 @@ def _add_replicas(view: View, placed: IntArray) -> IntArray:
             usable = ranking if view.allowed is None else ranking[view.allowed[layer, gpu, ranking]]
             slots[gpu, is_empty] = np.resize(usable, is_empty.sum())
         if layer < len(counts):
-            taken = costs.dispatch(view, demand, slots)[1]
-            demand = costs.token_locations(view, slots, taken) @ counts[layer]
+            taken = dispatch(view, demand, slots)[1]
+            demand = token_locations(view, slots, taken) @ counts[layer]
     return placed

@@ -7,6 +7,7 @@ import pytest
 
 import planner as pl
 from planner.models.expert_placement.costs.layer_time import kernel_time
+from planner.models.expert_placement.reporting.question import question
 from planner.results.comparison import comparison_table
 from planner.results.performance import headline_parts
 
@@ -107,7 +108,7 @@ def test_no_time_is_stated_without_the_size_of_a_pass():
     assert not {"layer_time", "compute_time", "time_proxy"} & set(
         pl.solve(instance, "eplb").metrics
     )
-    assert "`workload.tokens_per_pass`" in dict(instance._question())["pass"]
+    assert "`workload.tokens_per_pass`" in dict(question(instance))["pass"]
 
 
 def test_even_loads_still_wait_for_the_busiest_gpu(timed):

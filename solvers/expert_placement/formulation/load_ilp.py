@@ -1,0 +1,249 @@
+"""Min-max bin packing with replicas: the ILP of `load`, `step_load` and `activated_experts`.
+
+Sets and data; the index of the layer is left out:
+
+    e, g, t, r   experts, GPUs, steps (only `step_load` has several), and numbers of replicas
+    w[t, e]      tokens of an expert in a step
+    v[g], c      speed and slots of a GPU
+    u            most replicas of an expert on one GPU: 1 under `limits.distinct_gpus`, or else c
+    p            price of a move
+
+Variables:
+
+    n[e, g]      `copies`: replicas of e on g, from 0 to u
+    y[e, r]      1 if e has r replicas
+    x[e, r, g]   how many of those r are on g
+    s[e, g]      share of e's tokens on g; with even splits, the expression sum_r x[e, r, g] / r
+    P[t]         peak load
+    h[k, node]   1 if a node holds the expert group k
+    f[e, g]      1 if g fetches e; only where g does not hold e now
+    M            moves in all layers, at most `limits.moves`
+
+Minimise the sum of P[t] over layers and steps, plus p M, subject to:
+
+     1. pin            n[e, g] = 0 where `pin` excludes g
+     2. replica_count  sum_r y[e, r] = 1
+     3. replicas       sum_g x[e, r, g] = r y[e, r]
+     4. copies         sum_r x[e, r, g] = n[e, g]
+     5. peak           sum_e w[t, e] s[e, g] <= v[g] P[t]
+     6. lower_bound    sum_t P[t] >= a bound that is known for the layer
+     7. slots          sum_e n[e, g] = c
+     8. groups         sum_k h[k, node] = groups / nodes, and n[e, g] <= u h[group of e, node of g]
+     9. fetched        n[e, g] <= u f[e, g]
+    10. gpu_moves      sum_e f[e, g] <= `limits.moves_per_gpu`
+    11. moves          the sum of f over all layers <= M
+    12. served         sum_g n[e, g] >= 1
+
+With `split: uneven`, s is a variable, and 13 replaces 2 to 4. Under an engine's replica rule, the
+shares depend on where all replicas are. The sets q of GPUs for an expert's replicas are then
+enumerated with their shares beforehand, and the binary b[e, q] only chooses among them. 14 replaces
+2 and 3; in 4 and in s, b takes the place of x, with the replicas and the shares of q as weights.
+
+    13. shares         sum_g s[e, g] = 1, and s[e, g] <= n[e, g]
+    14. replica_set    sum_q b[e, q] = 1
+
+Shares, peaks and the objective are multiplied by the scale of `scaled_program`.
+"""
+
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.expert_placement.proofs.peaks import step_weights
+from planner.models.expert_placement.proofs.replica_sets import max_replicas, replica_sets
+from planner.models.expert_placement.view import View
+from planner.solvers.expert_placement.formulation.scaled_program import ScaledProgram
+
+Copies = list[list[Any]]
+"""The variables n of one layer, by GPU and then by expert."""
+ByReplicas = dict[int, Any]
+"""Variables by the number of replicas r."""
+
+PRICING_CONSTRAINTS = ("peak", "replica_count", "replicas", "replica_set", "copies")
+"""The constraints that only price a placement; `served` states what they imply."""
+
+
+def build_load_ilp(
+    view: View, layers: list[int], lower_bounds: FloatArray, *, is_integral: bool
+) -> tuple[ScaledProgram, list[Copies]]:
+    """Return the program of some layers and their variables n; `lower_bounds` [L] has all layers.
+
+    The other constraints imply `served`, so it is left to callers that may drop those.
+    """
+    program = ScaledProgram(view, lower_bounds[layers].max(), is_integral=is_integral)
+    steps = step_weights(view, view.profile.step_count)
+    experts, most_replicas = range(view.experts), max_replicas(view)
+
+    copies: list[Copies] = []
+    layer_peaks = []
+    for layer in layers:
+        n = [[program.variable(_most_per_gpu(view)) for _ in experts] for _ in range(view.gpus)]
+        add_pin(program, view, layer, n)
+        s = [_shares(program, view, e, [row[e] for row in n], most_replicas) for e in experts]
+        peaks = sum(add_peak(program, view, w, s) for w in steps[:, layer])
+        add_lower_bound(program, peaks, float(lower_bounds[layer]))
+        add_slots(program, view, n)
+        add_groups(program, view, n)
+        copies.append(n)
+        layer_peaks.append(peaks)
+
+    objective = sum(layer_peaks)
+    if view.counts_moves:
+        objective += program.scaled(view.price) * _move_count(program, view, layers, copies)
+    program.minimise(objective)
+    return program, copies
+
+
+def _shares(
+    program: ScaledProgram, view: View, expert: int, n: list[Any], most_replicas: int
+) -> list[Any]:
+    """Tie an expert's replicas n [G] to its shares s [G] as `split` demands, and return s."""
+    if view.fields.split == "uneven":
+        return add_shares(program, n)
+    if view.planning_rule:
+        return _shares_by_rule(program, view, expert, n)
+
+    numbers = range(1, most_replicas + 1)
+    y = {r: program.variable(1) for r in numbers}
+    x = [{r: program.variable(min(r, _most_per_gpu(view))) for r in numbers} for _ in n]
+    add_replica_count(program, y)
+    add_replicas(program, x, y)
+    add_copies(program, [sum(on_gpu.values()) for on_gpu in x], n)
+    return [sum(program.scaled(1 / r) * on_gpu[r] for r in numbers) for on_gpu in x]
+
+
+def _shares_by_rule(program: ScaledProgram, view: View, expert: int, n: list[Any]) -> list[Any]:
+    """Choose one of an expert's enumerated replica sets, and return its shares s [G]."""
+    replicas, shares = replica_sets(view, expert)
+    b = [program.variable(1) for _ in replicas]
+    add_replica_set(program, b)
+
+    counts, s = [], []
+    for gpu in range(view.gpus):
+        sets = np.flatnonzero(replicas[:, gpu])
+        counts.append(sum(int(replicas[q, gpu]) * b[q] for q in sets))
+        s.append(sum(program.scaled(shares[q, gpu]) * b[q] for q in sets))
+    add_copies(program, counts, n)
+    return s
+
+
+def _move_count(program: ScaledProgram, view: View, layers: list[int], copies: list[Copies]) -> Any:
+    """Count and limit the moves from the current placement, and return M."""
+    limit = view.fields.limits.moves
+    total = program.variable(len(layers) * view.width if limit is None else limit)
+
+    received = []
+    for n, held in zip(copies, view.held[layers], strict=True):
+        for on_gpu, is_held in zip(n, held, strict=True):
+            f = [add_fetched(program, view, on_gpu[e]) for e in np.flatnonzero(~is_held)]
+            add_gpu_moves(program, view, f)
+            received.append(sum(f))
+    add_moves(program, received, total)
+    return total
+
+
+def add_pin(program: ScaledProgram, view: View, layer: int, n: Copies) -> None:
+    """(1) A pinned expert has no replica on other GPUs."""
+    if view.allowed is None:
+        return
+    for gpu, expert in np.argwhere(~view.allowed[layer]):
+        program.add("pin", n[gpu][expert] == 0)
+
+
+def add_replica_count(program: ScaledProgram, y: ByReplicas) -> None:
+    """(2) An expert has one number of replicas."""
+    program.add("replica_count", sum(y.values()) == 1)
+
+
+def add_replicas(program: ScaledProgram, x: list[ByReplicas], y: ByReplicas) -> None:
+    """(3) The GPUs together hold that many."""
+    for r in y:
+        program.add("replicas", sum(on_gpu[r] for on_gpu in x) == r * y[r])
+
+
+def add_copies(program: ScaledProgram, counts: list[Any], n: list[Any]) -> None:
+    """(4) An expert's n [G] equals the `counts` [G] from which its shares follow."""
+    for count, copies in zip(counts, n, strict=True):
+        program.add("copies", count == copies)
+
+
+def add_peak(program: ScaledProgram, view: View, w: FloatArray, s: list[list[Any]]) -> Any:
+    """(5) Return the peak P of a step with the tokens w [E], given the shares s [E][G]."""
+    peak = program.variable(program.scaled(w.sum() / view.speed.min()) + 1, "Continuous")
+    tokens = program.coefficients(w)
+
+    for gpu, speed in enumerate(view.speed.tolist()):
+        load = program.sum([weight * share[gpu] for weight, share in zip(tokens, s, strict=True)])
+        # In an integral program every speed is 1.
+        program.add("peak", load <= (peak if program.is_integral else speed * peak))
+    return peak
+
+
+def add_lower_bound(program: ScaledProgram, peaks: Any, bound: float) -> None:
+    """(6) A layer's peaks sum to at least a known bound, which tightens the relaxation."""
+    program.add("lower_bound", peaks >= program.scaled(bound * (1 - 1e-12)))
+
+
+def add_slots(program: ScaledProgram, view: View, n: Copies) -> None:
+    """(7) Every slot of a GPU is filled."""
+    for on_gpu in n:
+        program.add("slots", sum(on_gpu) == view.slots)
+
+
+def add_groups(program: ScaledProgram, view: View, n: Copies) -> None:
+    """(8) Each node holds equally many expert groups, and no expert of another group."""
+    if not view.groups:
+        return
+    for node in range(view.nodes):
+        h = [program.variable(1) for _ in range(view.groups)]
+        program.add("groups", sum(h) == view.groups // view.nodes)
+        for gpu in np.flatnonzero(view.node == node).tolist():
+            for expert, copies in enumerate(n[gpu]):
+                group = expert * view.groups // view.experts
+                program.add("groups", copies <= _most_per_gpu(view) * h[group])
+
+
+def add_fetched(program: ScaledProgram, view: View, copies: Any) -> Any:
+    """(9) Return the binary f, which is 1 if a GPU gets `copies` of an expert that it lacks."""
+    f = program.variable(1)
+    program.add("fetched", copies <= _most_per_gpu(view) * f)
+    return f
+
+
+def add_gpu_moves(program: ScaledProgram, view: View, f: list[Any]) -> None:
+    """(10) A GPU fetches at most `limits.moves_per_gpu` experts of a layer."""
+    limit = view.fields.limits.moves_per_gpu
+    if limit is not None and f:
+        program.add("gpu_moves", sum(f) <= limit)
+
+
+def add_moves(program: ScaledProgram, received: list[Any], total: Any) -> None:
+    """(11) The `total` M covers what all GPUs fetch in all layers."""
+    program.add("moves", total >= sum(received))
+
+
+def add_served(program: ScaledProgram, copies: list[Copies]) -> None:
+    """(12) Every expert has a replica, also without the `PRICING_CONSTRAINTS`."""
+    for n in copies:
+        for of_expert in zip(*n, strict=True):
+            program.add("served", sum(of_expert) >= 1)
+
+
+def add_shares(program: ScaledProgram, n: list[Any]) -> list[Any]:
+    """(13) Return an expert's shares s [G], which sum to 1 over the GPUs that hold it."""
+    s = [program.variable(1, "Continuous") for _ in n]
+    program.add("shares", sum(s) == 1)
+    for share, copies in zip(s, n, strict=True):
+        program.add("shares", share <= copies)
+    return [program.scale * share for share in s]
+
+
+def add_replica_set(program: ScaledProgram, b: list[Any]) -> None:
+    """(14) An expert has one set of replicas."""
+    program.add("replica_set", sum(b) == 1)
+
+
+def _most_per_gpu(view: View) -> int:
+    """Return u."""
+    return 1 if view.fields.limits.distinct_gpus else view.slots
