@@ -108,7 +108,8 @@ def _load_formulation(view: View, library: Library) -> Formulation:
         for expert, count in enumerate(on_gpu)
     }
     placement = partial(load_placement, program, counts)
-    scale, cost_rows = 1 / program.scale, program.row_names(PRICING_CONSTRAINTS)
+    scale = 1 / program.scale
+    cost_rows = program.row_names(PRICING_CONSTRAINTS)
     return _formulation(view, library, program.model, copies, scale, placement, cost_rows)
 
 

@@ -73,7 +73,8 @@ def build_load_ilp(
     """
     program = ScaledProgram(view, lower_bounds[layers].max(), is_integral=is_integral)
     steps = step_weights(view, view.profile.step_count)
-    experts, most_replicas = range(view.experts), max_replicas(view)
+    experts = range(view.experts)
+    most_replicas = max_replicas(view)
 
     copies: list[Copies] = []
     layer_peaks = []

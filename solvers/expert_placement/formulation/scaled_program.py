@@ -32,11 +32,13 @@ class ScaledProgram:
         if is_integral:
             from planner.solvers.engines.cp_model import load_cp_model
 
-            self.model, self.sum = load_cp_model().CpModel(), load_cp_model().LinearExpr.sum
+            self.model = load_cp_model().CpModel()
+            self.sum = load_cp_model().LinearExpr.sum
         else:
             import pulp
 
-            self.model, self.sum = pulp.LpProblem("packing"), pulp.lpSum
+            self.model = pulp.LpProblem("packing")
+            self.sum = pulp.lpSum
             self.scale = 1e3 / (largest_bound or 1.0)
 
     def scaled(self, value: float) -> float:
