@@ -19,13 +19,13 @@ else:
     import planner.api.classes as _input
     import planner.api.descriptions as _shared
     import planner.results.result as _results
-    from planner.models.expert_placement.fields import Limits as _Limits
-    from planner.models.expert_placement.fields import Migration as _Migration
-    from planner.models.expert_placement.fields import Model as _Model
-    from planner.models.expert_placement.fields import Synthetic as _Synthetic
-    from planner.models.expert_placement.fields import Topology as _Topology
-    from planner.models.expert_placement.fields import Workload as _Workload
-    from planner.models.expert_placement.inputs.arrays import ArrayFile as _ArrayFile
+    from planner.models.expert_placement.input.arrays import ArrayFile as _ArrayFile
+    from planner.models.expert_placement.input.fields import Limits as _Limits
+    from planner.models.expert_placement.input.fields import Migration as _Migration
+    from planner.models.expert_placement.input.fields import Model as _Model
+    from planner.models.expert_placement.input.fields import Synthetic as _Synthetic
+    from planner.models.expert_placement.input.fields import Topology as _Topology
+    from planner.models.expert_placement.input.fields import Workload as _Workload
     from planner.models.expert_placement.instance import ExpertPlacement as _ExpertPlacement
     from planner.models.expert_placement.plan import Placement as _Placement
     from planner.models.expert_placement.plan import Trial as _Trial

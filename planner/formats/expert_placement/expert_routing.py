@@ -16,18 +16,8 @@ from numpy.typing import NDArray
 
 from planner.formats.accounting import note, note_unused, note_unused_keys, unknown_keys
 from planner.formats.expert_placement import maps
-from planner.formats.expert_placement.files import (
-    read_bytes,
-    read_values,
-    reading,
-    sources,
-)
-from planner.formats.expert_placement.recorded import (
-    OPTIONS,
-    instance_of,
-    joined,
-    named_model,
-)
+from planner.formats.expert_placement.files import read_bytes, read_values, reading, sources
+from planner.formats.expert_placement.recorded import OPTIONS, instance_of, joined, named_model
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.pasted import pasted_text
@@ -40,9 +30,9 @@ from planner.loading.data_files.tables import Row, TableError, find_separator, r
 from planner.loading.limits import CELL
 from planner.loading.words import choices, fold
 from planner.models.base.sidecar import SidecarContent
-from planner.models.expert_placement.fields import MAX_SIZE
-from planner.models.expert_placement.inputs import labels
-from planner.models.expert_placement.inputs.arrays import from_archive, from_table
+from planner.models.expert_placement.input import labels
+from planner.models.expert_placement.input.arrays import from_archive, from_table
+from planner.models.expert_placement.input.fields import MAX_SIZE
 
 FORMAT = Format(
     name="expert-routing",

@@ -15,11 +15,7 @@ from numpy.typing import NDArray
 
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.expert_placement import maps
-from planner.formats.expert_placement.files import (
-    read_bytes,
-    reading,
-    sources,
-)
+from planner.formats.expert_placement.files import read_bytes, reading, sources
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
     instance_of,
@@ -33,7 +29,7 @@ from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.npz import read_npy
 from planner.loading.documents.json_reader import unique_keys
-from planner.models.expert_placement.fields import MAX_SIZE, Split
+from planner.models.expert_placement.input.fields import MAX_SIZE, Split
 
 FORMAT = Format(
     name="routed-experts",

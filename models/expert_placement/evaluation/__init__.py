@@ -1,0 +1,1 @@
+"""The parts of `evaluate`: `violations`, `metric_values` and `warnings`."""

@@ -1,0 +1,1 @@
+"""What a person reads: the question, explanations, tables, metrics and advice on engines."""

@@ -1,0 +1,1 @@
+"""What `instance` reports about its fields: the errors of `checks`, and `unused` fields."""

@@ -1,0 +1,1 @@
+"""Current practice and published methods: EPLB and other simple `placements`, and `exflow`."""

@@ -1,0 +1,4 @@
+"""The searches: `load/` balances GPUs, `traffic/` saves communication.
+
+Both first report the `initial_solution`.
+"""
