@@ -5,13 +5,13 @@ import numpy as np
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
-from planner.models.hierarchical_sharding.bounds import costs
-from planner.models.hierarchical_sharding.bounds.families import plan_families
-from planner.models.hierarchical_sharding.bounds.uniform import NO_UNIFORM, has_uniform_plans
-from planner.models.hierarchical_sharding.divisors import PlanBatch, batch_of
+from planner.models.hierarchical_sharding.costs import tables as costs
+from planner.models.hierarchical_sharding.costs.families import plan_families
+from planner.models.hierarchical_sharding.costs.uniform import NO_UNIFORM, has_uniform_plans
 from planner.models.hierarchical_sharding.evaluate import shares_of
 from planner.models.hierarchical_sharding.frameworks.overhead import uniform_overheads
 from planner.models.hierarchical_sharding.frameworks.rules import active_collectives
+from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, batch_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE

@@ -14,24 +14,24 @@ from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, MEMORY, SIZE
 from planner.models.costs.uncertainty import RANGE_METRICS, SLOWEST_UNTUNED, TimeRange
-from planner.models.hierarchical_sharding.divisors import as_batch, vectors_of
 from planner.models.hierarchical_sharding.evaluation.accounting import CostAccumulator, PlanCosts
 from planner.models.hierarchical_sharding.evaluation.violations import (
     policy_violations,
     structural_violations,
 )
-from planner.models.hierarchical_sharding.frameworks.overhead import beyond_reserve, overheads
-from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
-from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
-from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
-from planner.models.hierarchical_sharding.training import Schedule
-from planner.models.hierarchical_sharding.view import TIE, View
-from planner.models.hierarchical_sharding.warnings import (
+from planner.models.hierarchical_sharding.evaluation.warnings import (
     framework_costs,
     missing_inputs,
     recomputation_notes,
 )
+from planner.models.hierarchical_sharding.frameworks.overhead import beyond_reserve, overheads
+from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
+from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
+from planner.models.hierarchical_sharding.hierarchy.divisors import as_batch, vectors_of
+from planner.models.hierarchical_sharding.input.training import Schedule
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
+from planner.models.hierarchical_sharding.view import TIE, View
 
 VIOLATIONS = {
     "memory-over-limit": (

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from typing import Any, Self
 
 from planner.models.base.errors import Issue
-from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.input import former
-from planner.models.hierarchical_sharding.question import question, unused
+from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.reporting.question import question, unused
 from planner.models.hierarchical_sharding.validation import find_issues
 from planner.models.hierarchical_sharding.view import View, compile_view
 from planner.models.topologies.hierarchy import NamedCluster

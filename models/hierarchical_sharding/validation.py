@@ -4,10 +4,10 @@ import itertools
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.hierarchical_sharding.fields import Fields
-from planner.models.hierarchical_sharding.machine import compile_machine
-from planner.models.hierarchical_sharding.model import Model
-from planner.models.hierarchical_sharding.training import Training
+from planner.models.hierarchical_sharding.hierarchy.machine import compile_machine
+from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.input.model import Model
+from planner.models.hierarchical_sharding.input.training import Training
 from planner.models.hierarchical_sharding.view import expert_split
 
 INPUT_ERRORS = {

@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from planner.models.costs.layout import Values
-from planner.models.hierarchical_sharding.fields import Fields
-from planner.models.hierarchical_sharding.machine import MachineArrays, compile_machine
-from planner.models.hierarchical_sharding.training import Buckets, Precision, Schedule
+from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays, compile_machine
+from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.input.training import Buckets, Precision, Schedule
 from planner.models.topologies.hierarchy import NamedCluster
 
 COLLECTIVES = ("forward", "backward", "gradients", "sync", "update")

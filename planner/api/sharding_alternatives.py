@@ -159,7 +159,10 @@ def _has_plan(instance: "HierarchicalSharding", overrides: Mapping[str, Any], ru
 def _other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
     """Yield each limit that the user wrote and whose change is enough."""
     from planner.models.hierarchical_sharding.proofs.infeasible import precision_changes
-    from planner.solvers.hierarchical_sharding.answers import smallest_allowed, why_no_exact_search
+    from planner.solvers.hierarchical_sharding.search.answers import (
+        smallest_allowed,
+        why_no_exact_search,
+    )
 
     view, written, candidates = instance.view, for_change(instance), []
     for change in precision_changes(view):
@@ -185,7 +188,7 @@ def _other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]
 
 def _resized(instance: "HierarchicalSharding", nodes: int) -> dict[str, Any]:
     """Return the overrides that set the number of nodes."""
-    from planner.models.hierarchical_sharding.scenarios import node_counts
+    from planner.models.hierarchical_sharding.variants.scenarios import node_counts
 
     if (cluster := for_change(instance).get("cluster")) is None:
         return next(node_counts(instance, counts=(nodes,)))[1]

@@ -6,7 +6,7 @@ from typing import cast
 
 from planner.models.base.quantities import MEMORY
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.levels import unit_names
+from planner.models.hierarchical_sharding.reporting.levels import unit_names
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.pictures import charts
 from planner.pictures.hierarchy import levels
@@ -14,7 +14,7 @@ from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import COLOURS, GREY, SHARE, canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
-from planner.solvers.hierarchical_sharding.report.runners_up import Candidate, landscape
+from planner.solvers.hierarchical_sharding.reporting.runners_up import Candidate, landscape
 
 TIMES = {
     "forward": "all-gather, forward",

@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.quantities import MEMORY, RATE
-from planner.models.hierarchical_sharding.explain import mean_received
-from planner.models.hierarchical_sharding.levels import (
+from planner.models.hierarchical_sharding.reporting.explain import mean_received
+from planner.models.hierarchical_sharding.reporting.levels import (
     device_count,
     is_named_by_members,
     unit_names,

@@ -2,15 +2,18 @@
 
 import math
 
-from planner.models.hierarchical_sharding.bounds.uniform import verification_size
+from planner.models.hierarchical_sharding.costs.uniform import verification_size
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.proofs.certificate import EnumerationCertificate
 from planner.solvers.contract import Answer, Method
-from planner.solvers.hierarchical_sharding import amsp, baselines, exhaustive, mixed
-from planner.solvers.hierarchical_sharding.uniform.optimum import prefers_levels
+from planner.solvers.hierarchical_sharding.baselines import amsp
+from planner.solvers.hierarchical_sharding.baselines import fixed as baselines
+from planner.solvers.hierarchical_sharding.common.uniform_optimum import prefers_levels
+from planner.solvers.hierarchical_sharding.search.mixed import branch_and_bound as mixed
+from planner.solvers.hierarchical_sharding.search.uniform import exhaustive
 
 _PACKAGE = "planner.solvers.hierarchical_sharding"
-_INITIAL_SOLUTION = f"{_PACKAGE}.blocks:initial_solution"
+_INITIAL_SOLUTION = f"{_PACKAGE}.search.uniform.blocks:initial_solution"
 SECONDS_PER_DEVICE, SECONDS_PER_PLAN = 3e-6, 2e-7
 """Estimated cost of evaluating a plan, and of the enumeration in a certificate check."""
 QUICK_SECONDS = 0.1
@@ -58,7 +61,7 @@ METHODS = (
         name="exhaustive",
         proves="exact",
         summary="Complete enumeration: the optimal uniform plan and the exact Pareto front.",
-        entry=f"{_PACKAGE}.exhaustive:solve",
+        entry=f"{_PACKAGE}.search.uniform.exhaustive:solve",
         is_quick=_is_quick,
         opening=_INITIAL_SOLUTION,
         refuses=exhaustive.refuses,
@@ -68,9 +71,9 @@ METHODS = (
         name="mixed",
         proves="exact",
         summary="Multiple-choice knapsack: per-layer shardings, as an ILP in PuLP.",
-        entry=f"{_PACKAGE}.mixed:solve",
+        entry=f"{_PACKAGE}.search.mixed.branch_and_bound:solve",
         isolated=True,
-        opening=f"{_PACKAGE}.mixed:initial_solution",
+        opening=f"{_PACKAGE}.search.mixed.branch_and_bound:initial_solution",
         refuses=mixed.refuses,
         fits=lambda instance: "the policy allows per-layer shardings",
         wins_on="w5_mixed",
@@ -82,7 +85,7 @@ METHODS = (
         proves="bounded",
         summary="Enumeration or dynamic programming: the optimal uniform plan, with a bound on "
         "mixed plans.",
-        entry=f"{_PACKAGE}.exhaustive:uniform",
+        entry=f"{_PACKAGE}.search.uniform.exhaustive:uniform",
         refuses=exhaustive.refuses_uniform,
         is_quick=_is_quick,
         opening=_INITIAL_SOLUTION,
@@ -93,7 +96,7 @@ METHODS = (
         name="levels",
         proves="bounded",
         summary="Dynamic programming over the levels; an alias of `uniform`.",
-        entry=f"{_PACKAGE}.exhaustive:uniform",
+        entry=f"{_PACKAGE}.search.uniform.exhaustive:uniform",
         refuses=exhaustive.refuses_uniform,
         instead="uniform",
     ),
@@ -101,7 +104,7 @@ METHODS = (
         name="blocks",
         proves="bounded",
         summary="Enumeration of block sizes: groups of consecutive ranks; works on any cluster.",
-        entry=f"{_PACKAGE}.blocks:solve",
+        entry=f"{_PACKAGE}.search.uniform.blocks:solve",
         is_quick=_is_quick,
         opening=_INITIAL_SOLUTION,
         refuses=baselines.refuses,
@@ -115,7 +118,7 @@ METHODS = (
             name=name,
             proves="baseline",
             summary=summary,
-            entry=f"{_PACKAGE}.baselines:{name}",
+            entry=f"{_PACKAGE}.baselines.fixed:{name}",
             is_quick=_is_quick,
             refuses=baselines.refuses,
         )
@@ -125,7 +128,7 @@ METHODS = (
         name="hsdp",
         proves="baseline",
         summary="An alias of `mics`.",
-        entry=f"{_PACKAGE}.baselines:mics",
+        entry=f"{_PACKAGE}.baselines.fixed:mics",
         refuses=baselines.refuses,
         instead="mics",
     ),
@@ -133,7 +136,7 @@ METHODS = (
         name="amsp",
         proves="baseline",
         summary="The plan that AMSP's cost model chooses, evaluated with this cost model.",
-        entry=f"{_PACKAGE}.amsp:solve",
+        entry=f"{_PACKAGE}.baselines.amsp:solve",
         is_quick=_is_quick,
         refuses=amsp.refuses,
     ),

@@ -10,8 +10,8 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
-from planner.models.hierarchical_sharding.divisors import divisors
 from planner.models.hierarchical_sharding.evaluate import evaluate
+from planner.models.hierarchical_sharding.hierarchy.divisors import divisors
 from planner.models.hierarchical_sharding.plan import Sharding, UniformPlan
 from planner.results.performance import headline_parts
 

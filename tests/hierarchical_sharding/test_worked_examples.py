@@ -8,7 +8,7 @@ import pytest
 import planner as pl
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.plan import UniformPlan
-from planner.solvers.hierarchical_sharding.uniform.optimum import find_optimum
+from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
 
 ROWS = {  # GB, then seconds with one and with four micro-batches
     "ddp": (16, 0.12, 0.12),
@@ -48,7 +48,7 @@ def test_fronts_on_four_devices(build, passes, by_levels) -> None:
 
 def test_second_copy_and_bits_count_once_each(build, hierarchy) -> None:
     """Without a second copy and kept gathers, fanouts 8, 9, 16, 32 and 4 have 3.92e6 plans."""
-    from planner.models.hierarchical_sharding.bounds.uniform import uniform_plan_count
+    from planner.models.hierarchical_sharding.costs.uniform import uniform_plan_count
 
     levels = hierarchy((8, 450), (9, 2000), (16, 3600), (32, 28800), (4, 460800))
     few = build(levels, policy={"secondary": False, "keep": [False]})

@@ -9,7 +9,7 @@ from megatron_command import megatron_command
 
 import planner as pl
 from planner.models.costs import deepspeed, state
-from planner.solvers.hierarchical_sharding.report.verdict import verdict
+from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 from tests.peers.test_training_launch import reports
 
 pytestmark = pytest.mark.slow

@@ -145,7 +145,7 @@ def _mixed(layers: int) -> Case:
 
 def _options(data: dict[str, Any]) -> tuple[list[float], list[float], int, float]:
     """Return seconds and bytes of every sharding of one layer, the layers, and the limit."""
-    from planner.models.hierarchical_sharding.bounds.uniform import PlanSpace
+    from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
 
     one = {**data, "policy": {"mixed": False}, "limits": {"memory": "unlimited"}}
     layer = dict(data["model"]["classes"][0])

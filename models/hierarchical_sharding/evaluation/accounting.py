@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.hierarchical_sharding.divisors import Vector
 from planner.models.hierarchical_sharding.evaluation.collectives import Traffic, count_traffic
 from planner.models.hierarchical_sharding.evaluation.groups import (
     RankCoordinates,
@@ -18,6 +17,7 @@ from planner.models.hierarchical_sharding.evaluation.groups import (
     rank_coordinates,
 )
 from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
+from planner.models.hierarchical_sharding.hierarchy.divisors import Vector
 from planner.models.hierarchical_sharding.plan import Sharding
 from planner.models.hierarchical_sharding.view import COLLECTIVES, Layers, View
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.hierarchical_sharding.evaluation.groups import label_rows
-from planner.models.hierarchical_sharding.machine import MachineArrays
+from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays
 
 
 @dataclass(frozen=True, slots=True)

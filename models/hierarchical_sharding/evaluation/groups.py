@@ -10,8 +10,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.hierarchical_sharding.divisors import Vector
-from planner.models.hierarchical_sharding.machine import MachineArrays
+from planner.models.hierarchical_sharding.hierarchy.divisors import Vector
+from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays
 from planner.models.hierarchical_sharding.view import Layers
 
 _MAX_KEY = 2**40

@@ -10,16 +10,16 @@ from collections.abc import Callable, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.models.hierarchical_sharding.divisors import (
-    DegreeVectors,
-    PlanBatch,
-    as_batch,
-    vectors_of,
-)
 from planner.models.hierarchical_sharding.frameworks.precision import (
     UNIFORM_ONLY,
     PrecisionPreset,
     presets_of,
+)
+from planner.models.hierarchical_sharding.hierarchy.divisors import (
+    DegreeVectors,
+    PlanBatch,
+    as_batch,
+    vectors_of,
 )
 from planner.models.hierarchical_sharding.plan import Sharding, Share
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View

@@ -6,8 +6,8 @@ Each is set only where it can matter, so that other instances keep their digests
 from typing import TypeVar
 
 from planner.models.base.former import switched_on
-from planner.models.hierarchical_sharding.fields import Fields
-from planner.models.hierarchical_sharding.training import Precision
+from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.input.training import Precision
 
 Given = TypeVar("Given", bound=Fields)
 

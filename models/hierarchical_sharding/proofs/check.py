@@ -13,18 +13,13 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import certificate_violation, compare_values, refused
 from planner.models.base.rounding import COMBINATORIAL, lower
-from planner.models.hierarchical_sharding.bounds.all_reduce import (
+from planner.models.hierarchical_sharding.costs.uniform import uniform_front, why_not_verifiable
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.proofs.all_reduce import (
     ROUNDINGS,
     all_reduce_bound,
     why_no_all_reduce_bound,
 )
-from planner.models.hierarchical_sharding.bounds.lagrangian import (
-    buffer_cases,
-    min_allowed_memory,
-    mixed_bound,
-)
-from planner.models.hierarchical_sharding.bounds.uniform import uniform_front, why_not_verifiable
-from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.proofs.certificate import (
     EnumerationCertificate,
     FloorCertificate,
@@ -40,6 +35,11 @@ from planner.models.hierarchical_sharding.proofs.infeasible import (
     memory_reason,
     policy_reasons,
     smallest_memory,
+)
+from planner.models.hierarchical_sharding.proofs.lagrangian import (
+    buffer_cases,
+    min_allowed_memory,
+    mixed_bound,
 )
 from planner.models.hierarchical_sharding.view import View
 

@@ -82,11 +82,11 @@ def write(
     """
     from planner.models.costs.layout import ZERO_STAGES, Layout
     from planner.models.hierarchical_sharding.evaluate import shares_of
+    from planner.models.hierarchical_sharding.evaluation.warnings import SENDS_MORE
     from planner.models.hierarchical_sharding.frameworks.peak_memory import (
         uses_bf16_optimizer,
         zero_stage,
     )
-    from planner.models.hierarchical_sharding.warnings import SENDS_MORE
     from planner.results.messages import as_written
 
     if instance.problem == "heterogeneous_training":

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
     from planner.models.hierarchical_sharding.view import View
     from planner.results.result import Result
-    from planner.solvers.hierarchical_sharding.report.verdict import Nearest
+    from planner.solvers.hierarchical_sharding.reporting.verdict import Nearest
 
 OPTIONS = {
     "nearest": (
@@ -31,10 +31,13 @@ def choose(
     nearest one was not asked for; the message names it and what it loses.
     """
     from planner.models.hierarchical_sharding.evaluate import shares_of
+    from planner.models.hierarchical_sharding.evaluation.warnings import (
+        out_of_memory,
+        recomputation_notes,
+    )
     from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
     from planner.models.hierarchical_sharding.frameworks.rules import refusal
-    from planner.models.hierarchical_sharding.warnings import out_of_memory, recomputation_notes
-    from planner.solvers.hierarchical_sharding.report.verdict import verdict
+    from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 
     plan = plan_of(result, instance)
     found = verdict(instance, framework, plan)

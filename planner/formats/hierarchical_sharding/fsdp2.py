@@ -96,7 +96,7 @@ def settings(view: "View", plan: "ShardingPlan") -> list[Setting]:
 
 
 def _mesh(layer: "Layers", sharding: "Sharding") -> tuple[tuple[int, ...], tuple[int, ...]]:
-    from planner.models.hierarchical_sharding.divisors import vectors_of
+    from planner.models.hierarchical_sharding.hierarchy.divisors import vectors_of
 
     vector = sharding.parameters
     shards, experts = math.prod(vector), math.prod(layer.experts)

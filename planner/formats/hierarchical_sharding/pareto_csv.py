@@ -12,7 +12,7 @@ from planner.models.base.errors import CapabilityError
 if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
     from planner.results.result import Result
-    from planner.solvers.hierarchical_sharding.report.runners_up import Candidate
+    from planner.solvers.hierarchical_sharding.reporting.runners_up import Candidate
 
 FORMAT = Format(
     name="pareto-csv",
@@ -34,7 +34,7 @@ def write(
     Raises `CapabilityError` where the front is not known.
     """
     from planner.models.hierarchical_sharding.view import COLLECTIVES
-    from planner.solvers.hierarchical_sharding.report.report import STATES, plan_values
+    from planner.solvers.hierarchical_sharding.reporting.report import STATES, plan_values
 
     view = instance.view
     front, chosen = front_of(instance), chosen_of(result, instance)
@@ -77,7 +77,7 @@ def front_of(instance: "HierarchicalSharding") -> "tuple[Candidate, ...]":
 
     Raises `CapabilityError` where the plans are too many to look at, or there are none.
     """
-    from planner.solvers.hierarchical_sharding.report.runners_up import landscape
+    from planner.solvers.hierarchical_sharding.reporting.runners_up import landscape
 
     _check_enumerable(instance)
     seen = landscape(instance.view)
@@ -94,7 +94,7 @@ def check_front(result: "Result", instance: "HierarchicalSharding") -> None:
 
 
 def _check_enumerable(instance: "HierarchicalSharding") -> None:
-    from planner.solvers.hierarchical_sharding.uniform.optimum import why_no_uniform_optimum
+    from planner.solvers.hierarchical_sharding.common.uniform_optimum import why_no_uniform_optimum
 
     if (reason := why_no_uniform_optimum(instance.view)) is not None:
         raise CapabilityError(f"the Pareto front of uniform plans is not known: {reason}")

@@ -41,8 +41,8 @@ def write(
     result: "Result", instance: "HierarchicalSharding", path: Path, options: Options
 ) -> list[Path]:
     """Write the verdicts, with cautions and memory by other conventions in the JSON."""
-    from planner.solvers.hierarchical_sharding.report.report import verdict_values
-    from planner.solvers.hierarchical_sharding.report.verdict import verdicts
+    from planner.solvers.hierarchical_sharding.reporting.report import verdict_values
+    from planner.solvers.hierarchical_sharding.reporting.verdict import verdicts
 
     plan = frameworks.plan_of(result, instance)
     rows = [verdict_values(found, instance.view) for found in verdicts(instance, plan)]
@@ -56,8 +56,8 @@ def write(
 def _document(
     result: "Result", instance: "HierarchicalSharding", rows: list[dict[str, Any]]
 ) -> dict[str, Any]:
-    from planner.solvers.hierarchical_sharding.report.cautions import cautions
-    from planner.solvers.hierarchical_sharding.report.report import (
+    from planner.solvers.hierarchical_sharding.reporting.cautions import cautions
+    from planner.solvers.hierarchical_sharding.reporting.report import (
         deepspeed_estimate,
         memory_by_stage,
     )

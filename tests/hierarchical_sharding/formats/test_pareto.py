@@ -47,8 +47,8 @@ def test_table_without_a_plan(export, w1):
 
 def test_unknown_front_is_refused(export, w1, uniform, monkeypatch):
     """Where nothing finds the front there is no table, and the reason is told."""
-    from planner.solvers.hierarchical_sharding.report import runners_up
-    from planner.solvers.hierarchical_sharding.uniform import optimum
+    from planner.solvers.hierarchical_sharding.common import uniform_optimum as optimum
+    from planner.solvers.hierarchical_sharding.reporting import runners_up
 
     for module in (optimum, runners_up):
         monkeypatch.setattr(

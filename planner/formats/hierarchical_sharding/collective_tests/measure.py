@@ -19,7 +19,7 @@ from planner.formats.hierarchical_sharding.collective_tests.table import (
 )
 from planner.formats.options import Options
 from planner.formats.source import Source
-from planner.models.hierarchical_sharding.machine import STAND_INS
+from planner.models.hierarchical_sharding.hierarchy.machine import STAND_INS
 
 CLEAR = 1e9
 """Below this rate two printed decimals are too few, and busbw is taken from size and time."""

@@ -1,0 +1,129 @@
+"""Per-layer sharding options and their costs: the items of a multiple-choice knapsack.
+
+In a mixed plan every layer picks one option of its class. Times and state add up over the layers,
+whereas communication buffers and process groups are shared between them.
+"""
+
+import itertools
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.costs.families import (
+    PlanFamily,
+    candidate_batches,
+    plan_families,
+)
+from planner.models.hierarchical_sharding.costs.lattice import all_chains
+from planner.models.hierarchical_sharding.costs.tables import state_bytes
+from planner.models.hierarchical_sharding.frameworks.precision import UNIFORM_ONLY
+from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, batch_of, vectors_of
+from planner.models.hierarchical_sharding.plan import Sharding
+from planner.models.hierarchical_sharding.view import Layers, View
+
+FORWARD, BACKWARD, ONCE, STATE = range(4)
+"""Columns of `LayerOptions.terms`: seconds of communication in the forward and backward pass of a
+micro-batch, seconds once per step, and bytes of state."""
+TERMS = 4
+GATHER, SCATTER = 1, 2
+"""Bit flags: the option needs an all-gather buffer, or a reduce-scatter buffer."""
+BUFFER_SETS = (0, GATHER, SCATTER, GATHER | SCATTER)
+_COLUMNS = ("keep", "terms", "buffers", "family")
+
+
+@dataclass(frozen=True, slots=True)
+class LayerOptions:
+    """Allowed shardings of one layer class; every array has one row per option."""
+
+    layer: Layers
+    families: tuple[PlanFamily, ...]
+    plans: PlanBatch
+    keep: NDArray[np.bool_]
+    terms: FloatArray
+    """Costs of a single layer, shape (options, TERMS)."""
+    buffers: IntArray
+    """One of `BUFFER_SETS`."""
+    family: IntArray
+    """Index into `families`."""
+
+    def __len__(self) -> int:
+        return len(self.keep)
+
+    def sharding(self, option: int) -> Sharding:
+        """Return an option as it is written in a plan."""
+        family = self.families[int(self.family[option])]
+        return family.sharding(self.plans, option, bool(self.keep[option]))
+
+    def take(self, rows: IntArray) -> "LayerOptions":
+        """Return the selected options."""
+        columns = {name: getattr(self, name)[rows] for name in _COLUMNS}
+        return replace(self, plans=self.plans.take(rows), **columns)
+
+
+def per_layer_frameworks(view: View) -> tuple[str, ...]:
+    """Return the frameworks of the policy that can shard each layer differently."""
+    return tuple(name for name in view.frameworks if name not in UNIFORM_ONLY)
+
+
+def option_batches(
+    view: View, layer: Layers, *, costs_only: bool = False
+) -> Iterator[LayerOptions]:
+    """Yield the allowed options of a layer class in lattice order, which breaks ties.
+
+    `costs_only` is faster: the order is arbitrary, and dominated options may be missing.
+    """
+    view = replace(view, frameworks=per_layer_frameworks(view), layers=(replace(layer, count=1),))
+    if not (families := plan_families(view)):
+        return
+    lattice = all_chains(layer.fanout, secondary=view.secondary)
+    keeps = sorted({False, *view.keeps})
+    for batch in candidate_batches(view, prune=True) if costs_only else lattice:
+        for keep, (index, family) in itertools.product(keeps, enumerate(families)):
+            plans = batch.take(family.allowed_rows(batch, keep))
+            time = family.costs.durations(plans, keep)
+            shards = [family.costs.vectors.product[state] for state in plans.states]
+            once = time.sync + time.update + time.optimizer
+            seconds = (time.forward, time.backward + time.gradients, once)
+            gather = 0 if keep else np.where(plans.parameters > 0, GATHER, 0)
+            yield LayerOptions(
+                layer=layer,
+                families=families,
+                plans=plans,
+                keep=np.full(len(plans), keep),
+                terms=np.stack([*seconds, state_bytes(view, shards, keep)], axis=1),
+                buffers=np.where(plans.gradients > 0, gather | SCATTER, gather),
+                family=np.full(len(plans), index),
+            )
+
+
+def join_options(layer: Layers, batches: Sequence[LayerOptions]) -> LayerOptions:
+    """Return the concatenation of any number of batches of one layer class."""
+    if not batches:
+        none = np.zeros(0, dtype=np.int64)
+        plans = batch_of(vectors_of(layer.fanout), none, none, none, none)
+        return LayerOptions(layer, (), plans, none.astype(bool), np.zeros((0, TERMS)), none, none)
+    states = ([getattr(batch.plans, name) for batch in batches] for name in PlanBatch.__slots__)
+    columns: dict[str, Any] = {
+        name: np.concatenate([getattr(batch, name) for batch in batches]) for name in _COLUMNS
+    }
+    return replace(batches[0], plans=PlanBatch(*map(np.concatenate, states)), **columns)
+
+
+def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
+    """Return keys of an option's groups of more than one device, comparable between classes.
+
+    A key holds the group's stride and extent at each level, in children. Both are multiplied by
+    the expert-parallel degree, because the ranks of other experts lie in between.
+    """
+    vectors, plan = vectors_of(options.layer.fanout), options.plans.take(slice(option, option + 1))
+    keys = set()
+    for span in options.families[0].spans(plan, bool(options.keep[option])):
+        inner, outer = (vectors.vector(index.item()) for index in span)
+        if inner != outer:
+            levels = zip(inner, outer, options.layer.experts, strict=True)
+            keys.add(tuple((a * ep, b * ep) if b > a else (1, 1) for a, b, ep in levels))
+    return frozenset(keys)

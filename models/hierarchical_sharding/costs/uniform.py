@@ -1,0 +1,149 @@
+"""Exhaustive enumeration of uniform plans (one sharding for all layers), and their Pareto front.
+
+A plan is a chain of degree vectors and a `Variant`. Chains are costed in batches, and each batch
+is merged into the front of memory and time, so the plans are never all held at once.
+"""
+
+import functools
+import itertools
+from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.costs.families import candidate_batches, plan_families
+from planner.models.hierarchical_sharding.costs.lattice import chain_count
+from planner.models.hierarchical_sharding.costs.pareto import NO_POINTS, Points, merge_front
+from planner.models.hierarchical_sharding.costs.tables import (
+    Durations,
+    buffer_bytes,
+    objective_time,
+    state_bytes,
+)
+from planner.models.hierarchical_sharding.frameworks.overhead import uniform_overheads
+from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, vectors_of
+from planner.models.hierarchical_sharding.plan import UniformPlan
+from planner.models.hierarchical_sharding.view import View
+
+MAX_VERIFIED_PLANS = 20_000_000
+"""Largest `verification_size` for which a certificate is checked by enumeration."""
+NO_UNIFORM = "layer classes are replicated over different devices, so no uniform plan exists"
+
+
+class Variant(NamedTuple):
+    """The choices of a plan other than its degree vectors."""
+
+    schedule: int
+    keep: bool
+    family: int
+
+
+def variants(view: View) -> tuple[Variant, ...]:
+    """Return all variants in tie-breaking order. Replicated parameters need `keep=False`."""
+    # In FSDP2 an unsharded secondary copy ties with `keep`, which is simpler and so comes first.
+    keeps = sorted({False, *view.keeps}, reverse=view.counts_frameworks)
+    choices = itertools.product(range(len(view.schedules)), keeps, range(len(plan_families(view))))
+    return tuple(itertools.starmap(Variant, choices))
+
+
+class PlanSpace:
+    """The uniform plans that the policy allows, whatever their memory.
+
+    `batches` replaces the chains to enumerate; it must yield the same ones on every call.
+    """
+
+    def __init__(
+        self, view: View, batches: Callable[[], Iterable[PlanBatch]] | None = None
+    ) -> None:
+        self.view = view
+        self.vectors = vectors_of(view.layers[0].fanout)
+        self.families = plan_families(view)
+        self.variants = variants(view)
+        self._batches = batches or functools.partial(candidate_batches, view)
+
+    def points(self) -> Iterator[Points]:
+        """Yield the memory and time of the allowed plans, for each batch and variant in turn."""
+        view, start = self.view, 0
+        for batch in self._batches():
+            costs = functools.cache(functools.partial(self._costs, batch))
+            for index, variant in enumerate(self.variants):
+                rows, memory, durations = costs(variant.family, variant.keep)
+                schedule = view.schedules[variant.schedule]
+                if view.counts_frameworks:
+                    degrees = self.vectors.table[np.stack(batch.take(rows).states, axis=1)]
+                    framework = self.families[variant.family].framework
+                    memory = memory + uniform_overheads(
+                        view, framework, degrees, variant.keep, schedule.activations
+                    )
+                memory = memory + schedule.activations + view.reserve
+                time = objective_time(view, schedule, durations)
+                yield Points(memory, time, start + rows, np.full(len(rows), index))
+            start += len(batch)
+
+    def _costs(
+        self, batch: PlanBatch, family: int, keep: bool
+    ) -> tuple[IntArray, FloatArray, Durations]:
+        """Return what all schedules share: the allowed rows, their memory and their collectives."""
+        rows = self.families[family].allowed_rows(batch, keep)
+        plans = batch if len(rows) == len(batch) else batch.take(rows)
+        shards = [self.vectors.product[state] for state in plans.states]
+        memory = state_bytes(self.view, shards, keep) + buffer_bytes(self.view, shards, keep)
+        return rows, memory, self.families[family].costs.durations(plans, keep)
+
+    def front(self, stop: Callable[[], bool]) -> Points | None:
+        """Return the Pareto front, or `None` if `stop` interrupts the enumeration."""
+        front = NO_POINTS
+        for points in self.points():
+            if stop():
+                return None
+            front = merge_front(front, points)
+        return front
+
+    def plans(self, points: Points) -> list[UniformPlan]:
+        """Return the plans of some points, recovered in one more pass over the chains."""
+        plans, start = {}, 0
+        for batch in self._batches():
+            rows = points.plan - start
+            for point in np.flatnonzero((rows >= 0) & (rows < len(batch))).tolist():
+                variant = self.variants[points.variant[point]]
+                sharding = self.families[variant.family].sharding(batch, rows[point], variant.keep)
+                plans[point] = UniformPlan(sharding=sharding, schedule=variant.schedule)
+            start += len(batch)
+        return [plans[point] for point in range(len(points))]
+
+
+def uniform_front(view: View) -> Points:
+    """Return the front's memory and time, skipping dominated secondary copies for speed."""
+    space = PlanSpace(view, functools.partial(candidate_batches, view, prune=True))
+    return functools.reduce(merge_front, space.points(), NO_POINTS)
+
+
+def has_uniform_plans(view: View) -> bool:
+    """Return whether one sharding can serve every layer class."""
+    return len({layer.fanout for layer in view.layers}) == 1
+
+
+def uniform_plan_count(view: View) -> int:
+    """Return the number of chains times the schedules and `keep` settings."""
+    choices = len(view.schedules) * len({False, *view.keeps})
+    if "any" not in view.frameworks:
+        return sum(map(len, candidate_batches(view))) * choices
+    return chain_count(view.layers[0].fanout, secondary=view.secondary) * choices
+
+
+def verification_size(view: View) -> int:
+    """Return the plans that a certificate check enumerates, not counting prunable copies."""
+    secondary = view.secondary and view.communicators is not None
+    layers = view.layers if view.mixed else view.layers[:1]
+    chains = sum(chain_count(layer.fanout, secondary=secondary) for layer in layers)
+    return chains * len({False, *view.keeps}) * (1 if view.mixed else len(view.schedules))
+
+
+def why_not_verifiable(view: View) -> str | None:
+    """Return why a certificate check cannot enumerate the plans, or `None` if it can."""
+    if not view.mixed and not has_uniform_plans(view):
+        return NO_UNIFORM
+    if (size := verification_size(view)) > MAX_VERIFIED_PLANS:
+        return f"{size:,} sharding combinations are too many to enumerate again"
+    return None

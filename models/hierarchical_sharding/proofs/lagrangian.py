@@ -1,0 +1,203 @@
+"""Lagrangian relaxation of the multiple-choice knapsack of per-layer shardings (Geoffrion 1974).
+
+A mixed plan gives option j to x_cj of the mu_c layers of class c. An option communicates for f and
+b seconds in each of A micro-batches and for u seconds once, and holds m bytes. The best plan solves
+
+    min  A F + A B + sum u x
+    s.t. F >= sum f x,  B >= sum b x       (with overlap, also F >= t_forward and B >= t_backward)
+         sum_j x_cj = mu_c,  sum m x <= budget = memory - activations - reserve - buffers
+
+All layers share the buffers, so each of `buffer_cases` fixes their sizes and forbids the options
+that need larger ones. With multipliers lambda >= 0 on memory and phi, beta in [0, 1] on the passes
+(1 without overlap), the problem separates by layer, and no plan of the case is faster than
+
+    A (1 - phi) t_forward + A (1 - beta) t_backward - lambda budget
+    + sum_c mu_c min_j { A phi f + A beta b + u + lambda m }.
+
+The minimum over cases and schedules bounds every mixed plan. Frameworks with one sharding for the
+whole model contribute no options; their plans are enumerated separately.
+"""
+
+import itertools
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.rounding import lower
+from planner.models.hierarchical_sharding.costs.options import (
+    BUFFER_SETS,
+    GATHER,
+    SCATTER,
+    STATE,
+    TERMS,
+    LayerOptions,
+    option_batches,
+)
+from planner.models.hierarchical_sharding.costs.pareto import Points
+from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans, uniform_front
+from planner.models.hierarchical_sharding.frameworks.precision import UNIFORM_ONLY
+from planner.models.hierarchical_sharding.frameworks.rules import Mask
+from planner.models.hierarchical_sharding.input.training import Schedule
+from planner.models.hierarchical_sharding.proofs.all_reduce import ROUNDINGS
+from planner.models.hierarchical_sharding.proofs.certificate import Multipliers
+from planner.models.hierarchical_sharding.view import TIE, Layers, View
+
+_CHUNK_ENTRIES = 1 << 22
+"""Largest temporary matrix of weighted costs."""
+
+
+@dataclass(frozen=True, slots=True)
+class BufferSizes:
+    """The largest units, in parameters, that may be all-gathered and reduce-scattered."""
+
+    gather_unit: float
+    scatter_unit: float
+
+    def allowed_buffers(self, layer: Layers) -> list[int]:
+        """Return the `BUFFER_SETS` that the options of a layer class may need."""
+        gathers = (0, GATHER) if layer.unit <= self.gather_unit else (0,)
+        scatters = (0, SCATTER) if layer.unit <= self.scatter_unit else (0,)
+        return [gather | scatter for gather in gathers for scatter in scatters]
+
+    def allows(self, options: LayerOptions) -> Mask:
+        """Return which options need no larger buffers."""
+        return np.isin(options.buffers, self.allowed_buffers(options.layer))
+
+    def memory(self, view: View) -> float:
+        """Return the bytes of the buffers: two units of parameters and one of gradients."""
+        return 2 * view.parameter_bytes * self.gather_unit + view.gradient_bytes * self.scatter_unit
+
+
+def buffer_cases(view: View) -> tuple[BufferSizes, ...]:
+    """Return every combination of buffer sizes; only the largest if memory is unlimited."""
+    units = sorted({0.0, *(layer.unit for layer in view.layers)})
+    if view.memory is None:
+        return (BufferSizes(units[-1], units[-1]),)
+    return tuple(BufferSizes(*pair) for pair in itertools.product(units, repeat=2))
+
+
+def has_overlap(view: View) -> bool:
+    """Return whether the objective overlaps communication with compute."""
+    return view.overlap and view.is_step
+
+
+def state_budget(view: View, schedule: Schedule, case: BufferSizes) -> float:
+    """Return the bytes available for model state; meaningless if memory is unlimited."""
+    limit = (view.memory or 0.0) * (1 + TIE)
+    return limit - schedule.activations - view.reserve - case.memory(view)
+
+
+def term_weights(schedule: Schedule, duals: Multipliers) -> FloatArray:
+    """Return (A phi, A beta, 1, lambda), the weights of an option's terms."""
+    count = schedule.microbatches
+    return np.array([count * duals.forward, count * duals.backward, 1.0, duals.memory])
+
+
+def compute_term(view: View, schedule: Schedule, duals: Multipliers) -> float:
+    """Return the seconds of compute in the Lagrangian, which do not depend on the options."""
+    if not view.is_step:
+        return 0.0
+    forward, backward = schedule.forward, schedule.backward
+    if view.overlap:
+        forward, backward = (1 - duals.forward) * forward, (1 - duals.backward) * backward
+    return schedule.microbatches * (forward + backward)
+
+
+def minima(options: LayerOptions, weights: FloatArray) -> FloatArray:
+    """Return the least weighted cost by buffer set and row of `weights`; infinite if none."""
+    least = np.full((len(BUFFER_SETS), len(weights)), np.inf)
+    rows = max(1, _CHUNK_ENTRIES // len(weights))
+    for buffers in BUFFER_SETS:
+        terms = options.terms[options.buffers == buffers]
+        for start in range(0, len(terms), rows):
+            costs = terms[start : start + rows] @ weights.T
+            least[buffers] = np.minimum(least[buffers], costs.min(axis=0))
+    return least
+
+
+def _solve_subproblems(
+    view: View, batches: Iterable[LayerOptions], cases: Sequence[BufferSizes], weights: FloatArray
+) -> FloatArray:
+    """Return mu_c min_j {...}, shape (classes, cases), given one row of `weights` per case."""
+    distinct, columns = np.unique(weights, axis=0, return_inverse=True)
+    least = {layer: np.full((len(BUFFER_SETS), len(distinct)), np.inf) for layer in view.layers}
+    for options in batches:
+        least[options.layer] = np.minimum(least[options.layer], minima(options, distinct))
+    totals = np.empty((len(least), len(cases)))
+    for total, (layer, costs) in zip(totals, least.items(), strict=True):
+        for index, (case, column) in enumerate(zip(cases, columns.ravel(), strict=True)):
+            total[index] = layer.count * costs[case.allowed_buffers(layer), column].min()
+    return totals
+
+
+def lagrangian_bounds(
+    view: View, batches: Iterable[LayerOptions], multipliers: Sequence[Sequence[Multipliers]]
+) -> Iterator[float]:
+    """Yield the bound of each schedule and case, rounded down; infinite without options."""
+    rows = zip(view.schedules, multipliers, strict=True)
+    branches = [(schedule, duals) for schedule, row in rows for duals in row]
+    cases = [BufferSizes(duals.gather_unit, duals.scatter_unit) for _, duals in branches]
+    weights = np.array([term_weights(*branch) for branch in branches])
+    compute = np.array([compute_term(view, *branch) for branch in branches])
+    totals = sum(_solve_subproblems(view, batches, cases, weights), start=compute)
+    for (schedule, duals), case, total in zip(branches, cases, totals.tolist(), strict=True):
+        memory_term = duals.memory * state_budget(view, schedule, case)
+        # The two terms may cancel, so the rounding error is relative to their magnitudes.
+        magnitude = total + abs(memory_term)
+        error = magnitude - lower(magnitude, ROUNDINGS)
+        yield total - memory_term - error if math.isfinite(total) else math.inf
+
+
+def min_state_bytes(view: View, batches: Iterable[LayerOptions]) -> dict[BufferSizes, float]:
+    """Return the smallest model state of a mixed plan in each case of buffer sizes."""
+    cases = buffer_cases(view)
+    weights = np.tile(np.eye(TERMS)[STATE], (len(cases), 1))
+    totals = _solve_subproblems(view, batches, cases, weights).sum(axis=0)
+    return dict(zip(cases, totals.tolist(), strict=True))
+
+
+def uniform_only_frameworks(view: View) -> tuple[str, ...]:
+    """Return the frameworks of the policy whose plans the per-layer options do not cover."""
+    if "any" in view.frameworks or not has_uniform_plans(view):
+        return ()
+    return tuple(name for name in view.frameworks if name in UNIFORM_ONLY)
+
+
+def _uniform_only_front(view: View) -> Points:
+    return uniform_front(replace(view, frameworks=uniform_only_frameworks(view)))
+
+
+def uniform_only_bound(view: View) -> float:
+    """Return the optimum of `uniform_only_frameworks`, rounded down; infinite if nothing fits."""
+    fitting = _uniform_only_front(view).fitting(view.memory)
+    return lower(float(fitting.time[-1]), ROUNDINGS) if len(fitting) else math.inf
+
+
+def _stream_options(view: View) -> Iterator[LayerOptions]:
+    for layer in view.layers:
+        yield from option_batches(view, layer, costs_only=True)
+
+
+def mixed_bound(view: View, multipliers: Sequence[Sequence[Multipliers]]) -> float:
+    """Return the lower bound that multipliers prove for all plans; infinite if there are none."""
+    bounds = lagrangian_bounds(view, _stream_options(view), multipliers)
+    return min(uniform_only_bound(view), *bounds)
+
+
+def min_allowed_memory(view: View) -> float | None:
+    """Return the least memory of a plan that the policy allows, in bytes; `None` without plans.
+
+    For mixed plans this is a lower bound: the limit on communicators is applied per layer.
+    """
+    front = _uniform_only_front(view) if view.mixed else uniform_front(view)
+    smallest = float(front.memory.min(initial=np.inf))
+    if view.mixed:
+        fixed = min(schedule.activations for schedule in view.schedules) + view.reserve
+        # Any limit makes `buffer_cases` include the smaller buffers.
+        states = min_state_bytes(replace(view, memory=math.inf), _stream_options(view))
+        for case, state in states.items():
+            smallest = min(smallest, state + case.memory(view) + fixed)
+    return smallest if math.isfinite(smallest) else None

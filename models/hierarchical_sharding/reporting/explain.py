@@ -1,0 +1,159 @@
+"""Bottleneck analysis of a plan: memory, compute, the slowest collective and the busiest level."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.evaluation import Evaluation, Metric, Reason
+from planner.models.base.quantities import DURATION, MEMORY, SIZE
+from planner.models.base.readable import readable
+from planner.models.hierarchical_sharding.evaluate import evaluate
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import ShardingPlan
+from planner.models.hierarchical_sharding.proofs.certificate import ShardingCertificate
+from planner.models.hierarchical_sharding.proofs.infeasible import FIELDS
+from planner.models.hierarchical_sharding.reporting.levels import link_words, unit_names
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+
+BUSY_SHARE = 0.75
+"""Share of a step spent computing, below which a study points to model parallelism."""
+
+REASONS = {
+    "memory-binds": (
+        "The memory limit may rule out faster plans (`planner explain`).",
+        "79.9 of 80 GB in use",
+    ),
+    "compute-binds": (
+        "The step is compute-bound (`planner explain`).",
+        "a step with `overlap: prefetch`",
+    ),
+    "collective-binds": (
+        "The slowest collective and the busiest level (`planner explain`).",
+        "all-gathers between nodes",
+    ),
+}
+
+_COLLECTIVES = {
+    "forward": "the forward all-gather",
+    "backward": "the backward all-gather",
+    "gradients": "the gradient reduction",
+    "sync": "the all-reduce between replicas",
+    "update": "the all-gather after the update",
+}
+
+BINDING_HEADROOM = 0.02
+"""The memory limit counts as binding if less than this fraction of it is free."""
+
+
+def explain(
+    instance: HierarchicalSharding, plan: ShardingPlan, certificate: ShardingCertificate | None
+) -> list[Reason]:
+    """Return the bottlenecks of a plan, memory first; none if it is malformed."""
+    evaluation = evaluate(instance, plan)
+    if evaluation.objective.value is None:
+        return []
+    return [
+        *_memory_bottleneck(instance, evaluation),
+        *_time_bottlenecks(instance, plan, evaluation),
+    ]
+
+
+def mean_received(view: View, metrics: Mapping[str, Metric]) -> FloatArray:
+    """Return the bytes per step that enter a device at each level.
+
+    The evaluator lets a flat ring enter a node at one rank. NCCL's channels spread those bytes over
+    the node's devices, and the time counts all of its NICs.
+    """
+    if view.machine.algorithm != "flat_ring":
+        return np.array(metrics["device_bytes"], dtype=np.float64)
+    return np.array(metrics["unit_egress_bytes"], dtype=np.float64) / view.machine.unit_devices
+
+
+def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -> Iterator[Reason]:
+    limit = instance.view.memory
+    used = float(evaluation.metrics["memory"])  # type: ignore[arg-type]
+    if limit is None or used < limit * (1 - BINDING_HEADROOM):
+        return
+    kinds = {name: float(evaluation.metrics[f"memory_{name}"]) for name in FIELDS}  # type: ignore[arg-type]
+    largest = max(kinds, key=lambda name: kinds[name])
+    yield Reason(
+        code="memory-binds",
+        constraint="limits.memory",
+        where=FIELDS[largest],
+        message=(
+            f"Only {readable(limit - used, MEMORY)} of memory is free, so more memory may allow a "
+            f"faster plan. The largest part is {largest.replace('_', ' ')} "
+            f"({readable(kinds[largest], MEMORY)})."
+        ),
+    )
+
+
+def _time_bottlenecks(
+    instance: HierarchicalSharding, plan: ShardingPlan, evaluation: Evaluation
+) -> Iterator[Reason]:
+    view, metrics = instance.view, evaluation.metrics
+    seconds = {name: float(metrics[f"{name}_time"]) for name in COLLECTIVES}  # type: ignore[arg-type]
+    longest = max(seconds, key=lambda name: seconds[name])
+    total, compute = sum(seconds.values()), float(metrics["compute_time"])  # type: ignore[arg-type]
+    if view.is_step and compute >= total:
+        exposed = float(metrics["step_time"]) - compute  # type: ignore[arg-type]
+        yield Reason(
+            code="compute-binds",
+            constraint="training",
+            where="compute",
+            message=(
+                f"The step is compute-bound: compute takes {readable(compute, DURATION)}, so a "
+                f"faster network could save at most {readable(exposed, DURATION)}."
+            ),
+        )
+    if total == 0:
+        return
+    received = mean_received(view, metrics)
+    level = int((received / view.machine.rate).argmax())
+    sentences = [
+        f"Collectives take {readable(total, DURATION)} per step, and the longest is "
+        f"{_COLLECTIVES[longest]} ({readable(seconds[longest], DURATION)}).",
+        f"The busiest links are {link_words(view.machine, level)}, where each "
+        f"{unit_names(view.machine)[0]} receives {readable(float(received[level]), SIZE)}.",
+        *_best_upgrade(instance, plan, evaluation.objective.value or 0.0),
+    ]
+    yield Reason(
+        code="collective-binds",
+        constraint="topology",
+        where=view.machine.names[level],
+        message=" ".join(sentences),
+    )
+
+
+def _best_upgrade(instance: HierarchicalSharding, plan: ShardingPlan, time: float) -> Iterator[str]:
+    """Yield a sentence on the level at which twice the bandwidth saves the plan most time."""
+    topology = instance.topology
+    if topology.kind != "hierarchy":
+        return
+
+    savings = []
+    for at, level in enumerate(topology.levels):
+        rates = {"unit_bandwidth": 2 * level.unit_bandwidth}
+        if level.device_bandwidth is not None:
+            rates["device_bandwidth"] = 2 * level.device_bandwidth
+        levels = list(topology.levels)
+        levels[at] = level.model_copy(update=rates)
+        upgraded = topology.model_copy(update={"levels": tuple(levels)})
+        faster = instance.model_copy(update={"topology": upgraded})
+        savings.append(time - (evaluate(faster, plan).objective.value or time))
+
+    if (saving := max(savings)) > TIE * time:
+        links = link_words(instance.view.machine, savings.index(saving))
+        saved = readable(saving, DURATION)
+        yield f"Twice the bandwidth would help most {links}, where it saves this plan {saved}."
+
+
+def limitation(_objective: str | None, metrics: Mapping[str, Any]) -> str:
+    """Point to model parallelism if no sharding fits, or if the GPUs wait for much of a step."""
+    compute_time = metrics.get("compute_time")
+    is_waiting = compute_time and compute_time < BUSY_SHARE * metrics["step_time"]
+    if is_waiting or not metrics:
+        return "Tensor or pipeline parallelism (`planner train`) may do better."
+    return ""

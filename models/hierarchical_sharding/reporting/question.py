@@ -1,0 +1,143 @@
+"""The question that a sharding answers: model, batch, hardware and the assumptions that decide."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from planner.models.base.quantities import DURATION, MEMORY, RATE
+from planner.models.base.readable import Aside, counted, readable
+from planner.models.descriptions.expansion import given_at
+from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
+from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.reporting.levels import (
+    device_count,
+    is_named_by_members,
+    link_words,
+    unit_names,
+)
+from planner.models.hierarchical_sharding.view import View
+
+_OVERLAPS = {
+    "none": "no overlap with compute",
+    "prefetch": "each micro-batch's collectives overlap with compute",
+    "all": "collectives overlap with compute",
+}
+_LOSSES = {
+    "torchtitan": "TorchTitan's activations, and its chunked loss with recomputation",
+    "deepspeed": "the activations and the fused loss of TRL",
+}
+_UNUSED = {
+    "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (
+        "job.precision",
+        "job.cuda_graphs",
+        "job.recompute_modules",
+    ),
+    "only data parallelism is planned here, unlike in `heterogeneous_training`": (
+        "job.sequence_parallel",
+        "job.overlap_tensor",
+        "job.overlap_experts",
+        "job.dispatcher",
+        "job.expert_load",
+    ),
+    "one training step is planned": (
+        "job.tokens",
+        "job.samples",
+        "job.epochs",
+        "job.steps",
+        "job.prompt",
+        "job.output",
+    ),
+    "`training.collectives` chooses the algorithm": ("job.collectives",),
+}
+
+
+def question(given: Fields, view: View) -> Iterator[tuple[str, str]]:
+    """Yield the rows of the question; names and the sequence length are those the user wrote."""
+    written = given._written or {}
+    yield "job", _job(given, view, written)
+    yield "cluster", _cluster(view, written)
+    yield "links", _links(view)
+    yield "plans", f"data parallelism only, {_frameworks(view)}"
+    yield "assumed", "; ".join(_assumptions(given, view, written))
+
+    if view.margin and "megatron_fsdp" in view.priced_frameworks:
+        plans = "A ZeRO-2 or ZeRO-3 plan that only Megatron-FSDP runs"
+        yield "", Aside(f"{plans} is charged {100 * view.margin:g} % more time.")
+    if latency := float(view.machine.latency[-1]):
+        links = link_words(view.machine, len(view.machine.names) - 1)
+        yield "", Aside(f"Each step of a ring {links} adds {readable(latency, DURATION)}.")
+    sizes = f"{view.parameter_bytes:g} bytes, its gradient {view.gradient_bytes:g}"
+    yield "", Aside(f"A parameter takes {sizes} and its optimizer state {view.optimizer_bytes:g}.")
+
+
+def unused() -> Iterator[tuple[str, str]]:
+    """Yield the fields of a shared `job` that no sharding depends on."""
+    for reason, paths in _UNUSED.items():
+        yield from ((path, reason) for path in paths)
+
+
+def _name(written: Mapping[str, Any], *paths: str) -> str | None:
+    values = (given_at(written, path) for path in paths)
+    return next((value for value in values if isinstance(value, str)), None)
+
+
+def _job(given: Fields, view: View, written: Mapping[str, Any]) -> str:
+    billions = float(f"{view.parameters / 1e9:.3g}")
+    size = f"{billions:,g}B parameters"
+    name = _name(written, "model", "model.name", "model.base", "model.architecture")
+    model = f"{name} ({size})" if name else size
+    if (batch := given.training.batch) is None:
+        counts = sorted({schedule.microbatches for schedule in view.schedules})
+        return f"{model}, micro-batches per step: {' or '.join(map(str, counts))}"
+    count, sequence = batch.sequences * view.machine.devices, given_at(written, "job.sequence")
+    if not sequence:
+        return f"{model}, global batch of {counted(count, 'sequence')}"
+    tokens = format(sequence, "," if isinstance(sequence, int) else "")
+    return f"{model}, global batch of {count:,} x {tokens} tokens"
+
+
+def _cluster(view: View, written: Mapping[str, Any]) -> str:
+    machine = view.machine
+    name = _name(written, "cluster", "cluster.name", "cluster.base", "topology.cluster")
+    if is_named_by_members(machine):
+        units = list(zip(machine.fanout, unit_names(machine), strict=False))
+        devices = " of ".join(counted(count, unit) for count, unit in reversed(units))
+    else:
+        levels = zip(machine.names, machine.fanout, strict=True)
+        shape = " x ".join(f"{count:,} in `{level}`" for level, count in levels)
+        devices = f"{device_count(machine, machine.devices)} ({shape})"
+
+    memory = (
+        "unlimited memory" if view.memory is None else f"{readable(view.memory, MEMORY)} usable"
+    )
+    text = f"{devices}, each with {memory}"
+    return f"{name}: {text}" if name else text
+
+
+def _links(view: View) -> str:
+    machine = view.machine
+    rates = [
+        f"{readable(rate, RATE)} {link_words(machine, level)}"
+        for level, rate in enumerate(machine.unit_bandwidth)
+        if machine.fanout[level] > 1
+    ]
+    return ", ".join(rates) or "none"
+
+
+def _frameworks(view: View) -> str:
+    if "any" in view.frameworks:
+        return "even if no framework runs it"
+    *others, last = (EXPORTED.get(name, name) for name in view.frameworks)
+    return f"in {', '.join(others)} or {last}" if others else f"in {last}"
+
+
+def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
+    yield _OVERLAPS[given.training.overlap] if view.is_step else "only communication counts"
+    if view.machine.uplinks:
+        yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
+    is_estimated = given.training.batch and not given._is_written("training.batch.activations")
+    framework = given_at(written, "job.framework")
+    has_default_loss = not any(map(given._is_written, ("job.loss", "job.loss_chunks")))
+    if is_estimated and framework is None:
+        yield "activations as without fused kernels (see `job.framework`)"
+    elif is_estimated and has_default_loss and view.separate_output and framework in _LOSSES:
+        yield _LOSSES[framework]

@@ -1,0 +1,109 @@
+"""Baseline: exhaustive search under AMSP's cost model (Chen et al. 2023, arXiv 2311.00257, IV).
+
+Let s_p, s_g, s_o be the sharding factors of parameters, gradients and optimizer by level, S_p the
+product of s_p, n the fanouts, V the parameter bytes and A the micro-batches. A step then takes
+
+    A (2 all-gathers + 1 reduce-scatter) of V over s_p
+    (A - 1) all-reduces of V / S_p over s_g / s_p
+    one all-reduce of V / S_p over n / s_p, and a broadcast, timed as an all-gather, over s_o / s_p
+
+where each factor divides the next, s_g equals s_p or s_o, and a level is only used once all levels
+within it are used in full. Parameters, gradients, optimizer states, activations and the reserve
+take memory; buffers of gathers are not counted.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.costs.collectives import collective_times
+from planner.models.hierarchical_sharding.hierarchy.divisors import DegreeVectors, vectors_of
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.hierarchical_sharding.baselines import fixed as baselines
+from planner.solvers.hierarchical_sharding.search.answers import certified_answer
+
+MAX_VECTORS = 3_000
+"""Limit on the degree vectors over consecutive ranks, all pairs of which are tried."""
+
+Factors = tuple[IntArray, IntArray, IntArray]
+
+
+def refuses(instance: HierarchicalSharding) -> str | None:
+    """Return why AMSP cannot choose, or `None`."""
+    reason = baselines.refuses(instance)
+    vectors = vectors_of(instance.view.layers[0].fanout)
+    if reason is None and int(vectors.is_block.sum()) > MAX_VECTORS:
+        return "there are too many factors for a brute-force search"
+    return reason
+
+
+def solve(instance: HierarchicalSharding, run: Run) -> Answer:
+    """Return AMSP's choice, or its smallest plan if none fits by its own memory estimate."""
+    if (reason := refuses(instance)) is not None:
+        raise CapabilityError(reason)
+    view = instance.view
+    vectors = vectors_of(view.layers[0].fanout)
+    factors = _factors(vectors)
+    schedule = min(range(len(view.schedules)), key=lambda s: view.schedules[s].microbatches)
+    time, memory = (
+        _times(view, vectors, factors, schedule),
+        _memory(view, vectors, factors, schedule),
+    )
+    fits = np.ones(len(time), bool) if view.memory is None else memory <= view.memory * (1 + TIE)
+    best = _best(np.where(fits, time, np.inf), memory) if fits.any() else int(memory.argmin())
+    states = [vectors.vector(int(column[best])) for column in factors]
+    bits = Precisions.model_validate({c: view.bits(c)[0] for c in COLLECTIVES})
+    p, g, o = states
+    sharding = Sharding(parameters=p, secondary=p, gradients=g, optimizer=o, bits=bits)
+    note = (
+        f"AMSP's own cost model predicts {float(time[best]):.6g} s of communication per step and "
+        f"{float(memory[best]) / 2**30:.6g} GiB per device."
+    )
+    if not fits.any():
+        note += " No AMSP plan fits by AMSP's own memory estimate; this one is the smallest."
+    return certified_answer(instance, run, UniformPlan(sharding=sharding, schedule=schedule), note)
+
+
+def _factors(vectors: DegreeVectors) -> Factors:
+    """Return the columns s_p, s_g, s_o of every choice that AMSP considers."""
+    blocks = np.flatnonzero(vectors.is_block)
+    p, o = (grid.ravel() for grid in np.meshgrid(blocks, blocks, indexing="ij"))
+    divides = (vectors.table[o] % vectors.table[p] == 0).all(axis=1)
+    p, o = p[divides], o[divides]
+    return np.tile(p, 2), np.concatenate([p, o]), np.tile(o, 2)
+
+
+def _times(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) -> FloatArray:
+    p, g, o = factors
+    microbatches = view.schedules[schedule].microbatches
+    unsharded, fanouts = np.zeros_like(p), np.full_like(p, len(vectors) - 1)
+
+    def seconds(operation: str, inner: IntArray, outer: IntArray) -> FloatArray:
+        """Return the time of a collective on the shards of `inner`, over `outer / inner`."""
+        group = vectors.indices(vectors.table[outer] // vectors.table[inner])
+        total = np.zeros(len(group))
+        for layer in view.layers:
+            volumes = view.parameter_bytes * layer.parameters / vectors.sizes
+            table = collective_times(view.machine, vectors, volumes, layer.buckets, operation)
+            total += layer.count * table[vectors.size_index[inner], group]
+        return total
+
+    sharding = 2 * seconds("all_gather", unsharded, p) + seconds("reduce_scatter", unsharded, p)
+    accumulation = seconds("all_reduce", p, g)
+    sync, broadcast = seconds("all_reduce", p, fanouts), seconds("all_gather", p, o)
+    return microbatches * sharding + (microbatches - 1) * accumulation + sync + broadcast
+
+
+def _memory(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) -> FloatArray:
+    p, g, o = (vectors.product[column] for column in factors)
+    per_parameter = view.parameter_bytes / p + view.gradient_bytes / g + view.optimizer_bytes / o
+    return view.parameters * per_parameter + view.schedules[schedule].activations + view.reserve
+
+
+def _best(time: FloatArray, memory: FloatArray) -> int:
+    """Return the fastest choice, the smallest among equally fast ones."""
+    ties = np.flatnonzero(time <= time.min() * (1 + TIE))
+    return int(ties[memory[ties].argmin()])

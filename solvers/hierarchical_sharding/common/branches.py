@@ -1,0 +1,201 @@
+"""Branch-and-bound nodes of the mixed search, with their Lagrangian bounds.
+
+A branch fixes the schedule and the sizes of the shared buffers, which leaves a multiple-choice
+knapsack of per-layer shardings. Any multipliers give a valid bound in any branch (see
+`bounds/lagrangian.py`), so those found for one branch are tried in all others.
+"""
+
+import itertools
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.costs.options import (
+    BACKWARD,
+    FORWARD,
+    ONCE,
+    STATE,
+    LayerOptions,
+)
+from planner.models.hierarchical_sharding.proofs.certificate import MixedCertificate, Multipliers
+from planner.models.hierarchical_sharding.proofs.lagrangian import (
+    BufferSizes,
+    buffer_cases,
+    compute_term,
+    has_overlap,
+    lagrangian_bounds,
+    min_state_bytes,
+    state_budget,
+    term_weights,
+    uniform_only_bound,
+)
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.common.options import (
+    all_options,
+    undominated,
+    why_no_mixed,
+)
+from planner.solvers.hierarchical_sharding.common.skyline import skyline
+
+DOMINANCE_TOLERANCE = 1e-12
+"""Relative difference of terms that are the same up to rounding."""
+MIN_TIME_SCALE = 1e-9
+"""Least time scale as a fraction of the slowest plan's time, since bounds may be zero."""
+
+
+@dataclass(slots=True)
+class Branch:
+    """A schedule and buffer sizes, with the best multipliers and lower bound found so far."""
+
+    schedule: int
+    case: BufferSizes
+    multipliers: Multipliers
+    bound: float
+    is_relaxation_solved: bool = False
+
+
+def initial_branch(schedule: int, case: BufferSizes) -> Branch:
+    """Return a branch without a bound."""
+    return Branch(schedule, case, _initial_multipliers(case), -math.inf)
+
+
+class Branches:
+    """All branches of an instance; together they cover every mixed plan."""
+
+    def __init__(self, view: View, options: Sequence[LayerOptions]) -> None:
+        self.view, self.options = view, options
+        self.uniform_bound = uniform_only_bound(view)
+        """Lower bound for the frameworks with one sharding for the whole model."""
+        self.pruned = [undominated(choices, DOMINANCE_TOLERANCE) for choices in options]
+        """The non-dominated options of each class, which suffice for the bounds."""
+        self.pool = self.pruned if view.communicators is None else list(options)
+        """Candidates for the ILP; under a limit on communicators, also dominated ones."""
+        self.all = [
+            initial_branch(schedule, case)
+            for schedule, case in itertools.product(range(len(view.schedules)), buffer_cases(view))
+        ]
+        self.share_multipliers(_initial_multipliers(self.all[0].case))
+        self.time_scale = max(
+            min(branch.bound for branch in self.all), MIN_TIME_SCALE * self._time_upper_bound()
+        )
+        """Seconds by which objectives are divided for the solver."""
+        self._close_infeasible()
+
+    def share_multipliers(self, multipliers: Multipliers) -> None:
+        """Adopt the multipliers in every branch whose bound they raise."""
+        rows = [
+            [_for_case(multipliers, branch.case) for branch in self._of_schedule(schedule)]
+            for schedule in range(len(self.view.schedules))
+        ]
+        bounds = lagrangian_bounds(self.view, self.pruned, rows)
+        candidates = itertools.chain.from_iterable(rows)
+        for branch, bound, duals in zip(self.all, bounds, candidates, strict=True):
+            if bound > branch.bound:
+                branch.bound, branch.multipliers = bound, duals
+
+    def lowest(self) -> Branch:
+        """Return the branch with the lowest bound."""
+        return min(self.all, key=lambda branch: branch.bound)
+
+    def certificate(self) -> MixedCertificate:
+        """Return the multipliers of all branches, and the bound that they prove."""
+        rows = tuple(
+            tuple(branch.multipliers for branch in self._of_schedule(schedule))
+            for schedule in range(len(self.view.schedules))
+        )
+        value = min(self.uniform_bound, *lagrangian_bounds(self.view, self.options, rows))
+        return MixedCertificate(value=value, schedules=rows)
+
+    def reduced_costs(self, branch: Branch) -> list[FloatArray]:
+        """Return each option's Lagrangian cost minus the least of its class, for `pool`.
+
+        Infinite for options that the branch forbids.
+        """
+        schedule, case = self.view.schedules[branch.schedule], branch.case
+        weights, costs = term_weights(schedule, branch.multipliers), []
+        for options in self.pool:
+            value = options.terms @ weights
+            allowed = case.allows(options)
+            value = np.where(allowed, value, np.inf)
+            costs.append(value - value.min() if allowed.any() else value)
+        return costs
+
+    def _of_schedule(self, schedule: int) -> list[Branch]:
+        return [branch for branch in self.all if branch.schedule == schedule]
+
+    def _close_infeasible(self) -> None:
+        """Close the branches in which even the smallest state exceeds the memory budget."""
+        if self.view.memory is None:
+            return
+        longest = self._time_upper_bound()
+        least = min_state_bytes(self.view, self.pruned)
+        for branch in self.all:
+            schedule = self.view.schedules[branch.schedule]
+            excess = least[branch.case] - state_budget(self.view, schedule, branch.case)
+            if excess > 0:
+                branch.bound, branch.is_relaxation_solved = math.inf, True
+                if math.isfinite(excess):
+                    # Lifts the certified bound of this branch above the time of any plan.
+                    dual = 2 * longest / excess
+                    branch.multipliers = branch.multipliers.model_copy(update={"memory": dual})
+
+    def _time_upper_bound(self) -> float:
+        """Return a time that no plan exceeds."""
+        longest = 0.0
+        for schedule in self.view.schedules:
+            weights = term_weights(schedule, _initial_multipliers(BufferSizes(0.0, 0.0)))
+            compute = schedule.microbatches * (schedule.forward + schedule.backward)
+            total = compute if self.view.is_step else 0.0
+            for options in self.pruned:
+                total += options.layer.count * float((options.terms @ weights).max(initial=0.0))
+            longest = max(longest, total)
+        return longest or 1.0
+
+
+def branches_of(view: View) -> Branches | None:
+    """Return the branches of an instance, or `None` if there are too many or no options."""
+    if why_no_mixed(view) is not None:
+        return None
+    options = all_options(view)
+    branches = Branches(view, options)
+    has_plans = all(len(choices) for choices in options) or branches.uniform_bound < float("inf")
+    return branches if has_plans else None
+
+
+def total_time(view: View, branch: Branch, terms: FloatArray) -> float:
+    """Return the objective of summed terms (of all layers) in a branch."""
+    schedule = view.schedules[branch.schedule]
+    microbatches = schedule.microbatches
+    forward, backward, once = (float(term) for term in terms[:STATE])
+    if has_overlap(view):
+        longer = max(schedule.forward, forward) + max(schedule.backward, backward)
+        return microbatches * longer + once
+    return (
+        compute_term(view, schedule, _initial_multipliers(branch.case))
+        + microbatches * (forward + backward)
+        + once
+    )
+
+
+def branch_options(view: View, branch: Branch, options: LayerOptions) -> IntArray:
+    """Return the rows of the options that are allowed and non-dominated in a branch."""
+    case, microbatches = branch.case, view.schedules[branch.schedule].microbatches
+    rows = np.flatnonzero(case.allows(options))
+    terms = options.terms[rows]
+    if not has_overlap(view):
+        time = microbatches * (terms[:, FORWARD] + terms[:, BACKWARD]) + terms[:, ONCE]
+        terms = np.stack([time, terms[:, STATE]], axis=1)
+    return rows[skyline(terms, DOMINANCE_TOLERANCE)]
+
+
+def _initial_multipliers(case: BufferSizes) -> Multipliers:
+    return Multipliers(gather_unit=case.gather_unit, scatter_unit=case.scatter_unit, memory=0.0)
+
+
+def _for_case(multipliers: Multipliers, case: BufferSizes) -> Multipliers:
+    return multipliers.model_copy(
+        update={"gather_unit": case.gather_unit, "scatter_unit": case.scatter_unit}
+    )

@@ -1,0 +1,301 @@
+"""Dynamic program over the levels: the least communication time for every tuple of shard counts.
+
+A plan shards parameters (p), their secondary copy (q), gradients (g) and optimizer state (o) s_x
+ways at each level, where s_q | s_p | s_g | s_o | n_l is a chain of divisors of the fanout. Memory
+and quantisation time depend only on the shard counts S_x, the products over all levels, and there
+are far fewer tuples of shard counts than plans.
+
+Let P_x and R_x be the products over the levels below and above l, m the devices below l, and V the
+unsharded bytes. At level l a device receives
+
+    forward, backward, gradients   V / P_x (1 - 1 / s_x)               for x = p, q, g
+    sync                           V / (P_o s_g R_g) (1 - s_g / s_o)   reduce-scatter
+                                   2 V / (s_o R_o m) (1 - s_o / n_l)   all-reduce of replicas
+    update                         V / (P_o s_p R_p) (1 - s_p / s_o)
+
+bytes. The other levels enter only through (P, R), which is therefore the state:
+
+    T_l[P s, R] = min over chains s of T_{l-1}[P, s R] + cost_l(P, s, R),   with T_0 = 0.
+"""
+
+import itertools
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.costs.lattice import chain_count
+from planner.models.hierarchical_sharding.hierarchy.divisors import divisors
+from planner.models.hierarchical_sharding.view import COLLECTIVES, View
+
+MAX_TRANSITIONS = 400_000_000
+"""Limit on the transitions, summed over all micro-batch counts."""
+MAX_TABLE_ENTRIES = 40_000_000
+"""Limit on the size of one table."""
+MAX_CHAINS = 100_000
+"""Limit on the divisor chains, summed over the levels."""
+
+Bits = dict[str, int]
+
+
+def why_no_levels(view: View) -> str | None:
+    """Return why the dynamic program does not apply or is too large, or `None`."""
+    machine = view.machine
+    if machine.algorithm != "sequential":
+        return "collectives do not cross the levels sequentially (training.collectives)"
+    if machine.has_curves:
+        return "efficiency curves make times depend on sizes (topology efficiency)"
+    if view.overlap and view.is_step:
+        return "with overlap the step time is not a sum over levels (training.overlap)"
+    if view.buckets is not None:
+        return "latencies depend on the ZeRO stage (training.buckets)"
+    if "any" not in view.frameworks:
+        return "frameworks restrict vectors, not totals (policy.frameworks)"
+    if view.communicators is not None:
+        return "the number of groups is not a sum over levels (limits.communicators)"
+    return _why_too_large(view)
+
+
+def _why_too_large(view: View) -> str | None:
+    secondary = view.secondary and False in view.keeps
+    fanout = view.layers[0].fanout
+    chains = [chain_count((children,), secondary=secondary) for children in fanout]
+    cuts = range(len(fanout) + 1)
+    below = [chain_count((math.prod(fanout[:level]),), secondary=secondary) for level in cuts]
+    above = [chain_count((math.prod(fanout[level:]),), secondary=secondary) for level in cuts]
+    cells = max(a * b for a, b in zip(below, above, strict=True))
+    steps = sum(
+        below[level] * chains[level] * above[level + 1] for level in range(len(fanout))
+    ) * len({schedule.microbatches for schedule in view.schedules})
+    if steps > MAX_TRANSITIONS or cells > MAX_TABLE_ENTRIES or sum(chains) > MAX_CHAINS:
+        return f"dynamic programming would take {steps:.2g} steps and {cells:.2g} table entries"
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class StepVolumes:
+    """The unsharded bytes V of each collective per optimizer step, after quantisation."""
+
+    forward: float
+    backward: float
+    gradients: float
+    sync: float
+    update: float
+    calls: float
+    """Buckets of all layers; each pays the latency of every ring step."""
+    microbatches: int
+
+
+def step_volumes(view: View, microbatches: int, keep: bool, bits: Bits) -> StepVolumes:
+    """Return the volumes that each collective sends in an optimizer step, in bytes."""
+    total = view.parameters
+    sent = {name: view.wire_share(bits[name]) for name in COLLECTIVES}
+    weight_bytes, gradient_bytes = view.parameter_bytes * total, view.gradient_bytes * total
+    return StepVolumes(
+        forward=microbatches * sent["forward"] * weight_bytes,
+        backward=0.0 if keep else microbatches * sent["backward"] * weight_bytes,
+        gradients=microbatches * sent["gradients"] * gradient_bytes,
+        sync=sent["sync"] * gradient_bytes,
+        update=sent["update"] * weight_bytes,
+        calls=float(sum(layer.count * layer.buckets for layer in view.layers)),
+        microbatches=microbatches,
+    )
+
+
+class LevelDP:
+    """The dynamic program for one number of micro-batches and one `keep` setting."""
+
+    def __init__(self, view: View, *, microbatches: int, keep: bool) -> None:
+        self.view, self.microbatches, self.keep = view, microbatches, keep
+        self.states = 4 if view.secondary and not keep else 3
+        self.fanout = view.layers[0].fanout
+        self.chains = [level_chains(children, self.states) for children in self.fanout]
+        self.below = prefix_shard_counts(self.fanout, self.chains, self.states)
+        self.above = prefix_shard_counts(self.fanout[::-1], self.chains[::-1], self.states)[::-1]
+
+    @property
+    def shard_counts(self) -> IntArray:
+        """S_p, S_q, S_g and S_o for each row of the last table, shape (rows, 4)."""
+        return _by_state(self.below[-1].table)
+
+    def solve(
+        self, bits: Bits, stop: Callable[[], bool] = lambda: False
+    ) -> list[FloatArray] | None:
+        """Return the tables T_0, T_1, ..., indexed by [P, R], or `None` if `stop` interrupts."""
+        volumes = step_volumes(self.view, self.microbatches, self.keep, bits)
+        tables = [np.zeros((1, len(self.above[0])))]
+        for level in range(len(self.fanout)):
+            table = np.full((len(self.below[level + 1]), len(self.above[level + 1])), np.inf)
+            for chain in self.chains[level]:
+                if stop():
+                    return None
+                rows, reached = self._transition(tables[level], level, chain, volumes)
+                table[rows] = np.minimum(table[rows], reached)
+            tables.append(table)
+        return tables
+
+    def _transition(
+        self, table: FloatArray, level: int, chain: IntArray, volumes: StepVolumes
+    ) -> tuple[IntArray, FloatArray]:
+        """Return the rows of the next table that a chain reaches, and their candidate times."""
+        columns = self.above[level].find(self.above[level + 1].table * chain)
+        rows = self.below[level + 1].find(self.below[level].table * chain)
+        return rows, table[:, columns] + self._level_time(level, chain, volumes)
+
+    def _level_time(self, level: int, chain: IntArray, volumes: StepVolumes) -> FloatArray:
+        """Return cost_l(P, s, R) in seconds for one chain s, indexed by [P, R]."""
+        machine = self.view.machine
+        children = self.fanout[level]
+        efficiency = machine.efficiency[level].constant
+        assert efficiency is not None
+        rate = float(machine.rate[level]) * efficiency
+        p, q, g, o = (int(entry) for entry in _by_state(chain[None, :])[0])
+        p_below, q_below, g_below, o_below = _by_state(self.below[level].table).T.astype(np.float64)
+        p_above, _, g_above, o_above = _by_state(self.above[level + 1].table).T.astype(np.float64)
+        microbatch_bytes = (
+            volumes.forward * (1 - 1 / p) / p_below
+            + volumes.backward * (1 - 1 / q) / q_below
+            + volumes.gradients * (1 - 1 / g) / g_below
+        )
+        scatter = volumes.sync * (1 - g / o) / (g * g_above)
+        update = volumes.update * (1 - p / o) / (p * p_above)
+        buffer = volumes.sync / (o * math.prod(self.fanout[:level]) * o_above)
+        all_reduce = 2 * buffer * (1 - o / children)
+        all_reduce_steps = 2.0 * (children // o - 1)
+        if machine.in_network[level] and children > o:
+            # Up to the switch and down again, however many replicas there are.
+            all_reduce, all_reduce_steps = np.minimum(all_reduce, buffer), 2.0
+        microbatch_steps = volumes.microbatches * ((p - 1) + (0 if self.keep else q - 1) + (g - 1))
+        ring_steps = microbatch_steps + (o // g - 1) + (o // p - 1) + all_reduce_steps
+        latency = volumes.calls * ring_steps * float(machine.latency[level])
+        received = microbatch_bytes[:, None] + (scatter + update) / o_below[:, None] + all_reduce
+        result: FloatArray = received / rate + latency
+        return result
+
+    def quantisation_time(self, bits: Bits) -> FloatArray:
+        """Return the seconds of the quantisation kernels, by row of `shard_counts`."""
+        view, size = self.view, self.shard_counts.T.astype(np.float64)
+        p, q, g, o = size
+        weight_bytes = view.parameter_bytes * view.parameters
+        gradient_bytes = view.gradient_bytes * view.parameters
+        kernel = {
+            name: getattr(view.precision.kernel, name) if bits[name] < 16 else 0.0
+            for name in COLLECTIVES
+        }
+        devices = math.prod(self.fanout)
+        forward = np.where(p > 1, kernel["forward"] * weight_bytes, 0.0)
+        backward = 0.0 if self.keep else np.where(q > 1, kernel["backward"] * weight_bytes, 0.0)
+        scatter = np.where(g > 1, kernel["gradients"] * gradient_bytes, 0.0)
+        synced_fraction = np.where(o > g, 1 / g, 0.0) + np.where(o < devices, 2 / o, 0.0)
+        sync = kernel["sync"] * gradient_bytes * synced_fraction
+        update = np.where(o > p, kernel["update"] * weight_bytes / p, 0.0)
+        result: FloatArray = self.microbatches * (forward + backward + scatter) + (sync + update)
+        return result
+
+    def backtrack(self, tables: list[FloatArray], row: int, bits: Bits) -> IntArray:
+        """Return the optimal degrees for a row of `shard_counts`, shape (levels, 4)."""
+        volumes = step_volumes(self.view, self.microbatches, self.keep, bits)
+        column, path = 0, []
+        for level in reversed(range(len(self.fanout))):
+            target = self.below[level + 1].table[row]
+            best_time = math.inf
+            for chain in self.chains[level]:
+                if (target % chain).any():
+                    continue
+                before = target // chain
+                if not _is_chain(before, math.prod(self.fanout[:level])):
+                    continue
+                after = self.above[level + 1].table[column] * chain
+                previous_row = int(self.below[level].find(before[None, :])[0])
+                previous_column = int(self.above[level].find(after[None, :])[0])
+                cost = self._level_time(level, chain, volumes)[previous_row, column]
+                time = float(tables[level][previous_row, previous_column] + cost)
+                if time < best_time:
+                    best_time, best = time, (previous_row, previous_column, chain)
+            row, column, chain = best
+            path.append(chain)
+        return _by_state(np.array(path[::-1]))
+
+
+def bit_choices(view: View) -> Iterator[Bits]:
+    """Yield the combinations of bit widths that may be fastest for some plan.
+
+    The kernel cost is the same for all widths below 16, so only the narrowest of them is tried.
+    """
+    options = []
+    for name in COLLECTIVES:
+        allowed = view.bits(name)
+        fewest = min(allowed, key=view.wire_share)
+        kernel = float(getattr(view.precision.kernel, name))
+        quantised = [bits for bits in allowed if bits < 16]
+        if kernel and quantised and 16 in allowed:
+            options.append([16, min(quantised)])
+        else:
+            options.append([fewest])
+    for choice in itertools.product(*options):
+        yield dict(zip(COLLECTIVES, choice, strict=True))
+
+
+def _by_state(chains: IntArray) -> IntArray:
+    """Return columns p, q, g, o from chains q | p | g | o, or p | g | o without second copy."""
+    return chains[:, [1, 0, 2, 3]] if chains.shape[1] == 4 else chains[:, [0, 0, 1, 2]]
+
+
+def _is_chain(shard_counts: IntArray, devices: int) -> bool:
+    """Return whether each shard count divides the next, and the last the number of devices."""
+    return all(upper % lower == 0 for lower, upper in itertools.pairwise([*shard_counts, devices]))
+
+
+def level_chains(children: int, states: int) -> IntArray:
+    """Return every chain of divisors of a fanout, each dividing the next, shape (n, states)."""
+    chains: list[tuple[int, ...]] = [()]
+    for _ in range(states):
+        chains = [
+            (*chain, divisor)
+            for chain in chains
+            for divisor in divisors(children)
+            if divisor % (chain[-1] if chain else 1) == 0
+        ]
+    return np.array(chains, dtype=np.int64)
+
+
+class ShardCounts:
+    """A sorted set of tuples of shard counts: one axis of a table."""
+
+    def __init__(self, sizes: IntArray, chains: IntArray) -> None:
+        self._sizes = sizes
+        keys, first = np.unique(self._keys(chains), return_index=True)
+        self._sorted = keys
+        self.table: IntArray = chains[first]
+        """One row per chain, one column per state."""
+
+    def __len__(self) -> int:
+        return len(self.table)
+
+    def find(self, chains: IntArray) -> IntArray:
+        """Return the row of each chain; every one must be there."""
+        return np.searchsorted(self._sorted, self._keys(chains))
+
+    def _keys(self, chains: IntArray) -> IntArray:
+        keys = np.zeros(len(chains), dtype=np.int64)
+        for column in chains.T:
+            keys = keys * len(self._sizes) + np.searchsorted(self._sizes, column)
+        return keys
+
+
+def prefix_shard_counts(
+    fanout: Sequence[int], options: Sequence[IntArray], states: int
+) -> list[ShardCounts]:
+    """Return the shard counts reachable over the first 0, 1, 2, ... levels of `fanout`.
+
+    `options` holds the chains of each level. To go from the outermost level inwards, give both in
+    reverse.
+    """
+    sizes = np.array(divisors(int(np.prod(fanout))), dtype=np.int64)
+    prefixes = [ShardCounts(sizes, np.ones((1, states), dtype=np.int64))]
+    for chains in options:
+        products = prefixes[-1].table[:, None, :] * chains[None, :, :]
+        prefixes.append(ShardCounts(sizes, products.reshape(-1, states)))
+    return prefixes

@@ -1,0 +1,98 @@
+"""Exact Pareto front of uniform plans from the dynamic program over levels.
+
+Plans with the same shard counts need the same memory, so only the fastest of them can be on the
+front. `level_dp` finds its communication time; this module adds memory and compute per schedule.
+"""
+
+import functools
+from collections.abc import Callable
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.hierarchical_sharding.costs.families import PlanFamily
+from planner.models.hierarchical_sharding.costs.pareto import NO_POINTS, Points, merge_front
+from planner.models.hierarchical_sharding.costs.tables import (
+    buffer_bytes,
+    optimizer_seconds,
+    state_bytes,
+)
+from planner.models.hierarchical_sharding.costs.uniform import Variant, variants
+from planner.models.hierarchical_sharding.hierarchy.divisors import batch_of, vectors_of
+from planner.models.hierarchical_sharding.plan import UniformPlan
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.common.level_dp import LevelDP, bit_choices
+
+
+class LevelSpace:
+    """The fastest plan for each tuple of shard counts; used like a `PlanSpace`."""
+
+    def __init__(self, view: View) -> None:
+        self.view = view
+        self.variants = variants(view)
+
+    def front(self, stop: Callable[[], bool] = lambda: False) -> Points | None:
+        """Return the Pareto front, or `None` if `stop` interrupts the search."""
+        front = NO_POINTS
+        for keep in sorted({variant.keep for variant in self.variants}):
+            for microbatches in sorted({schedule.microbatches for schedule in self.view.schedules}):
+                program = LevelDP(self.view, microbatches=microbatches, keep=keep)
+                time = _min_communication(program, stop)
+                if time is None:
+                    return None
+                front = self._merge(front, program, time)
+        return front
+
+    def _merge(self, front: Points, program: LevelDP, time: FloatArray) -> Points:
+        """Merge a program's communication times into the front, under each matching schedule."""
+        view, keep = self.view, program.keep
+        p, q, g, o = program.shard_counts.T.astype(np.float64)
+        memory = state_bytes(view, (p, q, g, o), keep) + buffer_bytes(view, (p, q, g, o), keep)
+        time = time + optimizer_seconds(view, o)
+        # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
+        allowed = np.where(p > 1, keep in view.keeps, not keep)
+        for index, variant in enumerate(self.variants):
+            schedule = view.schedules[variant.schedule]
+            if (schedule.microbatches, variant.keep) != (program.microbatches, program.keep):
+                continue
+            compute = (
+                program.microbatches * (schedule.forward + schedule.backward)
+                if view.is_step
+                else 0.0
+            )
+            used = memory + schedule.activations + view.reserve
+            points = Points(used, time + compute, np.arange(len(time)), np.full(len(time), index))
+            front = merge_front(front, points.take(allowed))
+        return front
+
+    def plans(self, points: Points) -> list[UniformPlan]:
+        """Return the plans of some points, solving the dynamic program again for each."""
+        pairs = zip(points.plan.tolist(), points.variant.tolist(), strict=True)
+        return [self._plan(row, self.variants[variant]) for row, variant in pairs]
+
+    def _plan(self, row: int, variant: Variant) -> UniformPlan:
+        """Return the fastest plan with the shard counts of a row, by backtracking."""
+        microbatches = self.view.schedules[variant.schedule].microbatches
+        program = LevelDP(self.view, microbatches=microbatches, keep=variant.keep)
+        best_time = np.inf
+        for bits in bit_choices(self.view):
+            tables = program.solve(bits)
+            assert tables is not None
+            if (time := tables[-1][row, 0] + program.quantisation_time(bits)[row]) < best_time:
+                best_time, best_tables, best_bits = time, tables, bits
+        degrees = program.backtrack(best_tables, row, best_bits)
+        vectors = vectors_of(program.fanout)
+        plan = batch_of(vectors, *vectors.indices(degrees.T)[:, None])
+        sharding = PlanFamily(self.view).sharding(plan, 0, variant.keep)
+        return UniformPlan(sharding=sharding, schedule=variant.schedule)
+
+
+def _min_communication(program: LevelDP, stop: Callable[[], bool]) -> FloatArray | None:
+    """Return the least communication time over all bit widths, by tuple of shard counts."""
+    times = []
+    for bits in bit_choices(program.view):
+        tables = program.solve(bits, stop)
+        if tables is None:
+            return None
+        times.append(tables[-1][:, 0] + program.quantisation_time(bits))
+    return functools.reduce(np.minimum, times)

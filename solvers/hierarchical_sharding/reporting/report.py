@@ -1,0 +1,177 @@
+"""Assembles the JSON report on a plan: collectives, memory, alternatives and framework support."""
+
+from collections.abc import Mapping
+from dataclasses import asdict
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.evaluation import Evaluation
+from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import ShardingPlan, Share, UniformPlan
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
+    why_no_uniform_optimum,
+    why_not_enumerable,
+)
+from planner.solvers.hierarchical_sharding.reporting.cautions import cautions
+from planner.solvers.hierarchical_sharding.reporting.communication import collective_table
+from planner.solvers.hierarchical_sharding.reporting.runners_up import (
+    MAX_LISTED,
+    MAX_SLOWDOWN,
+    Candidate,
+    landscape,
+)
+from planner.solvers.hierarchical_sharding.reporting.verdict import Verdict, verdicts
+
+STATES = ("parameters", "secondary", "gradients", "optimizer")
+
+
+def report(instance: HierarchicalSharding, plan: ShardingPlan) -> Mapping[str, Any]:
+    """Return groups, collectives, memory, front, runners-up and verdicts; times in s, sizes in B.
+
+    Empty for a malformed plan. Lists of ranks are arrays of shape (groups,
+    members); vectors have one entry per level, innermost first.
+    """
+    evaluation = evaluate(instance, plan)
+    time, memory = (objective.value for objective in evaluation.objectives)
+    if time is None or memory is None:
+        return {}
+    table = collective_table(instance, plan)
+    return {
+        "levels": list(instance.view.machine.names),
+        "fanouts": list(instance.view.machine.fanout),
+        "states": [_states(instance.view, share) for share in shares_of(instance.view, plan)],
+        "collectives": [asdict(row) for row in table.rows],
+        "groups": [
+            {"used_by": list(g.used_by), "size": g.size, "count": g.count, "ranks": g.ranks}
+            for g in table.groups
+        ],
+        "time": {k: v for k, v in evaluation.metrics.items() if k.endswith("_time")},
+        "memory": _memory(instance.view, evaluation),
+        **_alternatives(instance.view, time, memory),
+        "frameworks": [verdict_values(v, instance.view) for v in verdicts(instance, plan)],
+        "cautions": [asdict(caution) for caution in cautions(instance, plan)],
+    }
+
+
+def plan_values(plan: UniformPlan, view: View) -> dict[str, Any]:
+    """Return a uniform plan as plain values: vectors, keep, schedule, micro-batches, bits."""
+    s, schedule = plan.sharding, view.schedules[plan.schedule]
+    return {
+        **{state: list(getattr(s, state)) for state in STATES},
+        "keep": s.keep,
+        "schedule": schedule.name,
+        "microbatches": schedule.microbatches,
+        "bits": {name: getattr(s.bits, name) for name in COLLECTIVES},
+    }
+
+
+def verdict_values(verdict: Verdict, view: View) -> dict[str, Any]:
+    """Return a verdict as plain values."""
+    nearest = verdict.nearest
+    metrics = ("time", "memory", "lost_time", "lost_memory", "overhead", "fits")
+    return {
+        "framework": verdict.framework,
+        "expressible": verdict.expressible,
+        "refusal": verdict.refusal,
+        "nearest": None if nearest is None else _nearest_values(nearest.plan, view),
+        **{name: None if nearest is None else getattr(nearest, name) for name in metrics},
+        "reason": verdict.reason,
+    }
+
+
+def _nearest_values(plan: ShardingPlan, view: View) -> dict[str, Any]:
+    if isinstance(plan, UniformPlan):
+        return plan_values(plan, view)
+    return plan.model_dump(mode="json")
+
+
+def _states(view: View, share: Share) -> dict[str, Any]:
+    """Return the shard count and the replica count of each state."""
+    layer = next(layer for layer in view.layers if layer.name == share.layer)
+    devices = int(np.prod(layer.fanout))
+    shards = {state: int(np.prod(getattr(share.sharding, state))) for state in STATES}
+    return {
+        "layer": share.layer,
+        "layers": share.count,
+        "vectors": {state: list(getattr(share.sharding, state)) for state in STATES},
+        "pieces": shards,
+        "replicas": {state: devices // count for state, count in shards.items()},
+        "keep": share.sharding.keep,
+    }
+
+
+def _memory(view: View, evaluation: Evaluation) -> dict[str, Any]:
+    return {
+        "total": evaluation.metrics["memory"],
+        "limit": view.memory,
+        "headroom": evaluation.metrics["memory_headroom"],
+        "terms": memory_terms(evaluation),
+        "conventions": {
+            "zero_paper": memory_by_stage(view),
+            "deepspeed_estimator": deepspeed_estimate(view),
+        },
+    }
+
+
+def _alternatives(view: View, time: float, memory: float) -> dict[str, Any]:
+    """Return the front of uniform plans and the runners-up of a plan of this time and memory."""
+    alternatives = landscape(view)
+    if alternatives is None:
+        return {"front": None, "runner_ups": None, "front_note": why_no_uniform_optimum(view)}
+
+    def is_other(candidate: Candidate) -> bool:
+        same_time = abs(candidate.time - time) <= TIE * time
+        return not (same_time and abs(candidate.memory - memory) <= TIE * memory)
+
+    front = [_candidate_values(candidate, view) for candidate in alternatives.front]
+    if alternatives.near is None:
+        return {"front": front, "runner_ups": None, "front_note": why_not_enumerable(view)}
+    others = [candidate for candidate in alternatives.near if is_other(candidate)]
+    count = alternatives.near_count - (len(alternatives.near) - len(others))
+    return {
+        "front": front,
+        "runner_ups": {
+            "within": MAX_SLOWDOWN,
+            "count": count,
+            "plans": [_candidate_values(candidate, view) for candidate in others[:MAX_LISTED]],
+        },
+    }
+
+
+def _candidate_values(candidate: Candidate, view: View) -> dict[str, Any]:
+    costs = {"memory": candidate.memory, "time": candidate.time}
+    return costs if candidate.plan is None else costs | plan_values(candidate.plan, view)
+
+
+def memory_by_stage(view: View) -> Mapping[str, float]:
+    """Return bytes per device by ZeRO stage: 16-bit state and K bytes of optimizer per parameter.
+
+    ZeRO (arXiv 1910.02054, section 5): with w_p = w_g = 2 and K = 12 that is 16 bytes a parameter,
+    of which stage 1 splits the optimizer's, stage 2 the gradients', stage 3 all.
+    """
+    total, devices = view.parameters, view.machine.devices
+    p, g, o = view.parameter_bytes, view.gradient_bytes, view.optimizer_bytes
+    return {
+        "stage_0": (p + g + o) * total,
+        "stage_1": (p + g + o / devices) * total,
+        "stage_2": (p + (g + o) / devices) * total,
+        "stage_3": (p + g + o) * total / devices,
+    }
+
+
+def deepspeed_estimate(view: View) -> Mapping[str, float]:
+    """Return bytes per device by the estimator in DeepSpeed's code, without offloading.
+
+    Stage 2: 2 Psi + 18 Psi / N; stage 3: 4 bytes per parameter of the largest layer and 18 Psi / N
+    (`estimate_zero2_model_states_mem_needs`, `estimate_zero3_model_states_mem_needs`). Its
+    documentation prints stage 2 as 4 Psi + 16 Psi / N. Gradients count in fp32, hence 18.
+    """
+    total, devices = view.parameters, view.machine.devices
+    largest = max(layer.unit for layer in view.layers)
+    return {
+        "stage_2": 2 * total + 18 * total / devices,
+        "stage_3": 4 * largest + 18 * total / devices,
+    }

@@ -1,0 +1,126 @@
+"""Framework compatibility: whether each framework runs a plan, or else its best alternative."""
+
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from planner.models.base.evaluation import Evaluation
+from planner.models.hierarchical_sharding.costs.pareto import Points
+from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
+from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
+from planner.models.hierarchical_sharding.frameworks import peak_memory
+from planner.models.hierarchical_sharding.frameworks.rules import FRAMEWORKS, refusal
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
+
+
+@dataclass(frozen=True, slots=True)
+class Nearest:
+    """A framework's substitute for a plan, and its extra cost."""
+
+    plan: ShardingPlan
+    time: float
+    """Its objective, in seconds."""
+    memory: float
+    """Bytes per device."""
+    lost_time: float
+    """Seconds more than the plan takes."""
+    lost_memory: float
+    """Bytes more than the plan takes; negative where it takes less."""
+    overhead: float | None
+    """Bytes that the framework allocates beyond `memory`; `None` where that is unknown."""
+    fits: bool | None
+    """Whether `memory` and `overhead` together are within the limit."""
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """Whether one framework can run a plan, and what it would run instead."""
+
+    framework: str
+    refusal: str | None
+    """Why it cannot run the plan; `None` if it can."""
+    nearest: Nearest | None
+    """The plan itself if it can, else its best plan within the memory limit; `None` if it has none
+    that fits, see `reason`."""
+    reason: str | None
+    """Why there is no nearest plan."""
+
+    @property
+    def expressible(self) -> bool:
+        """Whether the framework can run the plan."""
+        return self.refusal is None
+
+
+class TimedPlan(NamedTuple):
+    """A uniform plan and its objective in seconds."""
+
+    plan: UniformPlan
+    time: float
+
+
+def verdicts(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Verdict, ...]:
+    """Return the verdict of every framework on a well-formed plan."""
+    evaluation = evaluate(instance, plan)
+    return tuple(_verdict(instance, name, plan, evaluation) for name in FRAMEWORKS)
+
+
+def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) -> Verdict:
+    """Return whether a framework can run a plan, and the nearest plan that it can.
+
+    The nearest plan is the optimum of the instance among the plans of the framework: fastest
+    within the memory limit, smallest among equals, with the bits and kept gathers of the policy.
+    Raises `ValueError` for a malformed plan.
+    """
+    return _verdict(instance, framework, plan, evaluate(instance, plan))
+
+
+def _verdict(
+    instance: HierarchicalSharding, framework: str, plan: ShardingPlan, evaluation: Evaluation
+) -> Verdict:
+    view = instance.view
+    own_time, own_memory = _costs(evaluation)
+    refused = refusal(view, framework, shares_of(view, plan))
+    if refused is not None:
+        other = framework_optimum(view, framework)
+        if isinstance(other, str):
+            return Verdict(framework, refused, None, other)
+        plan = other.plan
+        evaluation = evaluate(instance, plan)
+    time, memory = _costs(evaluation)
+    extra = peak_memory.overhead(view, framework, shares_of(view, plan), memory_terms(evaluation))
+    nearest = Nearest(
+        plan=plan,
+        time=time,
+        memory=memory,
+        lost_time=time - own_time,
+        lost_memory=memory - own_memory,
+        overhead=extra,
+        fits=None if extra is None else peak_memory.fits(view, memory, extra),
+    )
+    return Verdict(framework, refused, nearest, None)
+
+
+def _costs(evaluation: Evaluation) -> tuple[float, float]:
+    time, memory = (objective.value for objective in evaluation.objectives)
+    if time is None or memory is None:
+        raise ValueError("the plan does not match the cluster")
+    return time, memory
+
+
+def framework_optimum(view: View, framework: str) -> TimedPlan | str:
+    """Return a framework's fastest uniform plan that fits and its time, or why there is none."""
+    if not has_uniform_plans(view):
+        return "layer classes are replicated over different devices"
+    optimum = find_optimum(replace(view, frameworks=(framework,)))
+    assert optimum is not None
+    if optimum.best is None:
+        return _why_no_plan(optimum.front, framework)
+    return TimedPlan(optimum.plan(optimum.best), optimum.time)
+
+
+def _why_no_plan(front: Points, framework: str) -> str:
+    if not len(front):
+        return f"no plan of {framework} satisfies the policy"
+    return f"every plan of {framework} takes at least {front.memory[0] / 1e9:.6g} GB of memory"

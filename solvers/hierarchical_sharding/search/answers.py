@@ -1,0 +1,161 @@
+"""Attaches certificates to plans, and builds the answers for infeasible instances.
+
+Every method reports the strongest bound available: the enumerated uniform optimum or, if mixed
+plans are allowed, the Lagrangian bound; failing that, the all-reduce bound.
+"""
+
+from typing import Any
+
+import numpy as np
+
+from planner.models.hierarchical_sharding.costs.options import STATE
+from planner.models.hierarchical_sharding.costs.uniform import why_not_verifiable
+from planner.models.hierarchical_sharding.evaluate import evaluate
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
+from planner.models.hierarchical_sharding.proofs.all_reduce import all_reduce_bound
+from planner.models.hierarchical_sharding.proofs.certificate import (
+    FloorCertificate,
+    MemoryCertificate,
+    PolicyCertificate,
+    ShardingCertificate,
+)
+from planner.models.hierarchical_sharding.proofs.infeasible import (
+    excludes_all,
+    is_too_big,
+    memory_reason,
+    policy_reasons,
+    smallest_memory,
+)
+from planner.models.hierarchical_sharding.proofs.lagrangian import (
+    min_allowed_memory,
+    min_state_bytes,
+)
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.hierarchical_sharding.common.branches import branches_of
+from planner.solvers.hierarchical_sharding.common.options import all_options, why_no_mixed
+from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
+    UniformOptimum,
+    certify,
+    find_optimum,
+    why_no_uniform_optimum,
+)
+from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import tighten_lowest_bound
+
+DP_SOLVER_NAME = "tables over totals"
+"""Reported as the solver if there are too many plans to verify the optimum."""
+
+
+def memory_infeasibility(view: View) -> Answer | None:
+    """Return the proof that nothing fits the memory, or `None` if something does."""
+    if not is_too_big(view):
+        return None
+    proof = MemoryCertificate(smallest=smallest_memory(view).total)
+    return Answer(infeasible=True, certificate=proof, reasons=(memory_reason(view),))
+
+
+def policy_infeasibility(view: View, smallest: float | None) -> Answer:
+    """Return the proof that no allowed plan fits, given their least memory."""
+    if not view.mixed and why_not_verifiable(view) is not None:
+        return Answer(
+            infeasible=True, solver=DP_SOLVER_NAME, reasons=policy_reasons(view, smallest)
+        )
+    proof = PolicyCertificate(smallest=smallest)
+    return Answer(infeasible=True, certificate=proof, reasons=policy_reasons(view, smallest))
+
+
+def why_no_exact_search(view: View) -> str | None:
+    """Return why the allowed plans cannot be searched exactly, or `None`."""
+    return why_no_mixed(view) if view.mixed else why_no_uniform_optimum(view)
+
+
+def smallest_allowed(view: View) -> float | None:
+    """Return the least memory of any plan that the policy allows, or `None` without plans.
+
+    For mixed plans a limit on communicators counts within each layer only, which may leave the
+    value too small, never too large.
+    """
+    if view.mixed:
+        return min_allowed_memory(view)
+    optimum = find_optimum(view)
+    return float(optimum.front.memory[0]) if optimum is not None and len(optimum.front) else None
+
+
+def excluded_by_policy(view: View) -> Answer | None:
+    """Return the proof that no allowed plan fits, or `None` if one may."""
+    if why_no_exact_search(view) is not None:
+        return None
+    smallest = smallest_allowed(view)
+    return policy_infeasibility(view, smallest) if excludes_all(view, smallest) else None
+
+
+def strongest_bound(view: View, run: Run) -> dict[str, Any]:
+    """Return the fields of an `Answer` that hold the strongest available bound."""
+    if not view.mixed and why_no_uniform_optimum(view) is None:
+        optimum = find_optimum(view, lambda: run.stopping() is not None)
+        if optimum is not None and optimum.best is not None:
+            return optimality_proof(view, optimum)
+    if view.mixed and (proof := lagrangian_certificate(view, run)) is not None:
+        return {"certificate": proof}
+    return {"certificate": all_reduce_certificate(view)}
+
+
+def optimality_proof(view: View, optimum: UniformOptimum) -> dict[str, Any]:
+    """Return the front as a certificate or, if too large to verify, a solver-reported bound."""
+    if why_not_verifiable(view) is None:
+        return {"certificate": certify(optimum)}
+    return {
+        "certificate": all_reduce_certificate(view),
+        "solver_bound": optimum.time,
+        "solver": DP_SOLVER_NAME,
+    }
+
+
+def all_reduce_certificate(view: View) -> FloorCertificate | None:
+    """Return the all-reduce bound as a certificate, or `None` if it does not hold."""
+    value = all_reduce_bound(view)
+    return None if value is None else FloorCertificate(value=value)
+
+
+def lagrangian_certificate(view: View, run: Run) -> ShardingCertificate | None:
+    """Return multipliers that bound mixed plans; `None` with too many options or no plan."""
+    branches = branches_of(view)
+    if branches is None:
+        return None
+    if min(tighten_lowest_bound(branches, run).bound, branches.uniform_bound) == float("inf"):
+        return None
+    return branches.certificate()
+
+
+def fallback_answer(instance: HierarchicalSharding, run: Run) -> Answer:
+    """Handle the case that no uniform plan fits: prove infeasibility, or use `smallest_plan`."""
+    view = instance.view
+    if run.stopping() is None and (infeasible := excluded_by_policy(view)) is not None:
+        return infeasible
+    if view.mixed and why_no_exact_search(view) is None and view.communicators is None:
+        note = "No uniform plan that was tried fits; this is the mixed plan with the least memory."
+        return certified_answer(instance, run, smallest_plan(view), note)
+    return Answer(stopped_by=run.stopping(), notes=("No plan that was tried fits.",))
+
+
+def smallest_plan(view: View) -> MixedPlan:
+    """Return the allowed mixed plan of least memory; every class must have an option."""
+    options = all_options(view)
+    states = min_state_bytes(view, options)
+    case = min(states, key=lambda sizes: states[sizes] + sizes.memory(view))
+    shares = []
+    for choices in options:
+        state = np.where(case.allows(choices), choices.terms[:, STATE], np.inf)
+        sharding = choices.sharding(int(state.argmin()))
+        shares.append(Share(layer=choices.layer.name, count=choices.layer.count, sharding=sharding))
+    smallest = min(view.schedules, key=lambda schedule: schedule.activations)
+    return MixedPlan(shares=tuple(shares), schedule=view.schedules.index(smallest))
+
+
+def certified_answer(
+    instance: HierarchicalSharding, run: Run, plan: ShardingPlan, *notes: str
+) -> Answer:
+    """Return a baseline's or heuristic's plan with its objective and the strongest bound."""
+    value = evaluate(instance, plan).objective.value
+    return Answer(plan=plan, objective=value, notes=notes, **strongest_bound(instance.view, run))

@@ -1,0 +1,182 @@
+"""Best-first branch and bound for mixed plans, in which each layer has its own sharding.
+
+The best uniform plan is the first incumbent. There is one branch per schedule and size of the
+shared buffers. The branch with the lowest Lagrangian bound is first tightened by its LP relaxation
+and, if it is still the lowest, solved as a multiple-choice knapsack ILP.
+"""
+
+import copy
+import dataclasses
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from planner.models.base.errors import CapabilityError
+from planner.models.base.evaluation import Reason
+from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import ShardingPlan
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.hierarchical_sharding.common.branches import Branches, branches_of
+from planner.solvers.hierarchical_sharding.common.options import all_options, why_no_mixed
+from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
+    find_optimum,
+    why_not_enumerable,
+)
+from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import solve_relaxation
+from planner.solvers.hierarchical_sharding.search.answers import (
+    all_reduce_certificate,
+    excluded_by_policy,
+    memory_infeasibility,
+    smallest_plan,
+)
+from planner.solvers.hierarchical_sharding.search.mixed.reduced_cost_fixing import solve_branch
+
+INITIAL_SECONDS = 0.3
+"""Time limit for the initial solution, which is found before the worker process starts."""
+BRANCH_GAP_SHARE = 0.25
+"""Branches are solved to this fraction of the requested gap, so that tolerances do not add up."""
+SOLVER_NAMES = {"highs": "HiGHS", "cbc": "CBC"}
+
+
+@dataclass(slots=True)
+class MixedIncumbent:
+    """The best plan so far, its time, and the outcome of the search."""
+
+    plan: ShardingPlan | None = None
+    time: float | None = None
+    bound: float | None = None
+    """Solver-reported lower bound in seconds; `None` if there is no feasible plan."""
+    stopped_by: StopReason | None = None
+    backends: Mapping[str, str] = field(default_factory=dict)
+
+
+def branch_and_bound(
+    branches: Branches, best: MixedIncumbent, run: Run, backend: str
+) -> MixedIncumbent:
+    """Improve `best` until it is optimal or the run has to stop."""
+    open_branches = {id(branch): branch for branch in branches.all}
+    branch_run = copy.copy(run)
+    branch_run.budget = dataclasses.replace(run.budget, gap=run.budget.gap * BRANCH_GAP_SHARE)
+    closed_bounds: list[float] = []
+    while open_branches:
+        branch = min(open_branches.values(), key=lambda node: node.bound)
+        if best.time is not None and branch.bound >= best.time * (1 - branch_run.budget.gap):
+            break
+        if branch.bound == float("inf") or (reason := run.stopping()) is not None:
+            best.stopped_by = None if branch.bound == float("inf") else reason
+            break
+        if not branch.is_relaxation_solved:
+            solve_relaxation(branches, branch, run)
+            continue
+        result = solve_branch(branches, branch, best.time, branch_run, backend)
+        del open_branches[id(branch)]
+        closed_bounds.append(result.bound)
+        best.backends = {**best.backends, **result.backends}
+        best.stopped_by = result.stopped_by or best.stopped_by
+        if result.time is not None and (best.time is None or result.time < best.time):
+            best.plan, best.time = result.plan, result.time
+            incumbent = Answer(plan=best.plan, objective=best.time)
+            run.report("mixed plans", answer=incumbent, bound=branch.bound)
+    bounds = [*closed_bounds, *(branch.bound for branch in open_branches.values())]
+    lowest = min(branches.uniform_bound, *bounds)
+    if best.time is not None:
+        lowest = min(lowest, best.time)
+    best.bound = None if lowest == float("inf") else lowest
+    return best
+
+
+def refuses(instance: HierarchicalSharding) -> str | None:
+    """Return why mixed plans cannot be chosen, or `None`."""
+    if not instance.view.mixed:
+        return "the policy does not allow per-layer shardings; set `policy.mixed: true`"
+    return why_no_mixed(instance.view)
+
+
+def solve(instance: HierarchicalSharding, run: Run) -> Answer:
+    """Return the fastest mixed plan that fits, with a Lagrangian certificate."""
+    if (reason := refuses(instance)) is not None:
+        raise CapabilityError(reason)
+    view = instance.view
+    if (infeasible := memory_infeasibility(view)) is not None:
+        return infeasible
+    backend = str(run.options.get("backend", "highs"))
+    solver = SOLVER_NAMES.get(backend, backend)
+    branches = branches_of(view)
+    if branches is None:
+        return _infeasible_answer(view, MixedIncumbent(), solver)
+    start = _uniform_incumbent(view, run)
+    if start.plan is not None:
+        run.report("uniform plans", answer=Answer(plan=start.plan, objective=start.time))
+    best = branch_and_bound(branches, copy.copy(start), run, backend)
+    if best.plan is None and best.bound is None:
+        return _infeasible_answer(view, best, solver)
+    # The ILP leaves out a framework's buffers: reserve them and search again until the plan fits.
+    while view.counts_frameworks and best.plan is not None:
+        if not (evaluation := evaluate(instance, best.plan)).violations:
+            break
+        tighter = dataclasses.replace(
+            view, reserve=view.reserve + memory_terms(evaluation)["framework"]
+        )
+        tighter_branches = Branches(tighter, all_options(view))
+        best.plan = branch_and_bound(tighter_branches, copy.copy(start), run, backend).plan
+    value = None if best.plan is None else evaluate(instance, best.plan).objective.value
+    return Answer(
+        plan=best.plan,
+        objective=value,
+        certificate=branches.certificate(),
+        solver_bound=best.bound,
+        solver=solver,
+        stopped_by=best.stopped_by,
+        backends=best.backends,
+    )
+
+
+def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
+    """Report the best uniform plan if found quickly, or else the mixed plan of least memory."""
+    view = instance.view
+    if refuses(instance) is not None or memory_infeasibility(view) is not None:
+        return
+    plan = _uniform_incumbent(view, run.part(seconds=INITIAL_SECONDS)).plan
+    if plan is None and view.communicators is None and all(map(len, all_options(view))):
+        plan = smallest_plan(view)
+    if plan is None:
+        return
+    evaluation = evaluate(instance, plan)
+    if evaluation.violations:
+        return
+    proof = all_reduce_certificate(view)
+    note = "This is the initial plan, found with little or no search."
+    answer = Answer(
+        plan=plan, objective=evaluation.objective.value, certificate=proof, notes=(note,)
+    )
+    run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
+
+
+def _infeasible_answer(view: View, best: MixedIncumbent, solver: str) -> Answer:
+    """Return infeasibility: certified, or solver-reported if due to `limits.communicators`."""
+    if (infeasible := excluded_by_policy(view)) is not None:
+        return infeasible
+    fitting, more = "", ""
+    if view.memory is not None:
+        fitting, more = " that fits the memory", " or limits.memory"
+    reason = Reason(
+        code="policy-excludes",
+        constraint="limits.communicators",
+        where=str(view.communicators),
+        message=(
+            f"{solver} reports that no plan{fitting} uses at most {view.communicators} distinct "
+            f"groups (not independently verified). Raise limits.communicators{more}"
+        ),
+    )
+    return Answer(infeasible=True, solver=solver, backends=best.backends, reasons=(reason,))
+
+
+def _uniform_incumbent(view: View, run: Run) -> MixedIncumbent:
+    """Return the best uniform plan, if the uniform plans are few enough to enumerate."""
+    if why_not_enumerable(view) is not None:
+        return MixedIncumbent()
+    optimum = find_optimum(view, lambda: run.stopping() is not None)
+    if optimum is None or optimum.best is None:
+        return MixedIncumbent()
+    return MixedIncumbent(plan=optimum.plan(optimum.best), time=optimum.time)

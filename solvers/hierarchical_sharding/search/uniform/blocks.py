@@ -1,0 +1,87 @@
+"""Heuristic: enumeration of only those uniform plans that shard over consecutive ranks.
+
+Such block plans fill each level before using the next, so they are few on any machine. They serve
+as the initial solution of the exact methods, and as the fallback where none of those applies.
+"""
+
+from dataclasses import replace
+
+import numpy as np
+
+from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.costs.lattice import BATCH_SIZE, block_plans, split_batch
+from planner.models.hierarchical_sharding.costs.pareto import NO_POINTS, merge_front
+from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
+from planner.models.hierarchical_sharding.hierarchy.divisors import (
+    DegreeVectors,
+    PlanBatch,
+    vectors_of,
+)
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import UniformPlan
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.hierarchical_sharding.baselines import fixed as baselines
+from planner.solvers.hierarchical_sharding.search.answers import (
+    all_reduce_certificate,
+    certified_answer,
+    fallback_answer,
+    memory_infeasibility,
+)
+from planner.solvers.hierarchical_sharding.search.mixed.branch_and_bound import INITIAL_SECONDS
+
+MAX_CHAINS = 1_000_000
+"""Limit on the shardings tried; those with the most sharded optimizer state come first."""
+
+
+def solve(instance: HierarchicalSharding, run: Run) -> Answer:
+    """Return the fastest block plan that fits, with the strongest available bound."""
+    if (reason := baselines.refuses(instance)) is not None:
+        raise CapabilityError(reason)
+    view = instance.view
+    if (infeasible := memory_infeasibility(view)) is not None:
+        return infeasible
+    result = _best_block_plan(view, run)
+    if result.plan is None:
+        return fallback_answer(instance, run)
+    assert isinstance(result.plan, UniformPlan)
+    answer = certified_answer(instance, run, result.plan)
+    return replace(answer, stopped_by=result.stopped_by)
+
+
+def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
+    """Report the best block plan of a short search, skipping the slower evaluation."""
+    view = instance.view
+    if baselines.refuses(instance) is not None or memory_infeasibility(view) is not None:
+        return
+    result, proof = (
+        _best_block_plan(view, run.part(seconds=INITIAL_SECONDS)),
+        all_reduce_certificate(view),
+    )
+    if result.plan is not None:
+        note = "This is the initial plan, found with little or no search."
+        answer = replace(result, certificate=proof, stopped_by=None, notes=(note,))
+        run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
+
+
+def _best_block_plan(view: View, run: Run) -> Answer:
+    """Return the fastest plan that fits; the first batch is searched even without time."""
+    chains = _block_chains(vectors_of(view.layers[0].fanout), secondary=view.secondary)
+    space = PlanSpace(view, lambda: split_batch(chains, BATCH_SIZE))
+    front, stopped_by = NO_POINTS, None
+    for step, points in enumerate(space.points()):
+        is_first_batch = step < len(space.variants)
+        if not is_first_batch and (stopped_by := run.stopping()) is not None:
+            break
+        front = merge_front(front, points)
+    if not len(best := front.fitting(view.memory).take(slice(-1, None))):
+        return Answer()
+    return Answer(plan=space.plans(best)[0], objective=best.time.item(), stopped_by=stopped_by)
+
+
+def _block_chains(vectors: DegreeVectors, *, secondary: bool) -> PlanBatch:
+    """Return up to `MAX_CHAINS` shardings over consecutive ranks."""
+    plans = block_plans(vectors)
+    order = np.argsort(-plans.optimizer, kind="stable")
+    is_allowed = secondary | (plans.secondary == plans.parameters)
+    return plans.take(order[is_allowed[order]][:MAX_CHAINS])

@@ -1,0 +1,60 @@
+"""What the answer to the template, and to changes of it, says."""
+
+import pytest
+
+import planner as pl
+from planner.api.answer import answer_of
+from planner.models.hierarchical_sharding.reporting.explain import mean_received
+from planner.results.performance import headline_parts
+
+
+def changed(changes):
+    return pl.load(pl.new("hierarchical_sharding"), overrides=changes)
+
+
+@pytest.mark.exhaustive
+def test_the_answer_names_the_job_and_claims_no_precision():
+    text = pl.solve(changed({}))._repr_html_()
+    assert "llama-2-13b (13B parameters), global batch of 512 x 4,096 tokens" in text
+    assert "likely 81,800 to 166,000 tokens/s" in text
+    assert "17.37" not in text
+    assert " GB " not in text
+
+
+def test_the_question_has_the_padded_batch():
+    question = dict(changed({"cluster.nodes": 48, "job.pad": True})._question())
+    assert "768 x 4,096 tokens" in question["job"]
+    assert "48 nodes of 4 packages of 2 GPUs" in question["cluster"]
+    assert question["links"].endswith("200 GB/s within each node, 100 GB/s between nodes")
+
+
+@pytest.mark.exhaustive
+def test_the_devices_of_a_node_share_what_enters_it():
+    instance = changed({"cluster": "dgx_h100:16", "job.batch": 128})
+    metrics = pl.solve(instance, method="zero3").metrics
+    # Two gathers of 16-bit weights and one reduction of 32-bit gradients, on a ring of 128.
+    into_node = (2 + 2 + 4) * 13.016e9 * 127 / 128
+    assert mean_received(instance.view, metrics)[-1] == pytest.approx(into_node / 8, rel=1e-3)
+
+
+@pytest.mark.exhaustive
+def test_the_baseline_has_the_buffers_and_the_time_of_its_own_framework():
+    result = pl.solve(changed({"job.framework": "megatron"}))
+    assert "than the best plain FSDP or HSDP in FSDP2" in result.headline
+    hsdp = pl.solve(result, overrides={"policy.frameworks": ["fsdp2"]})
+    assert result.performance.baseline.objective == pytest.approx(hsdp.value)
+
+
+def test_writing_the_default_overlap_changes_nothing():
+    assert changed({"training.overlap": "all"}) == changed({})
+    assert changed({"training.overlap": "all", "schema_version": 1}).training.exposed == 0
+
+
+@pytest.mark.exhaustive
+def test_the_planned_export_is_that_of_the_policy():
+    instance = changed({"policy.frameworks": ["deepspeed"]})
+    result = pl.solve(instance)
+    assert headline_parts(result).exports == ["deepspeed"]
+    assert (
+        "(`policy.frameworks: [any]`) takes 16.6 s" in dict(answer_of(result).metrics)["frameworks"]
+    )
