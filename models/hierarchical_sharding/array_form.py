@@ -1,4 +1,4 @@
-"""Uniform sharding plans as rows of integers, evaluated with the cost tables of `bounds`."""
+"""Uniform sharding plans as rows of integers, evaluated with the cost tables of `costs/`."""
 
 import numpy as np
 

@@ -7,7 +7,7 @@ from typing import Any, Self
 from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.input import former
 from planner.models.hierarchical_sharding.input.fields import Fields
-from planner.models.hierarchical_sharding.reporting.question import question, unused
+from planner.models.hierarchical_sharding.input.unused import unused
 from planner.models.hierarchical_sharding.validation import find_issues
 from planner.models.hierarchical_sharding.view import View, compile_view
 from planner.models.topologies.hierarchy import NamedCluster
@@ -40,9 +40,6 @@ class HierarchicalSharding(Fields):
                 memory = self.topology.memory()
                 fields["limits"] = self.limits.model_copy(update={"memory": memory})
         return fields
-
-    def _question(self) -> Iterator[tuple[str, str]]:
-        return question(self, self.view)
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         return unused()

@@ -7,9 +7,9 @@ from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.proofs.certificate import EnumerationCertificate
 from planner.solvers.contract import Answer, Method
 from planner.solvers.hierarchical_sharding.baselines import amsp
-from planner.solvers.hierarchical_sharding.baselines import fixed as baselines
+from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import prefers_levels
-from planner.solvers.hierarchical_sharding.search.mixed import branch_and_bound as mixed
+from planner.solvers.hierarchical_sharding.search.mixed import branch_and_bound
 from planner.solvers.hierarchical_sharding.search.uniform import exhaustive
 
 _PACKAGE = "planner.solvers.hierarchical_sharding"
@@ -53,7 +53,7 @@ def _fits_exhaustive(instance: HierarchicalSharding) -> str | None:
 def _fits_uniform(instance: HierarchicalSharding) -> str | None:
     if not instance.view.mixed:
         return "there are too many plans to enumerate, but dynamic programming applies"
-    return f"there are too many mixed plans: {mixed.refuses(instance)}"
+    return f"there are too many mixed plans: {branch_and_bound.refuses(instance)}"
 
 
 METHODS = (
@@ -74,7 +74,7 @@ METHODS = (
         entry=f"{_PACKAGE}.search.mixed.branch_and_bound:solve",
         isolated=True,
         opening=f"{_PACKAGE}.search.mixed.branch_and_bound:initial_solution",
-        refuses=mixed.refuses,
+        refuses=branch_and_bound.refuses,
         fits=lambda instance: "the policy allows per-layer shardings",
         wins_on="w5_mixed",
         options={"backend": "MILP solver: highs (default) or cbc."},
@@ -107,7 +107,7 @@ METHODS = (
         entry=f"{_PACKAGE}.search.uniform.blocks:solve",
         is_quick=_is_quick,
         opening=_INITIAL_SOLUTION,
-        refuses=baselines.refuses,
+        refuses=why_no_single_sharding,
         fits=lambda instance: (
             "there are too many plans to enumerate, and dynamic programming does not apply"
         ),
@@ -120,7 +120,7 @@ METHODS = (
             summary=summary,
             entry=f"{_PACKAGE}.baselines.fixed:{name}",
             is_quick=_is_quick,
-            refuses=baselines.refuses,
+            refuses=why_no_single_sharding,
         )
         for name, summary in _BASELINES.items()
     ),
@@ -129,7 +129,7 @@ METHODS = (
         proves="baseline",
         summary="An alias of `mics`.",
         entry=f"{_PACKAGE}.baselines.fixed:mics",
-        refuses=baselines.refuses,
+        refuses=why_no_single_sharding,
         instead="mics",
     ),
     Method(

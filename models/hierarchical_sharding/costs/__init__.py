@@ -1,6 +1,6 @@
-"""The vectorised cost model and the enumeration of plans, for certificate checks and searches.
+"""The vectorised cost model, and the enumeration that prices every allowed plan with it.
 
-Read `collectives` and `costs` (what a plan costs), then `lattice` and `families` (which plans
-exist), then `pareto` and `uniform` (the optimal uniform plan). `options` and `lagrangian` bound
-mixed plans, and `all_reduce` is a closed-form bound on all plans.
+Read `collectives` and `tables` (what a plan costs), then `lattice` and `families` (which plans
+exist). `pareto` and `uniform` price the uniform plans, and `options` the shardings of one layer.
+Searches and certificate checks share this code.
 """

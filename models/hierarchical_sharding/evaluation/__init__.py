@@ -1,1 +1,1 @@
-"""The evaluator's internals, in order: `groups`, `collectives`, `accounting`, `violations`."""
+"""The evaluator's parts: `groups`, `collectives`, `accounting`, `violations` and `warnings`."""

@@ -2,7 +2,7 @@
 
 A collective runs as one ring per level (sequentially or pipelined), as one flat ring, or over all
 axes of a torus. Its time is the latency of the ring steps plus the transfer time of the busiest
-link. This is deliberately independent of the closed forms in `bounds/collectives.py`.
+link. This is deliberately independent of the closed forms in `costs/collectives.py`.
 """
 
 from dataclasses import dataclass

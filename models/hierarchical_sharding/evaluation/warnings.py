@@ -7,7 +7,7 @@ from planner.models.base.quantities import MEMORY, SIZE
 from planner.models.base.readable import limit, readable
 from planner.models.hierarchical_sharding.frameworks import peak_memory
 from planner.models.hierarchical_sharding.frameworks.overhead import has_no_framework, overheads
-from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
+from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Share
 from planner.models.hierarchical_sharding.view import View

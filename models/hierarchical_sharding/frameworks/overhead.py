@@ -10,8 +10,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.hierarchical_sharding.frameworks.peak_memory import overhead
-from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
 from planner.models.hierarchical_sharding.frameworks.rules import refusal
+from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.plan import Sharding, Share
 from planner.models.hierarchical_sharding.view import View
 

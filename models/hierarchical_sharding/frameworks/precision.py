@@ -8,8 +8,6 @@ from dataclasses import dataclass, replace
 
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 
-EXPORTED = {"fsdp2": "FSDP2", "deepspeed": "DeepSpeed", "megatron_fsdp": "Megatron-FSDP"}
-"""Frameworks with an export and their names, in the order in which they are recommended."""
 UNIFORM_ONLY = ("deepspeed", "deepspeed_mics", "internevo", "megatron_fsdp")
 """Frameworks with one sharding for the whole model."""
 

@@ -29,9 +29,9 @@ from planner.models.descriptions.shipped import completed, lacks_bf16, validatio
 from planner.models.descriptions.tables import table
 from planner.models.descriptions.tiers import Tiers, tiers_of
 from planner.models.descriptions.transformer import Transformer
-from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
 from planner.models.hierarchical_sharding.input.estimate import LIBRARIES, estimated_step
 from planner.models.hierarchical_sharding.input.model import layer_classes
+from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.topologies.hierarchy import Machine, NamedCluster
 
 _BYTES = ("parameter_bytes", "gradient_bytes", "optimizer_bytes")

@@ -15,6 +15,9 @@ BitsChoice = Bits | Annotated[tuple[Bits, ...], Field(min_length=1, max_length=3
 SecondsPerByte = Annotated[float, Field(ge=0, le=1), NUMBER]
 Framework = Literal["any", "deepspeed", "deepspeed_mics", "fsdp2", "internevo", "megatron_fsdp"]
 
+EXPORTED = {"fsdp2": "FSDP2", "deepspeed": "DeepSpeed", "megatron_fsdp": "Megatron-FSDP"}
+"""Frameworks with an export and their names, in the order in which they are recommended."""
+
 
 class Schedule(Record):
     """One way to run an optimizer step: the number of micro-batches and the cost of each."""

@@ -13,7 +13,7 @@ from typing import Any
 from planner.models.base.evaluation import Reason
 from planner.models.hierarchical_sharding.costs.uniform import why_not_verifiable
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fsdp2_saving
-from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
+from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.proofs.lagrangian import min_allowed_memory
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, Layers, View
 

@@ -1,1 +1,1 @@
-"""TODO."""
+"""A result in words and tables: the question, the metrics, the plan and its bottlenecks."""

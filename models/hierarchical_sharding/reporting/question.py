@@ -6,8 +6,9 @@ from typing import Any
 from planner.models.base.quantities import DURATION, MEMORY, RATE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.expansion import given_at
-from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
 from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.input.training import EXPORTED
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.reporting.levels import (
     device_count,
     is_named_by_members,
@@ -25,33 +26,11 @@ _LOSSES = {
     "torchtitan": "TorchTitan's activations, and its chunked loss with recomputation",
     "deepspeed": "the activations and the fused loss of TRL",
 }
-_UNUSED = {
-    "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (
-        "job.precision",
-        "job.cuda_graphs",
-        "job.recompute_modules",
-    ),
-    "only data parallelism is planned here, unlike in `heterogeneous_training`": (
-        "job.sequence_parallel",
-        "job.overlap_tensor",
-        "job.overlap_experts",
-        "job.dispatcher",
-        "job.expert_load",
-    ),
-    "one training step is planned": (
-        "job.tokens",
-        "job.samples",
-        "job.epochs",
-        "job.steps",
-        "job.prompt",
-        "job.output",
-    ),
-    "`training.collectives` chooses the algorithm": ("job.collectives",),
-}
 
 
-def question(given: Fields, view: View) -> Iterator[tuple[str, str]]:
+def question(given: HierarchicalSharding) -> Iterator[tuple[str, str]]:
     """Yield the rows of the question; names and the sequence length are those the user wrote."""
+    view = given.view
     written = given._written or {}
     yield "job", _job(given, view, written)
     yield "cluster", _cluster(view, written)
@@ -67,12 +46,6 @@ def question(given: Fields, view: View) -> Iterator[tuple[str, str]]:
         yield "", Aside(f"Each step of a ring {links} adds {readable(latency, DURATION)}.")
     sizes = f"{view.parameter_bytes:g} bytes, its gradient {view.gradient_bytes:g}"
     yield "", Aside(f"A parameter takes {sizes} and its optimizer state {view.optimizer_bytes:g}.")
-
-
-def unused() -> Iterator[tuple[str, str]]:
-    """Yield the fields of a shared `job` that no sharding depends on."""
-    for reason, paths in _UNUSED.items():
-        yield from ((path, reason) for path in paths)
 
 
 def _name(written: Mapping[str, Any], *paths: str) -> str | None:

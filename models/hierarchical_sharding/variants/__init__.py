@@ -1,1 +1,1 @@
-"""TODO."""
+"""For studies and tests: random instances, what-if scenarios and reference optima."""

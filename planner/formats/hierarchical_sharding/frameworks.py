@@ -35,8 +35,8 @@ def choose(
         out_of_memory,
         recomputation_notes,
     )
-    from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
     from planner.models.hierarchical_sharding.frameworks.rules import refusal
+    from planner.models.hierarchical_sharding.input.training import EXPORTED
     from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 
     plan = plan_of(result, instance)

@@ -1,1 +1,1 @@
-"""TODO."""
+"""Current practice and published methods: named shardings (`fixed`) and AMSP (`amsp`)."""

@@ -22,7 +22,7 @@ from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.solvers.contract import Answer, Run
-from planner.solvers.hierarchical_sharding.baselines import fixed as baselines
+from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.search.answers import certified_answer
 
 MAX_VECTORS = 3_000
@@ -33,7 +33,7 @@ Factors = tuple[IntArray, IntArray, IntArray]
 
 def refuses(instance: HierarchicalSharding) -> str | None:
     """Return why AMSP cannot choose, or `None`."""
-    reason = baselines.refuses(instance)
+    reason = why_no_single_sharding(instance)
     vectors = vectors_of(instance.view.layers[0].fanout)
     if reason is None and int(vectors.is_block.sum()) > MAX_VECTORS:
         return "there are too many factors for a brute-force search"

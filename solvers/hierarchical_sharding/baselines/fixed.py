@@ -4,20 +4,13 @@ import functools
 import math
 
 from planner.models.base.errors import CapabilityError
-from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.solvers.contract import Answer, Run
+from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.search.answers import certified_answer
-
-
-def refuses(instance: HierarchicalSharding) -> str | None:
-    """Return why one sharding cannot serve the whole model, or `None`."""
-    if not has_uniform_plans(instance.view):
-        return "layer classes are replicated over different devices"
-    return None
 
 
 def sharding_of(name: str, fanout: tuple[int, ...]) -> Sharding:
@@ -87,7 +80,7 @@ def fitting_plan(instance: HierarchicalSharding, name: str) -> UniformPlan:
 
 
 def _solve(name: str, instance: HierarchicalSharding, run: Run) -> Answer:
-    if (reason := refuses(instance)) is not None:
+    if (reason := why_no_single_sharding(instance)) is not None:
         raise CapabilityError(reason)
     return certified_answer(instance, run, fitting_plan(instance, name))
 

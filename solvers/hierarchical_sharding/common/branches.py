@@ -2,7 +2,7 @@
 
 A branch fixes the schedule and the sizes of the shared buffers, which leaves a multiple-choice
 knapsack of per-layer shardings. Any multipliers give a valid bound in any branch (see
-`bounds/lagrangian.py`), so those found for one branch are tried in all others.
+`proofs/lagrangian.py`), so those found for one branch are tried in all others.
 """
 
 import itertools

@@ -1,11 +1,10 @@
-"""ILP formulations for `planner.formulate`, to which users can add their own constraints.
+"""Offers the ILPs to `planner.formulate`, to which users can add their own constraints.
 
-Mixed plans use the multiple-choice knapsack of `mixing/ilp.py`, with variable buffer sizes. Uniform
-plans use one binary variable per enumerated plan, of which exactly one is chosen.
+It enumerates and prices the columns of `uniform_ilp` or `mixed_ilp`, names their variables after
+the shardings, and decodes a solution into a plan.
 """
 
 import math
-from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -39,10 +38,9 @@ from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation, too_large
 from planner.solvers.hierarchical_sharding.common.branches import initial_branch, total_time
 from planner.solvers.hierarchical_sharding.common.options import class_options, option_count
-from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import (
-    KnapsackProgram,
-    class_columns,
-)
+from planner.solvers.hierarchical_sharding.formulation.columns import class_columns
+from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import build_knapsack
+from planner.solvers.hierarchical_sharding.formulation.uniform_ilp import build_selection
 
 _NO_BUFFERS = BufferSizes(0.0, 0.0)
 _STATES = ("parameters", "secondary", "gradients", "optimizer")
@@ -76,8 +74,6 @@ def _build(instance: HierarchicalSharding, around: ShardingPlan | None = None) -
 
 
 def _uniform_model(view: View) -> Formulation:
-    from pulp import LpAffineExpression, LpMinimize, LpProblem
-
     space = PlanSpace(view)
     points = join_points(NO_POINTS, *(batch.fitting(view.memory) for batch in space.points()))
     # Several frameworks may run the same plan. Like the evaluator, keep the one with least memory.
@@ -85,31 +81,24 @@ def _uniform_model(view: View) -> Formulation:
     plans = {plan: row for row, plan in enumerate(space.plans(points))}
     if not plans:
         raise CapabilityError("no plan fits the memory and the policy; `planner solve` says why")
-    problem = LpProblem("uniform_sharding", LpMinimize)
-    picks = {
-        plan: problem.add_variable(f"x_{index}", cat="Binary") for index, plan in enumerate(plans)
-    }
-
-    def of_chosen(values: Iterable[float]) -> Any:
-        """Return the value of the chosen plan as a linear expression, given those of all plans."""
-        return LpAffineExpression(zip(picks.values(), values, strict=True))
 
     points = points.take(np.array(list(plans.values())))
     unit = float(points.time.min()) or 1.0
-    problem += of_chosen((points.time / unit).tolist())
-    problem += of_chosen(1 for _ in plans) == 1, "one_plan"
+    program = build_selection((points.time / unit).tolist())
+
+    picks = dict(zip(plans, program.z, strict=True))
     chosen = {(plan.sharding, plan.schedule): pick for plan, pick in picks.items()}
     shards = {
-        state: of_chosen(math.prod(getattr(plan.sharding, state)) for plan in plans)
+        state: program.of_chosen(math.prod(getattr(plan.sharding, state)) for plan in plans)
         for state in _STATES
     }
     return Formulation(
         library="pulp",
-        model=problem,
+        model=program.problem,
         variables={
             **name_variables({"chosen": chosen}, _variable_suffix),
             "shards": shards,
-            "memory": of_chosen(points.memory.tolist()),
+            "memory": program.of_chosen(points.memory.tolist()),
         },
         objective=view.objective_name,
         unit="s",
@@ -145,10 +134,9 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
         columns.layers * columns.terms.mean(axis=0) for columns in classes if len(columns.terms)
     )
     unit = total_time(view, branch, typical + np.zeros(TERMS)) or 1.0
-    program = KnapsackProgram(view, branch, classes, unit, integer=True)
-    program.choose_buffers(
-        [options.take(selected) for options, selected in zip(all_classes, rows, strict=True)]
-    )
+    taken = [options.take(selected) for options, selected in zip(all_classes, rows, strict=True)]
+    program = build_knapsack(view, branch, classes, unit, integer=True, buffer_options=taken)
+
     layers = {
         (layer.name, sharding): variable
         for layer, row_of, variables in zip(view.layers, row_maps, program.x, strict=True)

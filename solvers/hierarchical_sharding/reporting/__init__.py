@@ -1,1 +1,1 @@
-"""The detailed report on a plan, for exports and plots; `report` assembles the other modules."""
+"""The `headline` of an answer, and the detailed `report`, which assembles the other modules."""

@@ -14,7 +14,7 @@ from planner.models.hierarchical_sharding.costs.uniform import uniform_plan_coun
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.frameworks.overhead import has_no_framework, overheads
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fits
-from planner.models.hierarchical_sharding.frameworks.precision import EXPORTED
+from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
 from planner.models.hierarchical_sharding.reporting.levels import device_count, group_words

@@ -41,7 +41,7 @@ from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
     find_optimum,
     why_no_uniform_optimum,
 )
-from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import tighten_lowest_bound
+from planner.solvers.hierarchical_sharding.search.relaxation import tighten_lowest_bound
 
 DP_SOLVER_NAME = "tables over totals"
 """Reported as the solver if there are too many plans to verify the optimum."""

@@ -13,8 +13,8 @@ from planner.models.hierarchical_sharding.plan import MixedPlan
 from planner.models.hierarchical_sharding.variants.enumeration import optimum
 from planner.solvers.contract import Budget, Run, first_fit
 from planner.solvers.hierarchical_sharding.baselines import amsp
-from planner.solvers.hierarchical_sharding.baselines import fixed as baselines
 from planner.solvers.hierarchical_sharding.common.level_dp import why_no_levels
+from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.methods import METHODS
 from planner.solvers.hierarchical_sharding.search.mixed import branch_and_bound as mixed
 
@@ -188,7 +188,7 @@ def test_named_plans_need_one_group_for_all(build, hierarchy) -> None:
         {"name": "experts", "parameters": 8e8, "expert_parallel": 2},
     ]
     instance = build(model={"classes": classes}, policy={"mixed": True})
-    assert baselines.refuses(instance) is not None
+    assert why_no_single_sharding(instance) is not None
     with pytest.raises(CapabilityError):
         pl.solve(instance, "zero3")
 

@@ -1,1 +1,1 @@
-"""Per-layer shardings; read `options`, `branches`, `ilp` and `reduced_cost_fixing` in order."""
+"""A sharding per layer: `branch_and_bound`, which solves a node by `reduced_cost_fixing`."""

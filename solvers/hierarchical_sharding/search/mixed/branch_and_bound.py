@@ -18,12 +18,12 @@ from planner.models.hierarchical_sharding.plan import ShardingPlan
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.hierarchical_sharding.common.branches import Branches, branches_of
+from planner.solvers.hierarchical_sharding.common.limits import INITIAL_SECONDS
 from planner.solvers.hierarchical_sharding.common.options import all_options, why_no_mixed
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
     find_optimum,
     why_not_enumerable,
 )
-from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import solve_relaxation
 from planner.solvers.hierarchical_sharding.search.answers import (
     all_reduce_certificate,
     excluded_by_policy,
@@ -31,9 +31,8 @@ from planner.solvers.hierarchical_sharding.search.answers import (
     smallest_plan,
 )
 from planner.solvers.hierarchical_sharding.search.mixed.reduced_cost_fixing import solve_branch
+from planner.solvers.hierarchical_sharding.search.relaxation import solve_relaxation
 
-INITIAL_SECONDS = 0.3
-"""Time limit for the initial solution, which is found before the worker process starts."""
 BRANCH_GAP_SHARE = 0.25
 """Branches are solved to this fraction of the requested gap, so that tolerances do not add up."""
 SOLVER_NAMES = {"highs": "HiGHS", "cbc": "CBC"}

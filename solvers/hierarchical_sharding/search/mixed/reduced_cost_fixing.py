@@ -23,9 +23,15 @@ from planner.solvers.hierarchical_sharding.common.branches import (
     branch_options,
     total_time,
 )
+from planner.solvers.hierarchical_sharding.formulation.columns import (
+    class_columns,
+    layer_counts,
+    total_terms,
+)
 from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import (
     KnapsackProgram,
-    class_columns,
+    build_knapsack,
+    minimise_memory,
 )
 
 CORE_COLUMNS = 24
@@ -82,7 +88,7 @@ def _solve_restricted(
         for options, rows in zip(branches.pool, chosen, strict=True)
     ]
     time_scale = max(branch.bound, branches.time_scale)
-    program = KnapsackProgram(view, branch, classes, time_scale, integer=True)
+    program = build_knapsack(view, branch, classes, time_scale, integer=True)
     outcome = solve_pulp(program.problem, run=run, backend=backend)
     omitted_bound, bound = branch.bound + omitted, branch.bound
     if outcome.status is Status.INFEASIBLE:
@@ -92,10 +98,10 @@ def _solve_restricted(
     result = BranchResult(bound=bound, stopped_by=outcome.stopped_by, backends=outcome.backends)
     if not outcome.has_solution:
         return result
-    counts = program.counts()
+    counts = layer_counts(program.x)
     if outcome.status is Status.OPTIMAL:
         counts = _break_tie_by_memory(program, counts, run, backend)
-    totals = program.totals(counts)
+    totals = total_terms(program.classes, counts)
     if not _fits(branches, branch, totals):
         return result
     return replace(
@@ -112,13 +118,16 @@ def _break_tie_by_memory(
     from planner.solvers.engines.pulp_engine import solve_pulp
 
     def time(solution: list[IntArray]) -> float:
-        return total_time(program.view, program.branch, program.totals(solution))
+        return total_time(program.view, program.branch, total_terms(program.classes, solution))
 
-    program.minimise_memory(time(counts))
+    def memory(solution: list[IntArray]) -> float:
+        return float(total_terms(program.classes, solution)[STATE])
+
+    minimise_memory(program, time(counts))
     if not solve_pulp(program.problem, run=run, backend=backend).has_solution:
         return counts
-    smaller = program.counts()
-    is_smaller = program.totals(smaller)[STATE] < program.totals(counts)[STATE]
+    smaller = layer_counts(program.x)
+    is_smaller = memory(smaller) < memory(counts)
     return smaller if is_smaller and time(smaller) <= time(counts) * (1 + TIE) else counts
 
 

@@ -21,14 +21,16 @@ from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import UniformPlan
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run
-from planner.solvers.hierarchical_sharding.baselines import fixed as baselines
+from planner.solvers.hierarchical_sharding.common.limits import (
+    INITIAL_SECONDS,
+    why_no_single_sharding,
+)
 from planner.solvers.hierarchical_sharding.search.answers import (
     all_reduce_certificate,
     certified_answer,
     fallback_answer,
     memory_infeasibility,
 )
-from planner.solvers.hierarchical_sharding.search.mixed.branch_and_bound import INITIAL_SECONDS
 
 MAX_CHAINS = 1_000_000
 """Limit on the shardings tried; those with the most sharded optimizer state come first."""
@@ -36,7 +38,7 @@ MAX_CHAINS = 1_000_000
 
 def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     """Return the fastest block plan that fits, with the strongest available bound."""
-    if (reason := baselines.refuses(instance)) is not None:
+    if (reason := why_no_single_sharding(instance)) is not None:
         raise CapabilityError(reason)
     view = instance.view
     if (infeasible := memory_infeasibility(view)) is not None:
@@ -52,7 +54,7 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
 def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
     """Report the best block plan of a short search, skipping the slower evaluation."""
     view = instance.view
-    if baselines.refuses(instance) is not None or memory_infeasibility(view) is not None:
+    if why_no_single_sharding(instance) is not None or memory_infeasibility(view) is not None:
         return
     result, proof = (
         _best_block_plan(view, run.part(seconds=INITIAL_SECONDS)),

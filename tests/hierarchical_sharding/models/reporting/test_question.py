@@ -5,6 +5,7 @@ import pytest
 import planner as pl
 from planner.api.answer import answer_of
 from planner.models.hierarchical_sharding.reporting.explain import mean_received
+from planner.results.instance import question_rows
 from planner.results.performance import headline_parts
 
 
@@ -22,7 +23,7 @@ def test_the_answer_names_the_job_and_claims_no_precision():
 
 
 def test_the_question_has_the_padded_batch():
-    question = dict(changed({"cluster.nodes": 48, "job.pad": True})._question())
+    question = dict(question_rows(changed({"cluster.nodes": 48, "job.pad": True})))
     assert "768 x 4,096 tokens" in question["job"]
     assert "48 nodes of 4 packages of 2 GPUs" in question["cluster"]
     assert question["links"].endswith("200 GB/s within each node, 100 GB/s between nodes")

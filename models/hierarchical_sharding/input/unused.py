@@ -1,0 +1,33 @@
+"""The fields of a shared `job` that no sharding depends on, each with the reason."""
+
+from collections.abc import Iterator
+
+_UNUSED = {
+    "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (
+        "job.precision",
+        "job.cuda_graphs",
+        "job.recompute_modules",
+    ),
+    "only data parallelism is planned here, unlike in `heterogeneous_training`": (
+        "job.sequence_parallel",
+        "job.overlap_tensor",
+        "job.overlap_experts",
+        "job.dispatcher",
+        "job.expert_load",
+    ),
+    "one training step is planned": (
+        "job.tokens",
+        "job.samples",
+        "job.epochs",
+        "job.steps",
+        "job.prompt",
+        "job.output",
+    ),
+    "`training.collectives` chooses the algorithm": ("job.collectives",),
+}
+
+
+def unused() -> Iterator[tuple[str, str]]:
+    """Yield the fields of a shared `job` that no sharding depends on."""
+    for reason, paths in _UNUSED.items():
+        yield from ((path, reason) for path in paths)

@@ -1,0 +1,43 @@
+"""Columns of the knapsack: the options that become variables, and their values in a solution."""
+
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.costs.options import LayerOptions
+
+
+@dataclass(frozen=True, slots=True)
+class ClassColumns:
+    """The options of one layer class that become variables."""
+
+    layers: int
+    terms: FloatArray
+    """Their rows of `LayerOptions.terms`."""
+    groups: Sequence[frozenset[Hashable]]
+    """Groups of more than one device by option; empty where their number is not limited."""
+
+
+def class_columns(
+    options: LayerOptions, rows: IntArray, groups: Sequence[frozenset[Hashable]]
+) -> ClassColumns:
+    """Return the columns of some options of a class."""
+    return ClassColumns(options.layer.count, options.terms[rows], groups)
+
+
+def layer_counts(x: Sequence[Sequence[Any]]) -> list[IntArray]:
+    """Return how many layers take each option, by class, from the solved variables."""
+    return [
+        np.array([round(variable.varValue) for variable in variables], dtype=np.int64)
+        for variables in x
+    ]
+
+
+def total_terms(classes: Sequence[ClassColumns], counts: Sequence[IntArray]) -> FloatArray:
+    """Return the terms summed over all layers, 4 entries."""
+    by_class = [columns.terms.T @ count for columns, count in zip(classes, counts, strict=True)]
+    total: FloatArray = np.sum(by_class, axis=0)
+    return total

@@ -1,0 +1,48 @@
+"""LP relaxation of the knapsack, whose duals are the Lagrange multipliers of mixed plans."""
+
+from planner.models.hierarchical_sharding.proofs.lagrangian import has_overlap, state_budget
+from planner.solvers.contract import Run
+from planner.solvers.hierarchical_sharding.common.branches import Branch, Branches, branch_options
+from planner.solvers.hierarchical_sharding.formulation.columns import class_columns
+from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import build_knapsack
+from planner.solvers.hierarchical_sharding.formulation.scaling import ROW_SCALE
+
+
+def solve_relaxation(branches: Branches, branch: Branch, run: Run) -> None:
+    """Solve a branch's LP relaxation, and try its duals as multipliers in all branches.
+
+    If the solver returns no duals, the multipliers stay as they are.
+    """
+    from planner.solvers.engines.pulp_engine import solve_pulp
+
+    view = branches.view
+    classes = [
+        class_columns(options, branch_options(view, branch, options), ())
+        for options in branches.pruned
+    ]
+    unit = max(branch.bound, branches.time_scale)
+    program = build_knapsack(view, branch, classes, unit, integer=False)
+    branch.is_relaxation_solved = True
+    outcome = solve_pulp(program.problem, run=run)
+    if outcome.duals is None:
+        return
+    rows = [row.name for row in program.problem.constraints()]
+    duals = dict(zip(rows, outcome.duals.tolist(), strict=True))
+    multipliers = {}
+    if view.memory is not None:
+        budget = state_budget(view, view.schedules[branch.schedule], branch.case)
+        dual = -duals["memory"] * ROW_SCALE / budget * unit
+        multipliers["memory"] = max(0.0, dual)
+    if has_overlap(view):
+        for name in ("forward", "backward"):
+            multipliers[name] = min(1.0, max(0.0, duals[f"pass_{name}"]))
+    branches.share_multipliers(branch.multipliers.model_copy(update=multipliers))
+
+
+def tighten_lowest_bound(branches: Branches, run: Run) -> Branch:
+    """Solve relaxations until the branch with the lowest bound has its own; return it."""
+    while (branch := branches.lowest()).bound < float("inf") and run.stopping() is None:
+        if branch.is_relaxation_solved:
+            break
+        solve_relaxation(branches, branch, run)
+    return branch
