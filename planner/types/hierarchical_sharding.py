@@ -22,16 +22,8 @@ else:
     from planner.models.descriptions.curves import Curve as _Curve
     from planner.models.descriptions.curves import CurvePoint as _CurvePoint
     from planner.models.descriptions.fabric import Switch as _Switch
-    from planner.models.hierarchical_sharding.instance import (
-        HierarchicalSharding as _HierarchicalSharding,
-    )
     from planner.models.hierarchical_sharding.input.model import LayerClass as _LayerClass
     from planner.models.hierarchical_sharding.input.model import Model as _Model
-    from planner.models.hierarchical_sharding.plan import MixedPlan as _MixedPlan
-    from planner.models.hierarchical_sharding.plan import Precisions as _Precisions
-    from planner.models.hierarchical_sharding.plan import Sharding as _Sharding
-    from planner.models.hierarchical_sharding.plan import Share as _Share
-    from planner.models.hierarchical_sharding.plan import UniformPlan as _UniformPlan
     from planner.models.hierarchical_sharding.input.training import Batch as _Batch
     from planner.models.hierarchical_sharding.input.training import Buckets as _Buckets
     from planner.models.hierarchical_sharding.input.training import KernelCost as _KernelCost
@@ -42,6 +34,12 @@ else:
     from planner.models.hierarchical_sharding.input.training import Schedule as _Schedule
     from planner.models.hierarchical_sharding.input.training import Speedup as _Speedup
     from planner.models.hierarchical_sharding.input.training import Training as _Training
+    from planner.models.hierarchical_sharding.instance import HierarchicalSharding as _HierarchicalSharding
+    from planner.models.hierarchical_sharding.plan import MixedPlan as _MixedPlan
+    from planner.models.hierarchical_sharding.plan import Precisions as _Precisions
+    from planner.models.hierarchical_sharding.plan import Sharding as _Sharding
+    from planner.models.hierarchical_sharding.plan import Share as _Share
+    from planner.models.hierarchical_sharding.plan import UniformPlan as _UniformPlan
     from planner.models.topologies.hierarchy import Hierarchy as _Hierarchy
     from planner.models.topologies.hierarchy import Level as _Level
     from planner.models.topologies.hierarchy import NamedCluster as _NamedCluster
@@ -305,21 +303,11 @@ else:
         def __init__(
             self,
             *,
-            forward: _typing.Literal[16, 8, 4]
-            | _abc.Sequence[_typing.Literal[16, 8, 4]]
-            | _input.Array = ...,
-            backward: _typing.Literal[16, 8, 4]
-            | _abc.Sequence[_typing.Literal[16, 8, 4]]
-            | _input.Array = ...,
-            gradients: _typing.Literal[16, 8, 4]
-            | _abc.Sequence[_typing.Literal[16, 8, 4]]
-            | _input.Array = ...,
-            sync: _typing.Literal[16, 8, 4]
-            | _abc.Sequence[_typing.Literal[16, 8, 4]]
-            | _input.Array = ...,
-            update: _typing.Literal[16, 8, 4]
-            | _abc.Sequence[_typing.Literal[16, 8, 4]]
-            | _input.Array = ...,
+            forward: _typing.Literal[16, 8, 4] | _abc.Sequence[_typing.Literal[16, 8, 4]] | _input.Array = ...,
+            backward: _typing.Literal[16, 8, 4] | _abc.Sequence[_typing.Literal[16, 8, 4]] | _input.Array = ...,
+            gradients: _typing.Literal[16, 8, 4] | _abc.Sequence[_typing.Literal[16, 8, 4]] | _input.Array = ...,
+            sync: _typing.Literal[16, 8, 4] | _abc.Sequence[_typing.Literal[16, 8, 4]] | _input.Array = ...,
+            update: _typing.Literal[16, 8, 4] | _abc.Sequence[_typing.Literal[16, 8, 4]] | _input.Array = ...,
             block: int = ...,
             scale_bytes: float = ...,
             kernel: _KernelCost | _input.Fields = ...,
@@ -347,12 +335,7 @@ else:
             mixed: bool = ...,
             secondary: bool = ...,
             keep: _abc.Sequence[bool] | _input.Array = ...,
-            frameworks: _abc.Sequence[
-                _typing.Literal[
-                    "any", "deepspeed", "deepspeed_mics", "fsdp2", "internevo", "megatron_fsdp"
-                ]
-            ]
-            | _input.Array = ...,
+            frameworks: _abc.Sequence[_typing.Literal["any", "deepspeed", "deepspeed_mics", "fsdp2", "internevo", "megatron_fsdp"]] | _input.Array = ...,
             as_exported: bool = ...,
             by_framework: bool = ...,
             megatron_fsdp_margin: float | str = ...,
