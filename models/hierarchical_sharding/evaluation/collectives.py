@@ -2,7 +2,7 @@
 
 A collective runs as one ring per level (sequentially or pipelined), as one flat ring, or over all
 axes of a torus. Its time is the latency of the ring steps plus the transfer time of the busiest
-link. This is deliberately independent of the closed forms in `bounds/collectives.py`.
+link. This is deliberately independent of the closed forms in `costs/collectives.py`.
 """
 
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.hierarchical_sharding.evaluation.groups import label_rows
-from planner.models.hierarchical_sharding.machine import MachineArrays
+from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays
 
 
 @dataclass(frozen=True, slots=True)

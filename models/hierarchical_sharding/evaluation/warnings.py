@@ -1,0 +1,135 @@
+"""Warnings that a prediction may not hold: missing inputs, and framework memory or traffic."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import MEMORY, SIZE
+from planner.models.base.readable import limit, readable
+from planner.models.hierarchical_sharding.frameworks import peak_memory
+from planner.models.hierarchical_sharding.frameworks.overhead import has_no_framework, overheads
+from planner.models.hierarchical_sharding.input.training import EXPORTED
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import Share
+from planner.models.hierarchical_sharding.view import View
+
+WARNINGS = {
+    "compute-time-missing": (
+        "The objective is the step time, but a pass counts as 0 s.",
+        "`objective: step_time` without `training`",
+        "Set `forward` and `backward`.",
+    ),
+    "activation-memory-missing": (
+        "Memory is limited, but activations count as 0 B.",
+        "a named cluster without `training`",
+        "Set `activations`.",
+    ),
+    "estimate-uncertain": (
+        "Compute time and activations are estimated for a GPU with few published runs.",
+        "`cluster: frontier`",
+        "Set a measured `job.step_time`.",
+    ),
+    "no-framework": (
+        "No framework with an export runs the plan.",
+        "parameters, gradients and optimizer sharded over three different groups",
+        "Set `policy.frameworks`.",
+    ),
+    "framework-out-of-memory": (
+        "The plan exceeds the memory limit once a framework of the policy adds its own buffers.",
+        "ZeRO stage 1 with float32 gradients in DeepSpeed",
+        "Raise `limits.reserve` as the message says, and solve again.",
+    ),
+    "framework-sends-more": (
+        "DeepSpeed all-reduces gradients that the plan reduce-scatters.",
+        "ZeRO stage 1 with `gradient_bytes: 4`",
+        "Set `model.gradient_bytes: 2`, or use stage 2.",
+    ),
+}
+
+NO_FRAMEWORK = PlanWarning(
+    code="no-framework",
+    field="policy.frameworks",
+    message="This plan cannot be exported to a framework. For the best plan that can, set "
+    f"`policy.frameworks: [{', '.join(EXPORTED)}]`.",
+)
+SENDS_MORE = PlanWarning(
+    code="framework-sends-more",
+    field="model.gradient_bytes",
+    message="At stage 1 DeepSpeed all-reduces the float32 gradients of a 16-bit model, which sends "
+    "twice what `sync_time` counts. Set `model.gradient_bytes: 2`, or use `--method zero2`.",
+)
+
+
+def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[PlanWarning]:
+    """Yield warnings on the inputs of schedule `number` that are zero or roughly estimated."""
+    view = instance.view
+    schedule = view.schedules[number]
+    path = "training"
+    if instance.training.batch is not None:
+        path = "training.batch"
+        for caveat in instance.training.batch.caveats:
+            yield PlanWarning(code="estimate-uncertain", field="job.step_time", message=caveat)
+    elif instance.training.schedules:
+        path = f"training.schedules[{number}]"
+    passes = [name for name in ("forward", "backward") if not getattr(schedule, name)]
+    if view.is_step and passes:
+        fields = " and ".join(f"`{path}.{name}`" for name in passes)
+        yield PlanWarning(
+            code="compute-time-missing",
+            field=f"{path}.{passes[0]}",
+            message=f"The step time counts 0 s of compute for the {' and '.join(passes)} pass, "
+            f"so a real step takes longer. Set {fields}.",
+        )
+    if view.memory is not None and not schedule.activations:
+        yield PlanWarning(
+            code="activation-memory-missing",
+            field=f"{path}.activations",
+            message="Activations count as 0 B, so the plan may not fit in "
+            f"{readable(view.memory, MEMORY)}. Set `{path}.activations`.",
+        )
+
+
+def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[str, ...]:
+    """Return a note if the schedule with this number recomputes activations."""
+    batch = instance.training.batch
+    if batch is None or (chosen := batch.recomputation_of(number)).activations == 1:
+        return ()
+    return (
+        f"The plan assumes the recomputation `{chosen.name}`, which keeps "
+        f"{chosen.activations:.0%} of the activations. The exports `fsdp2` and `megatron-fsdp` "
+        "apply `full`; otherwise turn on activation checkpointing in your training code.",
+    )
+
+
+def framework_costs(
+    view: View, shares: Sequence[Share], terms: Mapping[str, float]
+) -> Iterator[PlanWarning]:
+    """Yield warnings on what frameworks add to a plan with `terms` bytes of each kind."""
+    if has_no_framework(view, shares):
+        yield NO_FRAMEWORK
+    if view.counts_frameworks:
+        return  # The plan's memory and policy already include both.
+    overhead_by_framework, planned = overheads(view, shares, terms), sum(terms.values())
+    for name, extra in overhead_by_framework.items():
+        if extra and not peak_memory.fits(view, planned, extra):
+            yield out_of_memory(view, name, planned, extra)
+    is_deepspeed = any(name.startswith("deepspeed") for name in overhead_by_framework)
+    if is_deepspeed and peak_memory.uses_bf16_optimizer(view, shares[0].sharding):
+        yield SENDS_MORE
+
+
+def out_of_memory(view: View, framework: str, planned: float, extra: float) -> PlanWarning:
+    """Return the warning that `planned` bytes plus a framework's `extra` exceed the limit."""
+    assert view.memory is not None
+    needed = planned - view.reserve + extra
+    changes = []
+    if view.frameworks != (framework,):
+        changes.append(f"`policy.frameworks: [{framework}]`")
+    if extra > view.reserve:
+        changes.append(f"`limits.reserve: {limit(extra, SIZE, upper=False)}`")
+    return PlanWarning(
+        code="framework-out-of-memory",
+        field="limits.reserve",
+        message=f"With its own copies and buffers, {framework} needs about "
+        f"{readable(needed, MEMORY)} of {readable(view.memory, MEMORY)} per device. "
+        f"Solve again with {' and '.join(changes) or '`--method auto`'}.",
+    )

@@ -1,0 +1,250 @@
+"""Input schema of the training step (micro-batches, overlap, bit widths), policy and limits."""
+
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from planner.models.base.former import FORMER, Correction
+from planner.models.base.numbers import NUMBER, WHOLE
+from planner.models.base.quantities import AnySize, Duration
+from planner.models.base.record import Count, Name, Record, Share, Text
+
+Bits = Annotated[Literal[16, 8, 4], WHOLE]
+BitsChoice = Bits | Annotated[tuple[Bits, ...], Field(min_length=1, max_length=3)]
+"""Bits per value, or several among which the planner chooses."""
+SecondsPerByte = Annotated[float, Field(ge=0, le=1), NUMBER]
+Framework = Literal["any", "deepspeed", "deepspeed_mics", "fsdp2", "internevo", "megatron_fsdp"]
+
+EXPORTED = {"fsdp2": "FSDP2", "deepspeed": "DeepSpeed", "megatron_fsdp": "Megatron-FSDP"}
+"""Frameworks with an export and their names, in the order in which they are recommended."""
+
+
+class Schedule(Record):
+    """One way to run an optimizer step: the number of micro-batches and the cost of each."""
+
+    name: Name = "schedule"
+    """Name used in results."""
+    microbatches: Count = 1
+    """Gradient accumulation steps per optimizer step."""
+    activations: AnySize = 0.0
+    """Activation memory of a device."""
+    forward: Duration = 0.0
+    """Compute time of one micro-batch."""
+    backward: Duration = 0.0
+    """Compute time of one micro-batch, recomputation included."""
+
+
+class Recomputation(Record):
+    """An activation recomputation (checkpointing) option."""
+
+    name: Name
+    """Name used in schedule names."""
+    activations: Share
+    """Fraction of the activation memory that remains."""
+    forward: Annotated[float, Field(ge=0, le=10), NUMBER]
+    """Fraction of the forward pass that is recomputed during backward."""
+
+
+NO_RECOMPUTATION = Recomputation(name="none", activations=1.0, forward=0.0)
+
+
+class Speedup(Record):
+    """The gain of a larger micro-batch, which amortises the fixed cost of a pass."""
+
+    size: Count
+    """Sequences of the micro-batch."""
+    factor: Annotated[float, Field(ge=1e-3, le=1e6), NUMBER]
+    """The compute time of each of its sequences is divided by this."""
+
+
+class Batch(Record):
+    """The work of one device per optimizer step; the planner chooses the micro-batch size."""
+
+    sequences: Annotated[int, Field(strict=True, ge=1, le=100_000), WHOLE]
+    """Sequences of one device per optimizer step."""
+    activations: AnySize
+    """Activation memory of one sequence."""
+    forward: Duration
+    """Compute time of one sequence."""
+    backward: Duration
+    """Compute time of one sequence, without recomputation."""
+    optimizer: Duration = 0.0
+    """Time of the optimizer for the whole model on one device; its shards divide that time."""
+    recomputation: tuple[Recomputation, ...] = Field(
+        default=(NO_RECOMPUTATION,), min_length=1, max_length=16
+    )
+    """Recomputation options; each is tried with every division into equal micro-batches."""
+    speedups: tuple[Speedup, ...] = Field(default=(), max_length=256)
+    """Micro-batch sizes at which a sequence takes less than `forward` and `backward`."""
+    caveats: tuple[Text, ...] = Field(default=(), max_length=4)
+    """How far estimated values are validated on the GPU; results repeat them as warnings."""
+    expected_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
+    """Mean relative error of estimated times, from which their likely range follows."""
+    fsdp_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
+    """If given, the same for plans that shard their gradients."""
+    slow_end: Annotated[float, Field(ge=1, le=100), NUMBER] | None = None
+    """That range reaches at least this multiple of the time; by default 1.45."""
+    unvalidated: Annotated[Text | None, FORMER] = None
+    """Without effect; results of 0.2.0 hold it."""
+
+    def schedules(self) -> tuple[Schedule, ...]:
+        """Return every division into equal micro-batches, with every recomputation."""
+        counts = [n for n in range(1, self.sequences + 1) if self.sequences % n == 0]
+        return tuple(
+            self._schedule(count, option) for option in self.recomputation for count in counts
+        )
+
+    def recomputation_of(self, number: int) -> Recomputation:
+        """Return the recomputation of the schedule with this number."""
+        return self.recomputation[number * len(self.recomputation) // len(self.schedules())]
+
+    def _schedule(self, count: int, option: Recomputation) -> Schedule:
+        size = self.sequences // count
+        work = size / next((gain.factor for gain in self.speedups if gain.size == size), 1)
+        return Schedule(
+            name=f"{count}x{size}-{option.name}",
+            microbatches=count,
+            activations=f"{size * self.activations * option.activations!r} B",
+            forward=f"{work * self.forward!r} s",
+            backward=f"{work * (self.backward + option.forward * self.forward)!r} s",
+        )
+
+
+class Buckets(Record):
+    """How the ZeRO stages that run without FSDP communicate: in buckets, not layer by layer."""
+
+    count: Annotated[float, Field(ge=0, le=1e9), NUMBER]
+    """Calls of a collective over the whole model; affects latency only."""
+    exposed: tuple[Share, ...] = Field(min_length=1, max_length=3)
+    """In place of `training.exposed`, for each stage from 0 to the last one that uses buckets."""
+    latency: Duration | None = None
+    """The longest ring step, where the `topology` has a longer one that is fitted to FSDP."""
+
+
+class Training(Record):
+    """The optimizer step: fixed values, or `schedules` or `batch` to let the planner choose."""
+
+    microbatches: Count = 1
+    """Gradient accumulation steps per optimizer step."""
+    activations: AnySize = 0.0
+    """Activation memory of a device."""
+    forward: Duration = 0.0
+    """Compute time of one micro-batch."""
+    backward: Duration = 0.0
+    """Compute time of one micro-batch, recomputation included."""
+    schedules: tuple[Schedule, ...] = Field(default=(), max_length=256)
+    """Candidate schedules."""
+    batch: Batch | None = None
+    """The work of one device per step; the planner chooses the micro-batch size."""
+    overlap: Literal["none", "prefetch", "all"] = "none"
+    """`prefetch` overlaps the collectives of a micro-batch with its compute. `all`, the default
+    for a shared `model` and `job`, also overlaps `sync` with the last backward pass and the
+    `update` of sharded parameters with the first forward pass, as the frameworks do."""
+    exposed: Share = 0.0
+    """Under `overlap: all`, the fraction of overlapped time that still lengthens the step."""
+    covering: Share = 1.0
+    """Under `overlap: all`, the fraction of a pass that computes with weights other than those of
+    the embedding. Only this part hides collectives."""
+    coverable: Share = 1.0
+    """Likewise, the fraction of the collectives that are not the embedding's, and can be hidden."""
+    buckets: Buckets | None = None
+    """The collectives of the lowest ZeRO stages. A shared `cluster`, `model` and `job` supply them;
+    otherwise all stages communicate alike."""
+    collectives: Literal["sequential", "pipelined", "flat_ring"] = "sequential"
+    """How a collective crosses the levels: sequentially, pipelined, or as one flat ring."""
+    hybrid_rings: bool = False
+    """With `flat_ring`, whether the rings inside and between shard groups gather replicated weights
+    in two steps, and run concurrently if they share no level. True with an estimated `batch`."""
+
+    def options(self) -> tuple[Schedule, ...]:
+        """Return the schedules to choose from, whichever way they were described."""
+        if self.batch is not None:
+            return self.batch.schedules()
+        if self.schedules:
+            return self.schedules
+        return (
+            Schedule(
+                microbatches=self.microbatches,
+                activations=f"{self.activations!r} B",
+                forward=f"{self.forward!r} s",
+                backward=f"{self.backward!r} s",
+            ),
+        )
+
+
+class KernelCost(Record):
+    """Time to quantise and dequantise, in seconds per byte of 16-bit payload."""
+
+    forward: SecondsPerByte = 0.0
+    """Parameter all-gather for the forward pass."""
+    backward: SecondsPerByte = 0.0
+    """Parameter all-gather for the backward pass."""
+    gradients: SecondsPerByte = 0.0
+    """Reduce-scatter of gradients, every micro-batch."""
+    sync: SecondsPerByte = 0.0
+    """Reduction of gradients at the end of the step."""
+    update: SecondsPerByte = 0.0
+    """All-gather of updated parameters."""
+
+
+class Precision(Record):
+    """Allowed bit widths of each collective; the effect on accuracy is not modelled."""
+
+    forward: BitsChoice = 16
+    """Parameter all-gather for the forward pass."""
+    backward: BitsChoice = 16
+    """Parameter all-gather for the backward pass."""
+    gradients: BitsChoice = 16
+    """Reduce-scatter of gradients, every micro-batch."""
+    sync: BitsChoice = 16
+    """Reduction of gradients at the end of the step."""
+    update: BitsChoice = 16
+    """All-gather of updated parameters."""
+    block: Count = 2048
+    """Values per quantisation block, which share one scale."""
+    scale_bytes: Annotated[float, Field(ge=0, le=64), NUMBER] = 0.0
+    """Bytes per scale."""
+    kernel: KernelCost = KernelCost()
+    """Cost of the quantisation kernels."""
+
+
+class Policy(Record):
+    """Restrictions on the plans to choose from."""
+
+    mixed: bool = False
+    """Whether layers may be sharded differently from one another."""
+
+    secondary: bool = True
+    """Whether the backward pass may use a secondary, more local parameter copy (hpZ)."""
+    keep: tuple[bool, ...] = Field(default=(False, True), min_length=1, max_length=2)
+    """Whether gathered parameters may (or must) be kept from forward to backward."""
+    frameworks: tuple[Framework, ...] = Field(default=("any",), min_length=1)
+    """Allow only plans that one of these frameworks can run. `any` allows every plan;
+    `deepspeed_mics` is DeepSpeed up to 0.19.6, the last release with MiCS. With a shared `model`
+    and `job`, the default is `fsdp2`, `deepspeed` and `megatron_fsdp`, narrowed by `job.framework`.
+    """
+    as_exported: bool = False
+    """Whether the memory includes the buffers of the `frameworks`, and plans keep to the number
+    formats of their exports. On by default with a shared `model` and `job`; no effect with `any`.
+    """
+    by_framework: bool = False
+    """Whether Megatron-FSDP overlaps the `update` of unsharded parameters, and FSDP2 may need less
+    memory than the plan's state. On by default with a shared `model` and `job`; not for `mixed`."""
+    megatron_fsdp_margin: Share = 0.0
+    """With `by_framework`, the share added to the step time of plans that shard gradients and that
+    only Megatron-FSDP runs. A shared `job` supplies it: 5 % in version 2."""
+    exported_causes: Correction = None
+    """Whether an infeasible answer blames `frameworks` only if another exported framework fits."""
+    precision_causes: Correction = None
+    """Whether an infeasible answer may blame `precision`, or the byte widths that it needs."""
+
+
+class Limits(Record):
+    """Limits on device memory and process groups."""
+
+    memory: AnySize | Literal["unlimited"] | None = None
+    """Memory per device; by default that of the named cluster, otherwise unlimited."""
+    reserve: AnySize = 0.0
+    """Memory set aside for everything that is not modelled."""
+    communicators: Count | None = None
+    """Maximum number of distinct process groups of more than one device; no limit by default."""

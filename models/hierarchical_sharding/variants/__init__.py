@@ -1,0 +1,1 @@
+"""For studies and tests: random instances, what-if scenarios and reference optima."""

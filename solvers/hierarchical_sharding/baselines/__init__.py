@@ -1,0 +1,1 @@
+"""Current practice and published methods: named shardings (`fixed`) and AMSP (`amsp`)."""

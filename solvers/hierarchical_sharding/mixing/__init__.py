@@ -1,1 +1,0 @@
-"""Per-layer shardings; read `options`, `branches`, `ilp` and `reduced_cost_fixing` in order."""

@@ -1,0 +1,1 @@
+"""The `headline` of an answer, and the detailed `report`, which assembles the other modules."""

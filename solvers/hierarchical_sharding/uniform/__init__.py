@@ -1,1 +1,0 @@
-"""The optimal uniform plan: `optimum` chooses between enumeration and `level_dp`."""
