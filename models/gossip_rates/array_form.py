@@ -9,13 +9,13 @@ from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, InputError, refuse
 from planner.models.base.record import node_name
+from planner.models.gossip_rates.evaluate import evaluate
 from planner.models.gossip_rates.evaluation import batch
-from planner.models.gossip_rates.evaluation.evaluate import evaluate
-from planner.models.gossip_rates.fields import ACCELERATED, MAX_MAGNITUDE, SYNCHRONOUS
+from planner.models.gossip_rates.evaluation.slow_links import slow_sets, subgraph
+from planner.models.gossip_rates.input.fields import ACCELERATED, MAX_MAGNITUDE, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import DENSE_SOLVE_NODES
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
-from planner.models.gossip_rates.slow_links import slow_sets, subgraph
 from planner.models.gossip_rates.view import edge_columns
 from planner.models.topologies.labels import EdgeMapping, node_labels, rank_order
 

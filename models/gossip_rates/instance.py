@@ -8,11 +8,11 @@ from typing import Self
 
 from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue
-from planner.models.gossip_rates.fields import OBJECTIVES_OF, Budget, Family, Fields
 from planner.models.gossip_rates.input import former
+from planner.models.gossip_rates.input.fields import OBJECTIVES_OF, Budget, Family, Fields
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
-from planner.models.gossip_rates.question import question, unused
-from planner.models.gossip_rates.validation import find_issues, rate_limits
+from planner.models.gossip_rates.reporting.question import question, unused
+from planner.models.gossip_rates.validation.issues import find_issues, rate_limits
 from planner.models.gossip_rates.view import NetworkView, compile_view
 
 

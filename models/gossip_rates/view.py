@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.families import edges_of
-from planner.models.gossip_rates.fields import SYNCHRONOUS, Budget, EdgeList, Family, Fields
-from planner.models.gossip_rates.overlay import overlay_edges
+from planner.models.gossip_rates.input.families import edges_of
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS, Budget, EdgeList, Family, Fields
+from planner.models.gossip_rates.input.overlay import overlay_edges
 
 NO_LIMIT = float(np.finfo(np.float64).max)
 

@@ -10,7 +10,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
-from planner.models.gossip_rates.fields import ACCELERATED, SYNCHRONOUS
+from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import NetworkView

@@ -20,11 +20,11 @@ else:
     import planner.api.descriptions as _shared
     import planner.results.result as _results
     from planner.models.base.sidecar import Sidecar as _Sidecar
-    from planner.models.gossip_rates.fields import Budget as _Budget
-    from planner.models.gossip_rates.fields import Edge as _Edge
-    from planner.models.gossip_rates.fields import EdgeList as _EdgeList
-    from planner.models.gossip_rates.fields import Family as _Family
-    from planner.models.gossip_rates.fields import Worker as _Worker
+    from planner.models.gossip_rates.input.fields import Budget as _Budget
+    from planner.models.gossip_rates.input.fields import Edge as _Edge
+    from planner.models.gossip_rates.input.fields import EdgeList as _EdgeList
+    from planner.models.gossip_rates.input.fields import Family as _Family
+    from planner.models.gossip_rates.input.fields import Worker as _Worker
     from planner.models.gossip_rates.instance import GossipRates as _GossipRates
     from planner.models.gossip_rates.plan import MatchingPlan as _MatchingPlan
     from planner.models.gossip_rates.plan import RatesPlan as _RatesPlan
@@ -55,8 +55,17 @@ else:
             duplex: _typing.Literal["full", "half"] = ...,
             overlay: _typing.Literal["given", "complete"] = ...,
             budget: _Budget | _input.Fields = ...,
-            algorithm: _typing.Literal["dadao", "a2cid2", "dsgd", "dimat", "gradient_tracking"] | None = ...,
-            objective: _typing.Literal["fastest_mixing", "fewest_messages", "gradient_rate", "total_resistance", "fdla", "fmmc", "edge_selection"] = ...,
+            algorithm: _typing.Literal["dadao", "a2cid2", "dsgd", "dimat", "gradient_tracking"]
+            | None = ...,
+            objective: _typing.Literal[
+                "fastest_mixing",
+                "fewest_messages",
+                "gradient_rate",
+                "total_resistance",
+                "fdla",
+                "fmmc",
+                "edge_selection",
+            ] = ...,
             min_eigenvalue: float | None = ...,
         ) -> None: ...
 
@@ -74,7 +83,9 @@ else:
             *,
             kind: _typing.Literal["graph"] = ...,
             nodes: int | _abc.Sequence[str | int | _input.Fields] | _input.Array = ...,
-            edges: _abc.Sequence[_Edge | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
+            edges: _abc.Sequence[_Edge | _input.Fields | _abc.Sequence[_typing.Any]]
+            | _input.Array
+            | _input.Network = ...,
             edge_table: _Sidecar | _input.Fields | _input.Array | str | None = ...,
             bandwidth: _input.Quantity | None = ...,
             latency: _input.Quantity = ...,
@@ -125,7 +136,24 @@ else:
             self,
             *,
             kind: _typing.Literal["family"] = ...,
-            family: _typing.Literal["path", "cycle", "star", "complete", "complete_bipartite", "grid", "torus", "hypercube", "exponential", "barbell", "lollipop", "wheel", "ladder", "binary_tree", "random_tree", "random_regular"],
+            family: _typing.Literal[
+                "path",
+                "cycle",
+                "star",
+                "complete",
+                "complete_bipartite",
+                "grid",
+                "torus",
+                "hypercube",
+                "exponential",
+                "barbell",
+                "lollipop",
+                "wheel",
+                "ladder",
+                "binary_tree",
+                "random_tree",
+                "random_regular",
+            ],
             size: _abc.Sequence[int] | _input.Array | int,
             seed: int = ...,
             bandwidth: _input.Quantity | None = ...,

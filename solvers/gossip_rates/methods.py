@@ -2,23 +2,23 @@
 
 from collections.abc import Callable
 
-from planner.models.gossip_rates.fields import SYNCHRONOUS
+from planner.models.gossip_rates.evaluation.slow_links import slow_sets
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.slow_links import slow_sets
 from planner.solvers.contract import Answer, Choice, Method, first_fit
-from planner.solvers.gossip_rates import sdp, time_estimates
 from planner.solvers.gossip_rates.baselines import d_optimal, matcha, rules, tree
-from planner.solvers.gossip_rates.closed_forms import closed_forms
-from planner.solvers.gossip_rates.edge_choice import prune, select_edges
-from planner.solvers.gossip_rates.initial_plan import is_quick
-from planner.solvers.gossip_rates.matchings import matching_rounds
-from planner.solvers.gossip_rates.newton import newton
-from planner.solvers.gossip_rates.refusals import refuses_limits
-from planner.solvers.gossip_rates.symmetry import orbits
-from planner.solvers.gossip_rates.unfolding import unfolding
+from planner.solvers.gossip_rates.common import time_estimates
+from planner.solvers.gossip_rates.common.initial_plan import is_quick
+from planner.solvers.gossip_rates.common.refusals import refuses_limits
+from planner.solvers.gossip_rates.formulation import sdp
+from planner.solvers.gossip_rates.search.edges import prune, select_edges
+from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.large import unfolding
+from planner.solvers.gossip_rates.search.rounds import matching_rounds
+from planner.solvers.gossip_rates.search.symmetric import closed_forms, orbits
 
 _PACKAGE = "planner.solvers.gossip_rates"
-_INITIAL = f"{_PACKAGE}.initial_plan:initial_answer"
+_INITIAL = f"{_PACKAGE}.common.initial_plan:initial_answer"
 
 
 def verification_seconds(instance: GossipRates, answer: Answer) -> float:
@@ -64,7 +64,7 @@ METHODS = (
         name="select_edges",
         proves="exact",
         summary="Branch and bound: the best spanning tree, or the best k edges.",
-        entry=f"{_PACKAGE}.edge_choice.select_edges:solve",
+        entry=f"{_PACKAGE}.search.edges.select_edges:solve",
         uses_seed=True,
         refuses=select_edges.refuses,
         fits=_fits("edges are to be chosen"),
@@ -74,7 +74,7 @@ METHODS = (
         name="matching_rounds",
         proves="exact",
         summary="Matching decomposition: odd-set cuts and column generation; greedy if large.",
-        entry=f"{_PACKAGE}.matchings.matching_rounds:solve",
+        entry=f"{_PACKAGE}.search.rounds.matching_rounds:solve",
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=matching_rounds.refuses,
@@ -85,7 +85,7 @@ METHODS = (
         name="closed_form",
         proves="exact",
         summary="SDP, by a closed form: trees, grids, tori, edge-transitive networks, with proofs.",
-        entry=f"{_PACKAGE}.closed_forms.closed_forms:solve",
+        entry=f"{_PACKAGE}.search.symmetric.closed_forms:solve",
         refuses=closed_forms.refuses,
         fits=_fits("the best rates of this network are known"),
         wins_on="binary_tree_12",
@@ -94,7 +94,7 @@ METHODS = (
         name="orbits",
         proves="exact",
         summary="SDP with symmetry reduction: one rate per class of equivalent edges.",
-        entry=f"{_PACKAGE}.symmetry.orbits:solve",
+        entry=f"{_PACKAGE}.search.symmetric.orbits:solve",
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=orbits.refuses,
@@ -105,7 +105,7 @@ METHODS = (
         name="unfolding",
         proves="bounded",
         summary="SDP, by a built-in first-order method: iterative reweighting for large networks.",
-        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_unfolding",
+        entry=f"{_PACKAGE}.search.edges.subgraphs:by_unfolding",
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=unfolding.refuses,
@@ -117,7 +117,7 @@ METHODS = (
         name="newton",
         proves="exact",
         summary="SDP, by a built-in interior-point method: exact, for up to a few thousand edges.",
-        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_newton",
+        entry=f"{_PACKAGE}.search.edges.subgraphs:by_newton",
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=newton.refuses,
@@ -132,7 +132,7 @@ METHODS = (
         name="best_rule",
         proves="bounded",
         summary="An alias of `unfolding`.",
-        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_unfolding",
+        entry=f"{_PACKAGE}.search.edges.subgraphs:by_unfolding",
         refuses=unfolding.refuses,
         instead="unfolding",
     ),
@@ -140,7 +140,7 @@ METHODS = (
         name="prune",
         proves="bounded",
         summary="Local search over edge sets: for fewer messages; the bound holds for every set.",
-        entry=f"{_PACKAGE}.edge_choice.prune:solve",
+        entry=f"{_PACKAGE}.search.edges.prune:solve",
         uses_seed=True,
         is_quick=is_quick,
         opening=_INITIAL,
@@ -151,7 +151,7 @@ METHODS = (
         name="mix",
         proves="bounded",
         summary="An alias of `unfolding`.",
-        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_unfolding",
+        entry=f"{_PACKAGE}.search.edges.subgraphs:by_unfolding",
         refuses=unfolding.refuses,
         instead="unfolding",
     ),
@@ -159,7 +159,7 @@ METHODS = (
         name="sdp",
         proves="exact",
         summary="SDP: the semidefinite program in CVXPY, with a dual certificate; small networks.",
-        entry=f"{_PACKAGE}.edge_choice.subgraphs:by_sdp",
+        entry=f"{_PACKAGE}.search.edges.subgraphs:by_sdp",
         duplicates_auto=True,
         isolated=True,
         opening=_INITIAL,

@@ -9,17 +9,17 @@ from scipy.optimize import linprog
 
 import planner as pl
 from planner.models.base.errors import CapabilityError, InputError
+from planner.models.gossip_rates.evaluate import evaluate
 from planner.models.gossip_rates.evaluation.constraints import calls_made
-from planner.models.gossip_rates.evaluation.evaluate import evaluate
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.check import check_certificate
 from planner.models.gossip_rates.proofs.duals import BudgetDuals, linear_bound
-from planner.models.gossip_rates.warm_start import carry_over
+from planner.models.gossip_rates.variants.warm_start import carry_over
 from planner.solvers.contract import Budget, Run
-from planner.solvers.gossip_rates import sdp
+from planner.solvers.gossip_rates.formulation import sdp
 from planner.solvers.gossip_rates.methods import choose
-from planner.solvers.gossip_rates.newton import newton
-from planner.solvers.gossip_rates.unfolding import unfolding
+from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.large import unfolding
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 OBJECTIVES = ("fastest_mixing", "gradient_rate", "total_resistance")

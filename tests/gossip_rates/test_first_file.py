@@ -9,7 +9,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.api.answer import answer_of
-from planner.models.gossip_rates.fields import OBJECTIVES_OF
+from planner.models.gossip_rates.input.fields import OBJECTIVES_OF
 from planner.pictures.gossip_rates import pictures
 from planner.results.comparison import comparison_table
 from planner.results.performance import headline_parts

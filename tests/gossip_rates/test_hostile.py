@@ -10,9 +10,9 @@ from repeats import repeated
 import planner as pl
 from planner.models.base.errors import InputError
 from planner.models.gossip_rates import check_certificate, evaluate
-from planner.models.gossip_rates.certificate import EmbeddingCertificate, MessagesCertificate
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.bounds import squared_lengths
+from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, MessagesCertificate
 from planner.models.gossip_rates.proofs.check import bound_of
 
 

@@ -18,7 +18,7 @@ from planner.cli.main import main
 from planner.results import gain, performance
 from planner.results.performance import figures_of, performance_of, with_performance
 from planner.results.verification import PERFORMANCE
-from planner.solvers.gossip_rates import headline as gossip_headline
+from planner.solvers.gossip_rates.reporting import headline as gossip_headline
 
 GB = 1e9
 

@@ -26,7 +26,7 @@ from scipy.linalg import khatri_rao
 import planner as pl
 from benchmarks.support.driver import ROOT, Case, Figure
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
-from planner.solvers.gossip_rates.limits import scale_to_limits
+from planner.solvers.gossip_rates.common.limits import scale_to_limits
 
 INSTANCES = ROOT / "instances" / "gossip_rates"
 HEAD = {"problem": "gossip_rates", "schema_version": 1}

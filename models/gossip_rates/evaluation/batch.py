@@ -10,7 +10,7 @@ from planner.models.gossip_rates.evaluation.constraints import (
     weight_constraints,
 )
 from planner.models.gossip_rates.evaluation.objectives import gradient_rate, messages
-from planner.models.gossip_rates.fields import ACCELERATED, SYNCHRONOUS
+from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.matrices import (
     components,
     dense_laplacian,

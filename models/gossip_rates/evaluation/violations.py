@@ -18,7 +18,7 @@ from planner.models.gossip_rates.evaluation.constraints import (
     clock_constraint,
     rate_constraints,
 )
-from planner.models.gossip_rates.fields import SYNCHRONOUS
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.matrices import components
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import NetworkView

@@ -6,7 +6,7 @@ Each is set only where it can matter, so that other instances keep their digests
 from typing import TypeVar
 
 from planner.models.base.former import switched_on
-from planner.models.gossip_rates.fields import Fields
+from planner.models.gossip_rates.input.fields import Fields
 
 Given = TypeVar("Given", bound=Fields)
 

@@ -12,8 +12,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import upper
-from planner.models.gossip_rates.certificate import CasesCertificate
 from planner.models.gossip_rates.proofs import bounds
+from planner.models.gossip_rates.proofs.certificate import CasesCertificate
 from planner.models.gossip_rates.view import NetworkView
 
 LEAF, NO_EMBEDDING = -1, -1

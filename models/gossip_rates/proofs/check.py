@@ -11,7 +11,21 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import refused
 from planner.models.base.rounding import keeps_digits
-from planner.models.gossip_rates.certificate import (
+from planner.models.gossip_rates.evaluation.slow_links import EVERY_EDGE, edge_scope, subgraph
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.proofs.bounds import (
+    foster_gradient_bound,
+    foster_messages_bound,
+    gradient_bound,
+    lagrangian_terms,
+    messages_bound,
+    mixing_bound,
+    radius_bound,
+    resistance_bound,
+)
+from planner.models.gossip_rates.proofs.branch_tree import branch_certificate_bound
+from planner.models.gossip_rates.proofs.certificate import (
     CasesCertificate,
     DualCertificate,
     EmbeddingCertificate,
@@ -25,19 +39,6 @@ from planner.models.gossip_rates.certificate import (
     SubgraphCertificate,
     TreesCertificate,
 )
-from planner.models.gossip_rates.fields import SYNCHRONOUS
-from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.proofs.bounds import (
-    foster_gradient_bound,
-    foster_messages_bound,
-    gradient_bound,
-    lagrangian_terms,
-    messages_bound,
-    mixing_bound,
-    radius_bound,
-    resistance_bound,
-)
-from planner.models.gossip_rates.proofs.branch_tree import branch_certificate_bound
 from planner.models.gossip_rates.proofs.duals import BudgetDuals
 from planner.models.gossip_rates.proofs.infeasible import (
     check_disconnected,
@@ -46,7 +47,6 @@ from planner.models.gossip_rates.proofs.infeasible import (
 )
 from planner.models.gossip_rates.proofs.normalisation import is_off_scale
 from planner.models.gossip_rates.proofs.spanning_trees import check_trees
-from planner.models.gossip_rates.slow_links import EVERY_EDGE, edge_scope, subgraph
 from planner.models.gossip_rates.view import NetworkView
 
 CLAIMS = {

@@ -10,10 +10,10 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import CheckedBound, Reason
 from planner.models.base.refusals import refused
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.gossip_rates.certificate import LeastCertificate, PiecesCertificate
 from planner.models.gossip_rates.evaluation.constraints import nic_loads, node_loads
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import components
+from planner.models.gossip_rates.proofs.certificate import LeastCertificate, PiecesCertificate
 from planner.models.gossip_rates.view import NetworkView
 
 REASONS = {

@@ -7,7 +7,7 @@ scale-invariant, so embeddings and multipliers are first divided by their larges
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.gossip_rates.certificate import GossipCertificate
+from planner.models.gossip_rates.proofs.certificate import GossipCertificate
 
 SMALLEST_NORMAL = float(np.finfo(np.float64).tiny)
 

@@ -19,8 +19,8 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import refused
 from planner.models.base.rounding import upper
-from planner.models.gossip_rates.certificate import TreesCertificate
 from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian
+from planner.models.gossip_rates.proofs.certificate import TreesCertificate
 from planner.models.gossip_rates.view import NetworkView
 
 MIN_IMPROVEMENT = 1e-9

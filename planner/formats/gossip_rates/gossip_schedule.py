@@ -65,7 +65,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
     from planner.models.gossip_rates.laplacian.matrices import node_sums
     from planner.models.gossip_rates.view import exchange_times
-    from planner.solvers.gossip_rates.matchings import greedy_pairs
+    from planner.solvers.gossip_rates.search.rounds import greedy_pairs
 
     found, view = planned(result, instance), instance.view
     length = options.whole("length", 32, least=1, most=100_000)

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.gossip_rates.fields import SYNCHRONOUS
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.resistances import resistances
 from planner.models.gossip_rates.plan import RatesPlan
@@ -19,11 +19,11 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate
-from planner.solvers.gossip_rates.infeasible import prove_infeasible
-from planner.solvers.gossip_rates.initial_plan import distance_certificate
-from planner.solvers.gossip_rates.limits import forbidden, scale_to_limits
-from planner.solvers.gossip_rates.refusals import refuses_clocks, refuses_fill_in
-from planner.solvers.gossip_rates.time_estimates import verification_seconds
+from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
+from planner.solvers.gossip_rates.common.initial_plan import distance_certificate
+from planner.solvers.gossip_rates.common.limits import forbidden, scale_to_limits
+from planner.solvers.gossip_rates.common.refusals import refuses_clocks, refuses_fill_in
+from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
 
 ACCURACY = 1e-6
 """Relative excess of the largest resistance at which the design counts as found."""

@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from planner.models.gossip_rates.certificate import EmbeddingCertificate, GossipCertificate
-from planner.models.gossip_rates.fields import EdgeList
+from planner.models.gossip_rates.input.fields import EdgeList
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, GossipCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Run
-from planner.solvers.gossip_rates.newton import newton
+from planner.solvers.gossip_rates.search.exact import newton
 
 MAX_EDGES = 150
 """Above this many edges a proof would take far longer than the baseline itself."""

@@ -10,34 +10,38 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.gossip_rates.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.evaluation.constraints import nic_loads
-from planner.models.gossip_rates.fields import SYNCHRONOUS
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
+from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate, with_view
-from planner.solvers.gossip_rates.closed_forms import closed_forms
-from planner.solvers.gossip_rates.infeasible import prove_infeasible
-from planner.solvers.gossip_rates.initial_plan import distance_certificate
-from planner.solvers.gossip_rates.limits import forbidden, scale_to_limits, uniform_calls_plan
-from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
-from planner.solvers.gossip_rates.newton import newton
-from planner.solvers.gossip_rates.refusals import (
+from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
+from planner.solvers.gossip_rates.common.initial_plan import distance_certificate
+from planner.solvers.gossip_rates.common.limits import (
+    forbidden,
+    scale_to_limits,
+    uniform_calls_plan,
+)
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import equal_rounds
+from planner.solvers.gossip_rates.common.refusals import (
     refuses_clocks,
     refuses_objective,
     unevaluated_note,
 )
-from planner.solvers.gossip_rates.synchronous import (
+from planner.solvers.gossip_rates.common.synchronous import (
     best_multiple,
     degrees,
     metropolis_weights,
     refuses_size,
     within_eigenvalue_limit,
 )
-from planner.solvers.gossip_rates.unfolding import unfolding
+from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.large import unfolding
+from planner.solvers.gossip_rates.search.symmetric import closed_forms
 
 NEWTON_EDGES = 1_500
 """Size above which `unfolding` is faster than `newton`."""

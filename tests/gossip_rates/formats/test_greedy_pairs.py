@@ -13,7 +13,7 @@ import planner as pl
 from planner.api.answer import next_commands
 from planner.cli.main import main
 from planner.formats.applicable import main_export
-from planner.solvers.gossip_rates.matchings.greedy_pairs import disagreement, greedy_slots
+from planner.solvers.gossip_rates.search.rounds.greedy_pairs import disagreement, greedy_slots
 
 
 def solve(graph, **fields):

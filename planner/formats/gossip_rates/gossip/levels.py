@@ -4,7 +4,7 @@ import numpy as np
 
 from planner.formats.gossip_rates.gossip.planned import Planned
 from planner.models.gossip_rates.plan import MatchingPlan
-from planner.solvers.gossip_rates.matchings.edge_colouring import colour_edges
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_edges
 
 DUST = 1e-7
 """Difference of rates, relative to the largest, below which they share a level."""

@@ -11,7 +11,7 @@ from planner.loading.output import write_file
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
-from planner.models.gossip_rates.fields import SYNCHRONOUS
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.plan import MatchingPlan, RatesPlan
 from planner.models.topologies.labels import rank_order
 

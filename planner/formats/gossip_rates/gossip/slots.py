@@ -7,7 +7,7 @@ import numpy as np
 from planner.formats.gossip_rates.gossip.planned import Planned
 from planner.models.gossip_rates.laplacian.matrices import laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
-from planner.solvers.gossip_rates.matchings.edge_colouring import colour_copies
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_copies
 
 GOLDEN = 0.6180339887498949
 

@@ -1,0 +1,112 @@
+"""Initial solution: uniform rates, with a dual bound from a shortest-path embedding on a line."""
+
+from dataclasses import replace
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.mixing import FULL_SPECTRUM_NODES
+from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
+from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
+from planner.models.gossip_rates.proofs.check import with_bound
+from planner.models.gossip_rates.view import NetworkView
+from planner.solvers.contract import Answer, Run
+from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
+from planner.solvers.gossip_rates.common.limits import (
+    forbidden,
+    max_scale,
+    scale_to_limits,
+    uniform_calls_plan,
+)
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import equal_rounds
+from planner.solvers.gossip_rates.common.matchings.repair import first_rounds, quick_rounds
+from planner.solvers.gossip_rates.common.refusals import unevaluated_note
+from planner.solvers.gossip_rates.common.synchronous import best_multiple, metropolis_weights
+from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
+
+QUICK_EDGES, QUICK_NODES = 300, 200
+"""Edges and nodes up to which every step of every method takes some hundredths of a second."""
+BISECTION_STEPS = 50
+
+
+def is_quick(instance: GossipRates) -> bool:
+    """Return whether the graph is so small that every method polls its deadline often enough."""
+    return instance.view.edges <= QUICK_EDGES and instance.view.nodes <= QUICK_NODES
+
+
+def initial_answer(instance: GossipRates, run: Run) -> Answer | None:
+    """Report the initial solution; return it only if the method has no time to improve on it.
+
+    Synchronous averaging gets Metropolis weights; workers with clocks call all their peers equally
+    often.
+    """
+    if (infeasible := prove_infeasible(instance)) is not None:
+        return infeasible
+    view = instance.view
+    proof = distance_certificate(view)
+    answer = Answer(certificate=proof)
+    if (plan := _equal_plan(view)) is not None:
+        notes = (
+            "This is the initial plan, by a simple rule without search.",
+            *unevaluated_note(view),
+        )
+        answer = replace(answer, plan=plan, notes=notes)
+    run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
+    # Finding a better plan takes at least one more evaluation.
+    deadline = run.part(recheck=2 * verification_seconds(view))
+    if deadline.stopping() is None:
+        return None
+    return replace(answer, stopped_by=deadline.ended_by, deterministic=False)
+
+
+def _equal_plan(view: NetworkView) -> GossipPlan | None:
+    if view.objective == "edge_selection":
+        return None
+    if view.objective in SYNCHRONOUS:
+        is_small = view.nodes <= FULL_SPECTRUM_NODES
+        return RatesPlan(rate=best_multiple(view, metropolis_weights(view))) if is_small else None
+    if view.is_matching:
+        if view.min_rate.any():
+            return first_rounds(view, quick_rounds(view, view.min_rate, Run()))
+        return equal_rounds(view)
+    if view.clock is not None:
+        return uniform_calls_plan(view)
+    return RatesPlan(rate=equal_rates(view), dropped=forbidden(view))
+
+
+def equal_rates(view: NetworkView) -> FloatArray:
+    """Return max(r, minimum rate) for the largest feasible common rate r, shape (m,)."""
+    rate = scale_to_limits(view, np.ones(view.edges))
+    if (rate >= view.min_rate).all():
+        return rate
+    low, high = 0.0, 1.0
+    for _ in range(BISECTION_STEPS):
+        share = (low + high) / 2
+        fits = max_scale(view, np.maximum(share * rate, view.min_rate)) >= 1
+        low, high = (share, high) if fits else (low, share)
+    return np.maximum(low * rate, view.min_rate)
+
+
+def distance_certificate(view: NetworkView) -> EmbeddingCertificate | None:
+    """Return the distance embedding as a certificate; `None` if it cannot bound the objective."""
+    proof = EmbeddingCertificate(value=0.0, points=distance_embedding(view), total_price=1.0)
+    return with_bound(view, proof)
+
+
+def distance_embedding(view: NetworkView) -> FloatArray:
+    """Return the centred distances from a peripheral node, shape (n, 1).
+
+    With edge lengths sqrt(cost), the triangle inequality makes this embedding dual feasible. A
+    double sweep finds the peripheral node, which gives a large variance.
+    """
+    from scipy import sparse
+    from scipy.sparse import csgraph
+
+    ends, length = view.ends[view.usable], np.sqrt(view.cost[view.usable])
+    shape = (view.nodes, view.nodes)
+    graph = sparse.csr_array((length, (ends[:, 0], ends[:, 1])), shape=shape)
+    distance = csgraph.dijkstra(graph, directed=False, indices=0)
+    distance = csgraph.dijkstra(graph, directed=False, indices=int(distance.argmax()))
+    return np.asarray(distance - distance.mean())[:, None]

@@ -1,0 +1,255 @@
+"""The decision of a gossip plan, against uniform or degree-based rates or Metropolis weights."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray
+from planner.models.base.readable import counted
+from planner.models.gossip_rates import evaluate
+from planner.models.gossip_rates.evaluation.constraints import node_loads
+from planner.models.gossip_rates.evaluation.objectives import matching_rates
+from planner.models.gossip_rates.evaluation.slow_links import (
+    EVERY_EDGE,
+    edge_names,
+    slow_sets,
+    subgraph,
+)
+from planner.models.gossip_rates.evaluation.warnings import faster_all_reduce, overload_warnings
+from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
+from planner.models.gossip_rates.view import NetworkView
+from planner.solvers.formulation import ADDED, EXTENDED
+from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
+from planner.solvers.gossip_rates.search.rounds import greedy_pairs
+from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome, named
+
+MAX_NODES = 1_000
+MAX_EDGES = 20_000
+"""Sizes up to which the eigenvalues of the baseline are computed."""
+
+_TIME, _ROUNDS = "consensus_time", "rounds_to_1e-6"
+_AGREEMENT = "the workers agree {difference} than with {baseline}"
+_COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
+"""The objectives that are compared instead of the time to agree."""
+_HEADINGS = {
+    _TIME: "time to agree",
+    "fmmc": "convergence factor",
+    _ROUNDS: "rounds to agree",
+    "gradient_rate": "gradient steps",
+    "fastest_mixing": "connectivity",
+    "edge_selection": "connectivity",
+    "fewest_messages": "cost per gradient step",
+}
+
+
+def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headline:
+    """Return which links exchange, and how much sooner the workers then agree."""
+    rate = matching_rates(instance.view, plan) if isinstance(plan, MatchingPlan) else plan.rate
+    if outcome.objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
+        parts = _weights(instance, plan, outcome)
+    else:
+        parts = _rates(instance, plan, rate, outcome)
+
+    parts = replace(parts, overview=list(_overview(instance, rate)))
+    if instance.algorithm and outcome.method != "metropolis_hastings":
+        parts = replace(parts, remark="Any gain is in averaging; training may gain less.")
+
+    if any(overload_warnings(instance, rate)):
+        reason = "they exceed the stated bandwidths"
+        return replace(parts, decision="Do not use these rates", reason=reason)
+    # Advice knows the instance, but not the user's changes to its model.
+    if faster_all_reduce(outcome.metrics) and not outcome.options.get(EXTENDED):
+        decision = "Use an all-reduce if the workers can wait for each other"
+        return replace(parts, decision=decision, reason="it averages faster than this gossip plan")
+    return parts
+
+
+def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
+    """Return the time to average, or else the rounds; an objective that is a cost comes first."""
+    objective = outcome.objective
+    time = outcome.metrics.get(_TIME)
+    if objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
+        short = f"weights on {counted(int((plan.rate != 0).sum()), 'edge')}"
+        second = None
+        if outcome.metrics.get(_ROUNDS):
+            second = objective if time is None else _ROUNDS
+        return Figures(plan=short, figures=[_TIME, _ROUNDS], second=second, headings=_HEADINGS)
+
+    short = f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"
+    headings = _HEADINGS
+    if instance.view.unit != "1/s":
+        headings = _HEADINGS | {_TIME: "time units to agree"}
+    if time is None or objective in _COSTS:
+        return Figures(plan=short, figures=[objective, _TIME], second=_TIME, headings=headings)
+    return Figures(
+        plan=short,
+        figures=[_TIME],
+        # The error decays at a rate that is proportional to these objectives.
+        convert=lambda rate: time * outcome.value / rate,
+        second=objective,
+        headings=headings,
+    )
+
+
+def _rates(instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: Outcome) -> Headline:
+    view = instance.view
+    links = _links(instance, rate)
+    if isinstance(plan, MatchingPlan):
+        decision = f"Exchange on {links}, in {counted(len(plan.share), 'set')} of disjoint pairs"
+    elif outcome.objective == "edge_selection":
+        decision = f"Select {links}"
+    else:
+        period = "second" if view.unit == "1/s" else "time unit"
+        decision = f"Exchange on {links}, {_span(rate)} times per {period}"
+
+    is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
+    baselines = [
+        Baseline(name="uniform rates", method="uniform", plan=lambda: equal_plan(view)),
+        Baseline(
+            name="degree-based rates", method="metropolis", plan=lambda: metropolis_plan(view)
+        ),
+    ]
+    cost = _COSTS.get(outcome.objective)
+
+    # The constants of accelerated gossip hold only at the planned rates.
+    is_greedy = outcome.objective not in ACCELERATED and greedy_pairs.refuses(view) is None
+    return Headline(
+        decision=decision,
+        baselines=baselines if is_small else [],
+        is_too_large=not is_small,
+        comparative=LOWER if cost else FASTER,
+        gain=f"{{difference}} {cost} than with {{baseline}}" if cost else _AGREEMENT,
+        scope_note=_scope_note(outcome.bound_scope),
+        details=[*_dropped(instance, plan), *_unused(view, plan)],
+        exports=["gossip-schedule"] if is_greedy else None,
+        export_options={"pairs": "greedy"} if is_greedy else {},
+    )
+
+
+def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
+    metrics = dict(outcome.metrics)
+    if "metropolis_rounds" not in metrics:  # A result of an earlier version.
+        metrics |= evaluate(instance, plan).metrics
+    if not metrics[_ROUNDS]:
+        return Headline(decision="Do not use these weights", reason="the workers never agree")
+
+    # A round lasts as long as the exchanges of the busiest worker.
+    rounds, seconds = metrics["metropolis_rounds"], None
+    if rounds and _TIME in outcome.metrics:
+        seconds = rounds * float(node_loads(instance.view, 1.0 * instance.view.usable).max())
+    metropolis = Baseline(
+        name="Metropolis weights",
+        method="metropolis_hastings",
+        value=metrics["metropolis_radius"],
+        figure=seconds or rounds,
+        second=rounds if seconds else None,
+        is_advised=instance.algorithm == "gradient_tracking",
+    )
+
+    details = []
+    if seconds:
+        factor = f"A round multiplies the error by at most {outcome.value:.3g}."
+        details.append(("convergence", factor))
+
+    # Without stored rounds the figure is the objective, with which rounds cannot be compared.
+    is_comparable = rounds and _ROUNDS in outcome.metrics
+    parts = Headline(
+        decision=f"Average over {_links(instance, plan.rate)}, with weights of {_span(plan.rate)}",
+        baselines=[metropolis] if is_comparable else [],
+        gain=_AGREEMENT,
+        bounded="convergence factor",
+        details=details,
+    )
+
+    is_compared = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
+    if metropolis.is_advised and is_compared:
+        reason = "with stochastic gradients, gradient tracking trains as well with them"
+        return replace(parts, decision="Use Metropolis weights instead of this plan", reason=reason)
+    return parts
+
+
+def _links(instance: GossipRates, rate: FloatArray) -> str:
+    """Return how many links are in use: `all 14 links`, `9 of the 14 links`."""
+    used = np.count_nonzero(rate)
+    available = instance.view.edges
+    noun = "route" if instance.overlay == "complete" else "link"
+    links = counted(available, noun)
+    if used < available:
+        return f"{used:,} of the {links}"
+    if available == 1:
+        return f"the only {noun}"
+    return f"both {noun}s" if available == 2 else f"all {links}"
+
+
+def _span(rate: FloatArray) -> str:
+    """Return the range of the rates or weights in use: `4.55 to 12.4`."""
+    used = rate[rate != 0]
+    return " to ".join(dict.fromkeys(_rounded(each) for each in (used.min(), used.max())))
+
+
+def _rounded(value: float) -> str:
+    return f"{float(f'{value:.3g}'):,g}"
+
+
+def _scope_note(scope: str | None) -> str:
+    """Return for which plans a bound holds that depends on the links that are kept."""
+    if scope is None or ADDED in scope:
+        return ""
+    return "keeping every link" if scope == EVERY_EDGE else "without the dropped links"
+
+
+def _overview(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str, str]]:
+    """Yield the selected links, or those with the highest and the lowest rate or weight."""
+    used = np.flatnonzero(rate)
+    if instance.objective == "edge_selection":
+        yield "selected", named(edge_names(instance, used))
+        return
+    if not len(used):
+        return
+
+    noun = "weights" if instance.objective in SYNCHRONOUS else "rates"
+    if _rounded(rate[used].min()) == _rounded(rate[used].max()):
+        yield noun, "the same on every link in use"
+        return
+    highest, lowest = edge_names(instance, used[[rate[used].argmax(), rate[used].argmin()]])
+    yield noun, f"highest on `{highest}`, lowest on `{lowest}`"
+
+
+def _dropped(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str]]:
+    """Yield which links the plan drops, and which are bridges only because of that."""
+    if isinstance(plan, MatchingPlan) or instance.objective != "gradient_rate":
+        return
+    view = instance.view
+    kept = subgraph(view, plan.dropped).usable
+    if not len(dropped := np.flatnonzero(view.usable & ~kept)):
+        return
+
+    links = "link" if len(dropped) == 1 else "links"
+    if any(slow[dropped].all() for slow in slow_sets(view)):
+        links = f"slow {links}"
+    text = f"the {links} {named(edge_names(instance, dropped))}"
+
+    bridges = np.flatnonzero(_bridges(view, kept) & ~_bridges(view, view.usable))
+    if len(bridges):
+        text += f"; then {named(edge_names(instance, bridges))} would have no alternative path"
+    yield "dropped", text
+
+
+def _unused(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
+    """Yield the links without exchanges whose effective resistance still limits the objective."""
+    if isinstance(plan, MatchingPlan) or view.objective not in ACCELERATED:
+        return
+    kept = subgraph(view, plan.dropped).usable
+    if unused := int((kept & (plan.rate == 0)).sum()):
+        yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
+
+
+def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
+    """Return the bridges (m,): at unit rates their resistance is 1, any other 1 - 1/n at most."""
+    resistance = np.zeros(view.edges)
+    resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))
+    return resistance > 1 - 0.5 / view.nodes
