@@ -11,8 +11,8 @@ from planner.models.base.errors import Issue
 from planner.models.gossip_rates.input import former
 from planner.models.gossip_rates.input.fields import OBJECTIVES_OF, Budget, Family, Fields
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
-from planner.models.gossip_rates.reporting.question import question, unused
 from planner.models.gossip_rates.validation.issues import find_issues, rate_limits
+from planner.models.gossip_rates.validation.unused import unused
 from planner.models.gossip_rates.view import NetworkView, compile_view
 
 
@@ -78,9 +78,6 @@ class GossipRates(Fields):
             return view
         metropolis = metropolis_spectrum(view.nodes, view.ends[view.usable])
         return replace(view, min_eigenvalue=metropolis.smallest)
-
-    def _question(self) -> Iterator[tuple[str, str]]:
-        return question(self, self.view)
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         return unused(self, self.view)

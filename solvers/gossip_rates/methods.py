@@ -10,7 +10,7 @@ from planner.solvers.gossip_rates.baselines import d_optimal, matcha, rules, tre
 from planner.solvers.gossip_rates.common import time_estimates
 from planner.solvers.gossip_rates.common.initial_plan import is_quick
 from planner.solvers.gossip_rates.common.refusals import refuses_limits
-from planner.solvers.gossip_rates.formulation import sdp
+from planner.solvers.gossip_rates.formulation.refusals import refuses as refuses_sdp
 from planner.solvers.gossip_rates.search.edges import prune, select_edges
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.large import unfolding
@@ -163,7 +163,7 @@ METHODS = (
         duplicates_auto=True,
         isolated=True,
         opening=_INITIAL,
-        refuses=sdp.refuses,
+        refuses=refuses_sdp,
         options={"backend": "`clarabel` (default) or `scs`"},
         backends=("clarabel", "scs"),
     ),

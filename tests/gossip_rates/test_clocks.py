@@ -16,9 +16,8 @@ from planner.models.gossip_rates.proofs.check import check_certificate
 from planner.models.gossip_rates.proofs.duals import BudgetDuals, linear_bound
 from planner.models.gossip_rates.variants.warm_start import carry_over
 from planner.solvers.contract import Budget, Run
-from planner.solvers.gossip_rates.formulation import sdp
 from planner.solvers.gossip_rates.methods import choose
-from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact import by_sdp, newton
 from planner.solvers.gossip_rates.search.large import unfolding
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
@@ -70,7 +69,7 @@ def test_newton_agrees_with_the_semidefinite_programme(objective):
     for _ in range(2):
         instance = pl.load(draw(rng, objective))
         worth, bounds = [], []
-        for method in (newton, sdp):
+        for method in (newton, by_sdp):
             answer = method.solve(instance, Run(Budget(gap=1e-7)))
             evaluation = evaluate(instance, answer.plan)
             checked = check_certificate(instance, answer.certificate)

@@ -10,6 +10,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.api.answer import answer_of
 from planner.models.gossip_rates.input.fields import OBJECTIVES_OF
+from planner.models.gossip_rates.reporting.question import question
 from planner.pictures.gossip_rates import pictures
 from planner.results.comparison import comparison_table
 from planner.results.performance import headline_parts
@@ -112,7 +113,7 @@ def test_timed_weights_are_compared_in_seconds_and_rounds():
 
 @pytest.mark.parametrize(("budget", "row"), [({}, "assumed"), ({"total": 1}, "budget")])
 def test_a_default_budget_is_an_assumption(budget, row):
-    rows = dict(pl.load(PATH | {"budget": budget})._question())
+    rows = dict(question(pl.load(PATH | {"budget": budget})))
     assert [label for label, text in rows.items() if "1 exchange per time unit" in text] == [row]
 
 

@@ -1,5 +1,6 @@
-"""Plan evaluation. Start at `evaluate`, which combines `objectives` and `violations`.
+"""The parts of `evaluate`. Start at `objectives`, and at `violations` of the `constraints`.
 
-`bandwidth` and `all_reduce` add warnings; `convergence_metrics` and `decay` add exact convergence
-rates, which `simulation` confirms by sampling.
+`batch` scores a stack of plans for `array_form`. `slow_links` defines the sets of edges that a plan
+may drop, and names its scope. `warnings` reports overloads and a faster `all_reduce`.
+`convergence_metrics` and `decay` add exact convergence rates, which `simulation` confirms.
 """

@@ -1,1 +1,5 @@
-"""What a user writes; `former` holds the switches that keep earlier releases' behaviour."""
+"""What a user writes, and the graph that it stands for. Start at `fields`.
+
+`families` generates standard graphs, `overlay` connects all pairs of workers, and `expand` derives
+the fields from a cluster and a model. `former` keeps the behaviour of earlier releases.
+"""

@@ -1,15 +1,13 @@
-"""The rows that restate an instance in its answer, and the fields that its objective ignores."""
+"""The rows that restate an instance in its answer."""
 
 from collections.abc import Iterator
 
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.gossip_rates.input.fields import SYNCHRONOUS, Budget, Fields
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS, Fields
+from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.view import NetworkView
 
-_LATENCIES = ("topology.latency", "topology.edges[*].latency", "cluster.links[*].latency")
-_BANDWIDTHS = ("topology.bandwidth", "topology.edges[*].bandwidth", "topology.workers[*].nic_rate")
-_TRANSFER = ("message_size", "model", "duplex", *_BANDWIDTHS, "cluster.links[*].trunk")
 _OBJECTIVES = {
     "fastest_mixing": "the fastest averaging, by algebraic connectivity",
     "edge_selection": "the links with the highest algebraic connectivity",
@@ -21,26 +19,27 @@ _OBJECTIVES = {
 }
 
 
-def question(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
+def question(instance: GossipRates) -> Iterator[tuple[str, str]]:
     """Yield the network, the objective, the duration of an exchange, the limits and defaults."""
+    view = instance.view
     links = counted(view.edges, "link")
-    if fields.overlay == "complete":
+    if instance.overlay == "complete":
         links = f"{counted(view.edges, 'route')}, one for each pair"
     yield "network", f"{counted(view.nodes, 'worker')}, {links}"
 
-    meaning = _OBJECTIVES[fields.objective]
-    if fields.algorithm:
-        yield "objective", f"{meaning}, for `{fields.algorithm}`"
+    meaning = _OBJECTIVES[instance.objective]
+    if instance.algorithm:
+        yield "objective", f"{meaning}, for `{instance.algorithm}`"
     else:
-        yield "objective", f"{meaning} (`{fields.objective}`)"
+        yield "objective", f"{meaning} (`{instance.objective}`)"
 
-    if fields.message_size is not None and view.edges:
+    if instance.message_size is not None and view.edges:
         extremes = (view.duration.min(), view.duration.max())
         times = " to ".join(dict.fromkeys(readable(float(time), DURATION) for time in extremes))
-        yield "exchange", f"{readable(fields.message_size, SIZE)} in {times}"
-    if fields.objective not in SYNCHRONOUS and (budgets := list(_budgets(fields, view))):
+        yield "exchange", f"{readable(instance.message_size, SIZE)} in {times}"
+    if instance.objective not in SYNCHRONOUS and (budgets := list(_budgets(instance, view))):
         yield "budget", ", ".join(budgets)
-    yield "assumed", "; ".join(_assumptions(fields, view))
+    yield "assumed", "; ".join(_assumptions(instance, view))
 
 
 def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
@@ -96,33 +95,3 @@ def _exchanges(number: float) -> str:
 
 def _period(view: NetworkView) -> str:
     return "second" if view.unit == "1/s" else "time unit"
-
-
-def unused(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
-    """Yield the fields that change neither the plan, its objective nor its time to consensus."""
-    # Latencies choose the routes of an overlay, and with them the costs of its pairs.
-    are_routed = fields.overlay == "complete" and (view.cost != 1).any()
-    timing = _TRANSFER if are_routed else (*_TRANSFER, *_LATENCIES)
-    costs, concurrency = "topology.edges[*].cost", "topology.workers[*].concurrency"
-    if fields.message_size is None:
-        reason = "without `message_size`, every exchange lasts one unit of time"
-        yield from ((path, reason) for path in (*timing, "budget.bandwidth"))
-    elif edges := getattr(fields.topology, "edges", ()):
-        for name in ("latency", "bandwidth"):
-            if all(getattr(edge, name) is not None for edge in edges):
-                yield f"topology.{name}", f"every edge has its own `{name}`"
-    if fields.objective in SYNCHRONOUS:
-        budgets = (f"budget.{name}" for name in Budget.model_fields)
-        paths = (*budgets, costs, concurrency, "topology.workers[*].clock")
-        yield from ((path, "synchronous weights have no budget") for path in paths)
-        return
-    if fields.message_size is not None and view.concurrency is None and not fields.budget.link:
-        used = _TRANSFER if fields.budget.bandwidth else ()
-        reason = "the duration of an exchange counts only under a limit such as `budget.node: 1`"
-        if fields.objective == "edge_selection":  # It refuses that limit.
-            reason = "a selected edge exchanges at its `max_rate`"
-        yield from ((path, reason) for path in timing if path not in used)
-    if view.concurrency is None:
-        yield concurrency, "`budget.node` is not given"
-    if view.total is None:
-        yield costs, "`budget.total` is not given"

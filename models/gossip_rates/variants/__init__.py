@@ -1,1 +1,4 @@
-"""TODO."""
+"""Variants of instances, for studies and tests: random `samples` and failure `scenarios`.
+
+`warm_start` maps a plan and its certificate to a changed instance.
+"""

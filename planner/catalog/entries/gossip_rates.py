@@ -18,7 +18,7 @@ PROBLEM = Problem(
         "node_losses": "planner.models.gossip_rates.variants.scenarios:node_losses",
     },
     from_table="planner.models.gossip_rates.reporting.from_table:from_table",
-    formulations={"sdp": "planner.solvers.gossip_rates.formulation.builder:SDP"},
+    formulations={"sdp": "planner.solvers.gossip_rates.search.edges.sdp_builder:SDP"},
     array_form="planner.models.gossip_rates.array_form:EdgeValues",
     labelled="planner.formats.gossip_rates.gossip.labelled",
     main_exports={"peer-probabilities": "peers.json", "gossip-schedule": "schedule.json"},

@@ -2,30 +2,15 @@
 
 from dataclasses import replace
 
-from planner.models.gossip_rates.input.fields import EdgeList
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, GossipCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
-from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Run
+from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 
 MAX_EDGES = 150
 """Above this many edges a proof would take far longer than the baseline itself."""
-
-
-def with_view(instance: GossipRates, view: NetworkView) -> GossipRates:
-    """Return an internal copy of the instance whose compiled arrays are replaced by `view`.
-
-    If the edges differ, the copy loses its graph family, so that no closed form of it is applied.
-    """
-    changes = {}
-    if view.edges != instance.view.edges:
-        changes = {"topology": EdgeList.model_construct(kind="graph", nodes=view.nodes)}
-    copy = instance.model_copy(update=changes)
-    # `view` is a cached property: fill the cache of the copy.
-    copy.__dict__["view"] = view
-    return copy
 
 
 def mixing_certificate(instance: GossipRates, run: Run) -> GossipCertificate | None:

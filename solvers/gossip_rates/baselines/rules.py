@@ -18,7 +18,7 @@ from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
 from planner.solvers.contract import Answer, Run
-from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate, with_view
+from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.initial_plan import distance_certificate
 from planner.solvers.gossip_rates.common.limits import (
@@ -39,6 +39,7 @@ from planner.solvers.gossip_rates.common.synchronous import (
     refuses_size,
     within_eigenvalue_limit,
 )
+from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.symmetric import closed_forms

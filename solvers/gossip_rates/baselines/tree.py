@@ -15,10 +15,11 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
-from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate, with_view
+from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.limits import scale_to_limits
 from planner.solvers.gossip_rates.common.refusals import refuses_clocks, refuses_objective
+from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.symmetric import closed_forms
 

@@ -5,14 +5,20 @@ variables per edge: the call rates of all first ends, then those of all second e
 edge's rate, and a clock limits the calls that leave its worker.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.evaluation.constraints import calls_made, nic_loads, node_loads
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.solvers.gossip_rates.common.synchronous import within_eigenvalue_limit
+
+SATURATION_TOLERANCE = 1e-11
+"""Relative slack below which the minimum rates saturate a limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,17 +31,7 @@ class BudgetRow:
 
 def limit_rows(view: NetworkView, sets: tuple[IntArray, ...] = ()) -> list[BudgetRow]:
     """Return every limit that several edges share, over all edges."""
-    rows = []
-    if view.total is not None:
-        rows.append(BudgetRow(("total", 0), view.cost / view.total))
-    if view.concurrency is not None:
-        for node in range(view.nodes):
-            touches = (view.ends == node).any(axis=1)
-            rows.append(BudgetRow(("node", node), touches * view.duration / view.concurrency[node]))
-    if view.nic_time is not None:
-        for node in np.flatnonzero(view.nic_time).tolist():
-            touches = (view.ends == node).any(axis=1)
-            rows.append(BudgetRow(("nic", node), touches * view.nic_time[node]))
+    rows = [*total_rows(view), *node_rows(view), *nic_rows(view)]
     if view.max_edges:
         optional = (view.min_rate <= 0) & view.usable
         rows.append(
@@ -47,6 +43,30 @@ def limit_rows(view: NetworkView, sets: tuple[IntArray, ...] = ()) -> list[Budge
         inside = np.isin(view.ends, nodes).all(axis=1)
         rows.append(BudgetRow(("set", index), inside * view.duration * 2 / (len(nodes) - 1)))
     return rows
+
+
+def total_rows(view: NetworkView) -> Iterator[BudgetRow]:
+    """Yield the limit of the total cost, if there is one."""
+    if view.total is not None:
+        yield BudgetRow(("total", 0), view.cost / view.total)
+
+
+def node_rows(view: NetworkView) -> Iterator[BudgetRow]:
+    """Yield the limit of the concurrent exchanges of each node, if nodes have one."""
+    if view.concurrency is None:
+        return
+    for node in range(view.nodes):
+        touches = (view.ends == node).any(axis=1)
+        yield BudgetRow(("node", node), touches * view.duration / view.concurrency[node])
+
+
+def nic_rows(view: NetworkView) -> Iterator[BudgetRow]:
+    """Yield the limit of the traffic through each NIC that has a rate."""
+    if view.nic_time is None:
+        return
+    for node in np.flatnonzero(view.nic_time).tolist():
+        touches = (view.ends == node).any(axis=1)
+        yield BudgetRow(("nic", node), touches * view.nic_time[node])
 
 
 def clock_rows(view: NetworkView, used: IntArray) -> list[BudgetRow]:
@@ -70,6 +90,20 @@ def total_calls_row(view: NetworkView) -> BudgetRow:
     """Return the limit of all rates together: no more calls than wake-ups."""
     assert view.clock is not None, "only nodes with clocks have limits of calls"
     return BudgetRow(("clock", 0), np.full(view.edges, 1 / float(view.clock.sum())))
+
+
+def interior_rates(
+    rows: list[BudgetRow], min_rate: FloatArray, max_rate: FloatArray, fixed: np.ndarray
+) -> FloatArray:
+    """Return rates strictly within all limits, fixed ones at their value."""
+    load = np.max([row.weight for row in rows], axis=0, initial=0.0) if rows else 0 * min_rate
+    step = np.where(load > 0, 1 / np.where(load > 0, load, 1.0), max_rate - min_rate)
+    step = np.where(fixed, 0.0, np.minimum(step, max_rate - min_rate))
+    share = 0.5
+    for row in rows:
+        if (usage := float(row.weight @ step)) > 0:
+            share = min(share, 0.5 * (1 - float(row.weight @ min_rate)) / usage)
+    return min_rate + share * step
 
 
 def max_scale(view: NetworkView, rate: FloatArray, cap: float | None = None) -> float:
@@ -100,6 +134,29 @@ def scale_to_limits(view: NetworkView, shape: FloatArray) -> FloatArray:
     """
     rate = np.where(view.usable, shape, 0.0)
     return rate * max_scale(view, rate)
+
+
+def scale_to_boundary(
+    view: NetworkView, rate: FloatArray, sets: tuple[IntArray, ...] = ()
+) -> FloatArray:
+    """Return the rates scaled to the first limit that they reach; weights are only reduced.
+
+    Only the excess over the minimum rates is scaled, so that these remain satisfied.
+    """
+    if view.objective in SYNCHRONOUS:
+        return within_eigenvalue_limit(view, rate)
+    excess, rows = np.maximum(rate - view.min_rate, 0.0), limit_rows(view, sets)
+    excess[view.max_rate - view.min_rate <= SATURATION_TOLERANCE * view.max_rate] = 0.0
+    for row in rows:
+        if row.weight @ view.min_rate >= 1 - SATURATION_TOLERANCE:
+            excess[row.weight > 0] = 0.0
+    slack = [1 - float(row.weight @ view.min_rate) for row in rows]
+    usage = [float(row.weight @ excess) for row in rows]
+    capped = (excess > 0) & (view.max_rate < np.finfo(np.float64).max)
+    slack += (view.max_rate - view.min_rate)[capped].tolist()
+    usage += excess[capped].tolist()
+    factors = [a / b for a, b in zip(slack, usage, strict=True) if b > 0]
+    return view.min_rate + min(factors, default=1.0) * excess
 
 
 def uniform_calls_plan(view: NetworkView) -> RatesPlan:

@@ -1,5 +1,7 @@
 """Exposes the gossip SDP to `planner.formulate`: named CVXPY variables, and a plan decoder."""
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any, cast
 
 import numpy as np
@@ -11,12 +13,12 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import NO_EDGES, RatesPlan
 from planner.models.topologies.labels import EdgeMapping
 from planner.models.topologies.naming import Naming
-from planner.solvers.contract import Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.formulation import Builder, Formulation, Limit
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.limits import first_end_calls
-from planner.solvers.gossip_rates.formulation import sdp
-from planner.solvers.gossip_rates.search.edges.subgraphs import by_newton
+from planner.solvers.gossip_rates.formulation import decoding, sdp
+from planner.solvers.gossip_rates.formulation.refusals import refuses
 
 _NOISE = 1e-6
 """Share of the highest rate below which an interior point stands for zero."""
@@ -34,22 +36,30 @@ _FIXED_EDGES = PlanWarning(
 )
 
 
+Search = Callable[[GossipRates, Run], Answer]
+
+
+def sdp_builder(search: Search) -> Builder:
+    """Return the builder of the SDP on the links that the plan of `search` keeps."""
+    return Builder(build=partial(_build, search), refuses=_refuses)
+
+
 def _refuses(instance: GossipRates) -> str | None:
-    if (refusal := sdp.refuses(instance)) is not None:
+    if (refusal := refuses(instance)) is not None:
         return refusal
     if prove_infeasible(instance) is not None:
         return "it has no plan; `planner explain` says why"
     return None
 
 
-def _build(instance: GossipRates, *, every_edge: bool = False) -> Formulation:
+def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -> Formulation:
     dropped = NO_EDGES
     if not every_edge and slow_sets(instance.view):
         # The choice of edges is not convex, so the model takes it from the search.
-        dropped = cast("RatesPlan", by_newton(instance, Run()).plan).dropped
+        dropped = cast("RatesPlan", search(instance, Run()).plan).dropped
     view, names = subgraph(instance.view, dropped), instance.topology.names()
-    program = sdp.GossipSdp(view)
-    problem, unit = program.problem(), program.unit
+    program = sdp.build(view)
+    problem, unit = program.problem, program.unit
     edges = [(names[first], names[second]) for first, second in view.ends[program.used].tolist()]
     is_relative = view.objective == "fewest_messages"
     has_resistances = is_relative or view.objective == "gradient_rate"
@@ -73,10 +83,10 @@ def _build(instance: GossipRates, *, every_edge: bool = False) -> Formulation:
             variables["calls"][names[caller], names[peer]] = zero
 
     def decode(_: object) -> RatesPlan:
-        # Dropping more than the solver's noise, as `sdp` does, could violate an added constraint.
+        # Dropping more than the solver's noise, as `by_sdp` does, may violate an added constraint.
         for each in (program.rate, *([] if view.clock is None else [program.calls])):
             each.value = np.where(abs(each.value) > _NOISE * abs(each.value).max(), each.value, 0)
-        plan = program.plan() if is_relative else _plan(program)
+        plan = decoding.plan(program) if is_relative else _plan(program)
         return plan.model_copy(update={"dropped": dropped})
 
     constraints, limits = _budgets(program, names, edges)
@@ -108,12 +118,12 @@ def _budgets(
     """Return the budgets by worker and the maximum rates by edge, and the units of their prices."""
     view: Any = program.view
     rows: dict[str, Any] = {}
-    for budget, row in zip(program.rows, program.limits, strict=False):
-        family, node = budget.name
-        key = "all" if family == "total" else names[node]
-        rows.setdefault(family, {})[key] = row.set_label(f"{family}({key})")
-    if program.caps:
-        rows["max_rate"] = EdgeMapping({edges[edge]: row for edge, row in program.caps.items()})
+    for family in sdp.BUDGETS:
+        for node, row in program.named(family).items():
+            key = "all" if family == "total" else names[node]
+            rows.setdefault(family, {})[key] = row.set_label(f"{family}({key})")
+    if caps := program.named("max_rate"):
+        rows["max_rate"] = EdgeMapping({edges[edge]: row for edge, row in caps.items()})
     rate = "exchange/s" if view.unit == "1/s" else "unit of rate"
     # Each budget's row is divided by its limit.
     return rows, {
@@ -130,10 +140,10 @@ def _plan(program: sdp.GossipSdp) -> RatesPlan:
 
     The method also scales them up to the first limit, which could violate an added constraint.
     """
-    view, scaled = program.view, program.plan()
+    view, scaled = program.view, decoding.plan(program)
     if view.objective in SYNCHRONOUS:
         return scaled
-    rate = np.clip(program.rates(), view.min_rate, view.max_rate)
+    rate = np.clip(decoding.rates(program), view.min_rate, view.max_rate)
     if scaled.rate.sum() <= rate.sum():
         return scaled
     if view.clock is None:
@@ -141,6 +151,3 @@ def _plan(program: sdp.GossipSdp) -> RatesPlan:
     directed_calls = np.maximum(program.calls.value, 0.0) * program.unit
     calls = first_end_calls(view, np.tile(program.used, 2), directed_calls)
     return RatesPlan(rate=rate, calls=np.minimum(calls, rate))
-
-
-SDP = Builder(build=_build, refuses=_refuses)

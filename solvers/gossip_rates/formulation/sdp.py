@@ -1,307 +1,259 @@
-"""Reference semidefinite programs (SDPs) of the gossip objectives, in CVXPY.
+"""The semidefinite program (SDP) of gossip rates and mixing weights, in CVXPY.
 
-On the space orthogonal to constants (Q a basis, D = Q^T B) the Laplacian of rates is
-D diag(rate) D^T, I stands for Q^T Q, and R_e <= 1 / a is the same as L >= a b_e b_e^T:
+Sets and data
+    i, j          the n workers
+    e = {i, j}    the usable edges, with incidence vector b_e, cost c_e and exchange time t_e
+    P             I - 11^T / n, the projection onto the vectors with sum zero
+    M             the message size, doubled for half duplex
+    C, k_i, f_i   the budgets `total`, `node` (or a worker's `concurrency`) and `clock`
+    N_i, mu       the `nic_rate` of a worker, and `min_eigenvalue`
+    l_e, u_e      the least and the greatest rate of an edge
 
-    fastest_mixing    max s                  L >= s I
-    fewest_messages   min c^T rate           L >= s I,  L >= a d_e d_e^T for every edge,  a s >= 1
-    gradient_rate     max sqrt(a s)          the same
-    total_resistance  min n tr L^-1
-    fdla, fmmc        min r                  -r I <= I - L <= r I
+Variables
+    w_e           `rate`, `relative_rate` or `weight` of an edge; L = sum_e w_e b_e b_e^T
+    q_ij >= 0     `calls` of worker i to its peer j, if workers have clocks
+    r             `radius`, at least the spectral radius of P - L
+    s             `connectivity`, at most the algebraic connectivity lambda_2
+    a             `conductance`, at most 1 / R, where R is the largest effective edge resistance
 
-B is the incidence matrix and R_e the effective resistance of edge e. See Xiao and Boyd (2004) for
-`fdla`, Boyd, Diaconis and Xiao (2004) for `fmmc`, and Ghosh, Boyd and Saberi (2008) for the total
-resistance. The solver's value is not trusted: the bound is recomputed from its multipliers.
+Objective                             subject to
+    fdla              min r           1-3            Xiao and Boyd (2004)
+    fmmc              min r           1-4, 13        Boyd, Diaconis and Xiao (2004)
+    fastest_mixing    max s           5, 8-14        Sun, Boyd, Xiao and Diaconis (2006)
+    gradient_rate     max sqrt(a s)   5, 6, 8-14     Nabli and Oyallon (2023)
+    fewest_messages   min c^T w       5-7, 13        Nabli and Oyallon (2023)
+    total_resistance  min n tr L^+    8-14           Ghosh, Boyd and Saberi (2008)
+
+Constraints, where A >> B means that A - B is positive semidefinite
+     1  radius_upper     r P >> P - L
+     2  radius_lower     P - L >> -r P
+     3  min_eigenvalue   P - L >> mu P
+     4  self_weight      sum_{e at i} w_e <= 1           for every worker
+     5  connectivity     L >> s P
+     6  resistance       L >> a b_e b_e^T                for every edge
+     7  gradient_round   sqrt(a s) >= 1
+     8  total            c^T w <= C
+     9  node             sum_{e at i} t_e w_e <= k_i     for every worker
+    10  nic              M sum_{e at i} w_e <= N_i       for every worker
+    11  calls            w_e = q_ij + q_ji               for every edge
+    12  clock            sum_j q_ij <= f_i               for every worker
+    13  min_rate         w_e >= l_e                      for every edge
+    14  max_rate         w_e <= u_e                      for every edge
+
+Constraints 3, 8 to 12 and 14 exist only where the instance has such a limit. `scaling` gives the
+unit of the variables and the basis of the matrices; `decoding` reads the solution.
 """
 
-from dataclasses import dataclass, field
+from collections.abc import Iterable
 from typing import Any
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
-from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.matrices import incidence, node_sums
-from planner.models.gossip_rates.plan import RatesPlan
-from planner.models.gossip_rates.proofs.bounds import minimax_scale, unscaled_terms
-from planner.models.gossip_rates.proofs.certificate import (
-    EmbeddingCertificate,
-    MessagesCertificate,
-    RadiusCertificate,
-    ReferenceCertificate,
-)
-from planner.models.gossip_rates.proofs.check import with_bound
+from planner.models.gossip_rates.laplacian.matrices import incidence
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
-from planner.solvers.contract import Answer, Run
-from planner.solvers.engines.cvxpy_engine import CLARABEL_TOLERANCES, solve_cvxpy
-from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.limits import (
+    BudgetRow,
     clock_rows,
-    first_end_calls,
-    limit_rows,
-    scale_with_calls,
-    total_calls_row,
+    nic_rows,
+    node_rows,
+    total_rows,
 )
-from planner.solvers.gossip_rates.search.exact.certificates import Proof, dual_fields, gram_factor
-from planner.solvers.gossip_rates.search.exact.newton import scale_to_boundary, without_negligible
-from planner.solvers.gossip_rates.search.exact.polish import polished
-from planner.solvers.gossip_rates.search.exact.programs import interior_rates
+from planner.solvers.gossip_rates.formulation.scaling import typical_rate, zero_sum_basis
 
-MAX_NODES, MAX_EDGES = 400, 2_000
-MAX_DENSE = 60
-"""Rows of the largest dense block; an iteration's work grows with their sixth power."""
-MAX_BLOCK_ROWS = 2_000
-"""Nodes times edges, where each edge has a matrix inequality."""
+BUDGETS = ("total", "node", "nic", "clock")
+"""The constraints that several edges share. Each row is divided by its limit."""
 
 
-def refuses(instance: GossipRates) -> str | None:
-    """Return why the program would be too large, or `None`."""
-    view = instance.view
-    if view.objective == "edge_selection":
-        return "choosing edges is for `select_edges`"
-    if view.is_matching:
-        return "rounds of matchings are for `matching_rounds`"
-    has_blocks = view.objective in ("fewest_messages", "gradient_rate")
-    is_large = view.nodes > MAX_NODES or view.edges > MAX_EDGES
-    is_large |= has_blocks and view.nodes * view.edges > MAX_BLOCK_ROWS
-    if is_large or (view.nodes > MAX_DENSE and not _is_sparse(view)):
-        return f"{view.nodes} nodes and {view.edges} edges are too many; use `newton`"
-    return None
+def build(view: NetworkView) -> "GossipSdp":
+    """Return the program of the instance's objective."""
+    import cvxpy as cp
+
+    sdp = GossipSdp(view)
+    if view.objective in SYNCHRONOUS:
+        radius_upper(sdp)
+        radius_lower(sdp)
+        min_eigenvalue(sdp)
+    elif view.objective == "fewest_messages":
+        min_rate(sdp)
+        gradient_round(sdp)
+    else:
+        total(sdp)
+        node(sdp)
+        nic(sdp)
+        clock(sdp)
+        min_rate(sdp)
+        calls(sdp)
+        max_rate(sdp)
+
+    if view.objective == "fmmc":
+        min_rate(sdp)
+        self_weight(sdp)
+    if view.objective in ("fastest_mixing", "gradient_rate", "fewest_messages"):
+        connectivity(sdp)
+    if view.objective in ("gradient_rate", "fewest_messages"):
+        resistance(sdp)
+
+    rows = [row for by_index in sdp.constraints.values() for row in by_index.values()]
+    sdp.problem = cp.Problem(objective(sdp), rows)
+    return sdp
 
 
-def _is_sparse(view: NetworkView) -> bool:
-    """Return whether chordal decomposition leaves small blocks: twice the treewidth or degree."""
-    import networkx as nx
-
-    width, _ = nx.approximation.treewidth_min_degree(nx.Graph(view.ends.tolist()))
-    degree = np.bincount(view.ends.ravel()).max(initial=0)
-    return view.objective != "total_resistance" and 2 * max(width, degree) <= MAX_DENSE
-
-
-def _basis(view: NetworkView) -> Any:
-    """Return a sparse basis (n, n - 1) of the vectors with sum zero."""
-    import networkx as nx
-
-    if view.nodes > MAX_DENSE:  # A spanning tree is sparsest, but too ill-conditioned for SCS.
-        tree = nx.bfs_edges(nx.Graph(view.ends.tolist()), 0)
-        return incidence(view.nodes, np.array(list(tree))).toarray()
-    # Orthonormal Haar wavelets: each contrasts two small, connected clusters, which then merge.
-    cluster, basis = np.arange(view.nodes), np.zeros((view.nodes, view.nodes - 1))
-    for vector in basis.T:
-        sides = cluster[view.ends]
-        pairs, links = np.unique(np.sort(sides[np.not_equal(*sides.T)]), axis=0, return_counts=True)
-        kept, merged = pairs[np.argmin(np.bincount(cluster)[pairs].sum(axis=1) / links)]
-        first, second = cluster == kept, cluster == merged
-        vector += first / first.sum() - second / second.sum()
-        cluster[second] = kept
-    return basis / np.linalg.norm(basis, axis=0)
-
-
-def solve(instance: GossipRates, run: Run) -> Answer:
-    """Return the rates that Clarabel or SCS finds, and what its multipliers prove."""
-    view = instance.view
-    if (infeasible := prove_infeasible(instance)) is not None:
-        return infeasible
-    backend = str(run.options.get("backend", "clarabel"))
-    program = GossipSdp(view)
-    options = CLARABEL_TOLERANCES if backend == "clarabel" else {}
-    outcome = solve_cvxpy(program.problem(), run=run, backend=backend, options=options)
-    if outcome.values is None:
-        return Answer(stopped_by=outcome.stopped_by, backends={backend: outcome.version})
-    proof = with_bound(view, program.certificate())
-    if isinstance(proof, MessagesCertificate | ReferenceCertificate):
-        proof = polished(view, proof, lambda: run.stopping() is not None)
-    return Answer(
-        plan=without_negligible(view, program.plan()) if view.clock is None else program.plan(),
-        certificate=proof,
-        stopped_by=outcome.stopped_by,
-        backends={backend: outcome.version},
-    )
-
-
-@dataclass
 class GossipSdp:
-    """The variables and constraints of one instance; `rate` counts units of a typical rate."""
+    """The variables of one instance, and its constraints by name."""
 
-    view: NetworkView
-    limits: list[Any] = field(default_factory=list)
-    caps: dict[int, Any] = field(default_factory=dict)
-    """The maximum rates, by place among the usable edges."""
-    blocks: list[Any] = field(default_factory=list)
-    """One matrix inequality for each edge."""
-    eigen: list[Any] = field(default_factory=list)
-    """The matrix inequalities on eigenvalues."""
+    problem: Any
+    """The `cvxpy.Problem`, which `build` sets."""
 
-    def __post_init__(self) -> None:
-        """Build the variables, scaled to about 1, and the limits."""
+    def __init__(self, view: NetworkView) -> None:
+        """Create the variables. They count multiples of `unit`, and exist for the edges `used`."""
         import cvxpy as cp
 
-        view = self.view
+        self.view = view
         self.used = np.flatnonzero(view.usable)
-        self.incidence, self.basis = incidence(view.nodes, view.ends[self.used]), _basis(view)
-        self.projected_incidence = self.basis.T @ self.incidence
-        # Rounding errors in place of zeros would make the matrices dense.
-        self.identity = (self.basis.T @ self.basis).round(12)
+        self.unit = typical_rate(view)
+        self.constraints: dict[str, dict[int, Any]] = {}
+        """By name, then by worker or by place among the usable edges; a single one has index 0."""
+
         self.rate = cp.Variable(len(self.used), name="scaled_rate")
-        self.laplacian = self.projected_incidence @ cp.diag(self.rate) @ self.projected_incidence.T
-        self.unit, self.rows = 1.0, []
-        if view.objective in SYNCHRONOUS:
-            return
-        min_rate, max_rate = view.min_rate[self.used], view.max_rate[self.used]
-        all_rows = limit_rows(view)
-        scale = all_rows if view.clock is None else [*all_rows, total_calls_row(view)]
-        typical = interior_rates(scale, view.min_rate, view.max_rate, ~view.usable)
-        self.unit = float(typical[self.used].mean())
-        self.rows = all_rows
-        self.limits = [(row.weight[self.used] * self.unit) @ self.rate <= 1 for row in all_rows]
-        self.bounds = [(self.rate >= min_rate / self.unit).set_label("min_rate")]
         if view.clock is not None:
-            self._add_calls()
-        for edge in np.flatnonzero(max_rate < NO_LIMIT).tolist():
-            self.caps[edge] = (self.rate[edge] <= max_rate[edge] / self.unit).set_label("max_rate")
+            # The calls of all first ends come before those of all second ends.
+            self.calls = cp.Variable(2 * len(self.used), nonneg=True, name="scaled_calls")
+        self.radius = cp.Variable(name="radius")
+        self.connectivity = cp.Variable(name="connectivity")
+        self.conductance = cp.Variable(name="conductance")
 
-    def _add_calls(self) -> None:
-        """Let the calls of both ends of an edge make up its rate, within the clocks."""
-        import cvxpy as cp
-
-        twice = np.tile(self.used, 2)
-        self.calls = cp.Variable(len(twice), nonneg=True, name="scaled_calls")
-        half = len(self.used)
-        self.bounds.append((self.rate == self.calls[:half] + self.calls[half:]).set_label("calls"))
-        rows = clock_rows(self.view, twice)
-        self.rows = [*self.rows, *rows]
-        self.limits += [(row.weight * self.unit) @ self.calls <= 1 for row in rows]
-
-    def problem(self) -> Any:
-        """Return the `cvxpy.Problem` of the objective."""
-        import cvxpy as cp
-
-        view, eye = self.view, self.identity
-        if view.objective in SYNCHRONOUS:
-            return self._synchronous()
-        constraints = [*self.limits, *self.bounds, *self.caps.values()]
-        if view.objective == "total_resistance":
-            return cp.Problem(cp.Minimize(cp.tr_inv(self.laplacian)), constraints)
-        connectivity = cp.Variable(name="connectivity")
-        conductance = cp.Variable(name="conductance")
-        self.eigen = [(self.laplacian - connectivity * eye >> 0).set_label("connectivity")]
-        if view.objective == "fastest_mixing":
-            return cp.Problem(cp.Maximize(connectivity), [*constraints, *self.eigen])
-        self.blocks = [
-            (self.laplacian - conductance * np.outer(b, b) >> 0).set_label(f"resistance_{edge}")
-            for edge, b in enumerate(self.projected_incidence.T)
-        ]
-        matrices = [*self.eigen, *self.blocks]
-        if view.objective == "gradient_rate":
-            gradient_rate = cp.geo_mean(cp.hstack([conductance, connectivity]))
-            return cp.Problem(cp.Maximize(gradient_rate), [*constraints, *matrices])
-        cost = view.cost[self.used] / float(view.cost.mean())
-        product = cp.geo_mean(cp.hstack([conductance, connectivity])) >= 1
-        constraints = [(self.rate >= 0).set_label("min_rate"), product.set_label("gradient_round")]
-        return cp.Problem(cp.Minimize(cost @ self.rate), [*constraints, *matrices])
-
-    def _synchronous(self) -> Any:
-        import cvxpy as cp
-
-        view, eye, radius = self.view, self.identity, cp.Variable(name="radius")
-        self.eigen = [(self.laplacian - (1 - radius) * eye >> 0).set_label("radius_upper")]
+        # The vectors b_e, L and P, in a basis of the vectors with sum zero.
+        self.basis = zero_sum_basis(view)
+        self.incidence = incidence(view.nodes, view.ends[self.used])
+        self.projected_incidence = self.basis.T @ self.incidence
+        self.laplacian = self.projected_incidence @ cp.diag(self.rate) @ self.projected_incidence.T
+        # Rounding errors in place of zeros would make the matrices dense.
+        self.projection = (self.basis.T @ self.basis).round(12)
         # An upper limit on eigenvalues holds for constants too, so it needs no change of basis.
-        eye, whole = np.eye(view.nodes), self.incidence @ cp.diag(self.rate) @ self.incidence.T
-        self.eigen.append(((1 + radius) * eye - whole >> 0).set_label("radius_lower"))
-        if view.min_eigenvalue is not None:
-            limit = (1 - view.min_eigenvalue) * eye - whole >> 0
-            self.eigen.append(limit.set_label("min_eigenvalue"))
-        constraints = list(self.eigen)
-        if view.objective == "fmmc":
-            touch = abs(self.incidence)
-            self.limits = [(touch @ self.rate <= 1).set_label("self_weight")]
-            constraints += [(self.rate >= 0).set_label("min_rate"), *self.limits]
-        return cp.Problem(cp.Minimize(radius), constraints)
+        self.full_laplacian = self.incidence @ cp.diag(self.rate) @ self.incidence.T
 
-    def rates(self) -> FloatArray:
-        """Return the rates that were found."""
-        rate = np.zeros(self.view.edges)
-        rate[self.used] = self.rate.value * self.unit
-        return rate
+    def add(self, name: str, constraint: Any, index: int = 0, label: str | None = None) -> None:
+        """Add a constraint, whose label in CVXPY is by default its name."""
+        self.constraints.setdefault(name, {})[index] = constraint.set_label(label or name)
 
-    def plan(self) -> RatesPlan:
-        """Return the rates within the limits, and calls where workers have clocks."""
-        view = self.view
-        if view.clock is None:
-            return RatesPlan(rate=self._plan_rates())
-        twice, directed_calls = np.tile(self.used, 2), np.maximum(self.calls.value, 0.0) * self.unit
-        combined = np.asarray(np.bincount(twice, directed_calls, view.edges), dtype=np.float64)
-        rate, calls = scale_with_calls(view, combined, first_end_calls(view, twice, directed_calls))
-        return RatesPlan(rate=rate, calls=calls)
+    def add_budgets(self, rows: Iterable[BudgetRow]) -> None:
+        """Add the constraint weight @ w <= 1 for each row."""
+        for row in rows:
+            name, worker = row.name
+            self.add(name, (row.weight[self.used] * self.unit) @ self.rate <= 1, worker)
 
-    def _plan_rates(self) -> FloatArray:
-        """Return the rates, clipped and scaled to remove the solver's constraint violations."""
-        view, rate = self.view, self.rates()
-        if view.objective == "fdla":
-            return scale_to_boundary(view, rate)
-        rate = np.clip(rate, view.min_rate, view.max_rate)
-        if view.objective == "fmmc":
-            load = node_sums(view.nodes, view.ends, rate)
-            return rate / max(1.0, float(load.max()))
-        return scale_to_boundary(view, rate)
+    def named(self, name: str) -> dict[int, Any]:
+        """Return the constraints of a name by their index; empty if the program has none."""
+        return self.constraints.get(name, {})
 
-    def certificate(self) -> Proof | None:
-        """Return the certificate of the multipliers, its value still to be computed."""
-        view = self.view
-        if view.objective in SYNCHRONOUS:
-            return self._radius()
-        rate = np.zeros(view.edges)
-        rate[self.used] = np.maximum(self.rates()[self.used], 1e-12 * self.unit)
-        if view.objective == "total_resistance":
-            trace = float(np.trace(np.linalg.inv(self.laplacian.value)))
-            return ReferenceCertificate(value=0.0, reference=rate, **self._budget_duals(1 / trace))
-        dual = self.basis @ self.eigen[0].dual_value @ self.basis.T
-        points = gram_factor((dual + dual.T) / 2)
-        if view.objective == "fastest_mixing":
-            return EmbeddingCertificate(value=0.0, points=points, **self._budget_duals(self.unit))
-        return self._messages(points, float(np.trace(dual)), rate)
 
-    def _messages(
-        self, points: FloatArray, trace: float, rate: FloatArray
-    ) -> MessagesCertificate | None:
-        """Return the certificate of the resistances.
+def objective(sdp: GossipSdp) -> Any:
+    """Return the objective, up to a constant factor."""
+    import cvxpy as cp
 
-        At the optimum the multiplier of edge e is theta_e beta^2 L^+ b_e b_e^T L^+.
-        """
-        view, used = self.view, self.used
-        inverse = np.linalg.inv(self.laplacian.value * self.unit)
-        columns = self.projected_incidence
-        resistance = np.einsum("ie,ij,je->e", columns, inverse, columns)
-        pairs = zip(columns.T, self.blocks, strict=True)
-        along = [max(float(column @ block.dual_value @ column), 0.0) for column, block in pairs]
-        theta = np.zeros(view.edges)
-        theta[used] = np.array(along) / resistance**2
-        if view.objective == "gradient_rate":
-            beta, duals = float(np.sqrt(theta.sum() / trace)), self._budget_duals(self.unit / trace)
-        else:
-            terms = unscaled_terms(view, points, theta, rate)
-            if terms is None:
-                return None
-            stretch, sensitivity, _ = (term / view.cost for term in terms)
-            beta, duals = minimax_scale(stretch[used], sensitivity[used]), {}
-        return MessagesCertificate(
-            value=0.0, points=points, theta=theta, reference=rate, beta=beta, **duals
-        )
+    view = sdp.view
+    if view.objective in SYNCHRONOUS:
+        return cp.Minimize(sdp.radius)
+    if view.objective == "fastest_mixing":
+        return cp.Maximize(sdp.connectivity)
+    if view.objective == "gradient_rate":
+        return cp.Maximize(_gradient_rate(sdp))
+    if view.objective == "total_resistance":
+        return cp.Minimize(cp.tr_inv(sdp.laplacian))
+    cost = view.cost[sdp.used] / float(view.cost.mean())
+    return cp.Minimize(cost @ sdp.rate)
 
-    def _budget_duals(self, scale: float) -> Any:
-        """Return the duals of the budgets as the fields of a certificate."""
-        dual = np.array([float(limit.dual_value) for limit in self.limits])
-        return dual_fields(self.view, [row.name for row in self.rows], dual * scale)
 
-    def _radius(self) -> RadiusCertificate:
-        upper, *lower = (constraint.dual_value for constraint in self.eigen)
-        combined = self.basis @ upper @ self.basis.T - sum(lower)
-        values, vectors = np.linalg.eigh((combined + combined.T) / 2)
-        node_dual = np.maximum(self.limits[0].dual_value, 0.0) if self.limits else np.zeros(0)
-        return RadiusCertificate(
-            value=0.0,
-            positive=vectors[:, values > 0] * np.sqrt(values[values > 0]),
-            negative=vectors[:, values < 0] * np.sqrt(-values[values < 0]),
-            node_price=node_dual,
-        )
+def radius_upper(sdp: GossipSdp) -> None:
+    """(1) No eigenvalue of P - L is above the radius."""
+    sdp.add("radius_upper", sdp.laplacian - (1 - sdp.radius) * sdp.projection >> 0)
+
+
+def radius_lower(sdp: GossipSdp) -> None:
+    """(2) No eigenvalue of P - L is below minus the radius."""
+    identity = np.eye(sdp.view.nodes)
+    sdp.add("radius_lower", (1 + sdp.radius) * identity - sdp.full_laplacian >> 0)
+
+
+def min_eigenvalue(sdp: GossipSdp) -> None:
+    """(3) No eigenvalue of the mixing matrix is below the instance's `min_eigenvalue`."""
+    if sdp.view.min_eigenvalue is None:
+        return
+    identity = np.eye(sdp.view.nodes)
+    sdp.add("min_eigenvalue", (1 - sdp.view.min_eigenvalue) * identity - sdp.full_laplacian >> 0)
+
+
+def self_weight(sdp: GossipSdp) -> None:
+    """(4) Each worker keeps a non-negative weight for its own state."""
+    sdp.add("self_weight", abs(sdp.incidence) @ sdp.rate <= 1)
+
+
+def connectivity(sdp: GossipSdp) -> None:
+    """(5) The algebraic connectivity is at least s."""
+    sdp.add("connectivity", sdp.laplacian - sdp.connectivity * sdp.projection >> 0)
+
+
+def resistance(sdp: GossipSdp) -> None:
+    """(6) The effective resistance of each edge is at most 1 / a."""
+    for edge, b in enumerate(sdp.projected_incidence.T):
+        constraint = sdp.laplacian - sdp.conductance * np.outer(b, b) >> 0
+        sdp.add("resistance", constraint, edge, label=f"resistance_{edge}")
+
+
+def gradient_round(sdp: GossipSdp) -> None:
+    """(7) The exchanges keep up with one round of gradients per unit of time."""
+    sdp.add("gradient_round", _gradient_rate(sdp) >= 1)
+
+
+def total(sdp: GossipSdp) -> None:
+    """(8) The cost of all exchanges is within `budget.total`."""
+    sdp.add_budgets(total_rows(sdp.view))
+
+
+def node(sdp: GossipSdp) -> None:
+    """(9) The mean number of a worker's concurrent exchanges is within its limit."""
+    sdp.add_budgets(node_rows(sdp.view))
+
+
+def nic(sdp: GossipSdp) -> None:
+    """(10) The traffic of a worker is within its `nic_rate`."""
+    sdp.add_budgets(nic_rows(sdp.view))
+
+
+def calls(sdp: GossipSdp) -> None:
+    """(11) The calls of both ends of an edge make up its rate."""
+    if sdp.view.clock is None:
+        return
+    edges = len(sdp.used)
+    sdp.add("calls", sdp.rate == sdp.calls[:edges] + sdp.calls[edges:])
+
+
+def clock(sdp: GossipSdp) -> None:
+    """(12) A worker calls no more often than it wakes."""
+    if sdp.view.clock is None:
+        return
+    for worker, row in enumerate(clock_rows(sdp.view, np.tile(sdp.used, 2))):
+        sdp.add("clock", (row.weight * sdp.unit) @ sdp.calls <= 1, worker)
+
+
+def min_rate(sdp: GossipSdp) -> None:
+    """(13) Each edge has at least its `min_rate`; weights and relative rates are non-negative."""
+    if sdp.view.objective in ("fmmc", "fewest_messages"):
+        sdp.add("min_rate", sdp.rate >= 0)
+    else:
+        sdp.add("min_rate", sdp.rate >= sdp.view.min_rate[sdp.used] / sdp.unit)
+
+
+def max_rate(sdp: GossipSdp) -> None:
+    """(14) Each edge has at most the rate that its `max_rate` and its link allow."""
+    limit = sdp.view.max_rate[sdp.used]
+    for edge in np.flatnonzero(limit < NO_LIMIT).tolist():
+        sdp.add("max_rate", sdp.rate[edge] <= limit[edge] / sdp.unit, edge)
+
+
+def _gradient_rate(sdp: GossipSdp) -> Any:
+    """Return sqrt(a s)."""
+    import cvxpy as cp
+
+    return cp.geo_mean(cp.hstack([sdp.conductance, sdp.connectivity]))

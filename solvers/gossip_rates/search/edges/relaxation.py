@@ -18,7 +18,7 @@ from planner.models.gossip_rates.proofs.branch_tree import (
     subproblem_bound,
 )
 from planner.models.gossip_rates.view import NetworkView
-from planner.solvers.gossip_rates.search.exact.certificates import gram_factor
+from planner.solvers.gossip_rates.common.dual_solutions import gram_factor
 from planner.solvers.gossip_rates.search.exact.interior_point import follow_central_path
 from planner.solvers.gossip_rates.search.exact.programs import rates_model
 

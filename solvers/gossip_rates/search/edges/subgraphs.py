@@ -23,8 +23,8 @@ from planner.models.gossip_rates.proofs.check import with_bound
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.initial_plan import is_quick
-from planner.solvers.gossip_rates.formulation import sdp
 from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact.by_sdp import solve as solve_sdp
 from planner.solvers.gossip_rates.search.large import unfolding
 
 SCREENING_GAP = 0.05
@@ -124,4 +124,4 @@ def _on_whole_network(instance: GossipRates, dropped: IntArray, answer: Answer) 
 
 by_newton = partial(best_subgraph, newton.solve)
 by_unfolding = partial(best_subgraph, unfolding.solve)
-by_sdp = partial(best_subgraph, sdp.solve)
+by_sdp = partial(best_subgraph, solve_sdp)

@@ -1,6 +1,6 @@
-"""A primal-dual interior-point method that exploits the structure of Laplacians.
+"""Optimal rates or weights, by a primal-dual interior-point method for Laplacians.
 
-Read `programs` (the formulations), `interior_point` (the iteration) and `newton` (the driver).
+Read `programs` (the SDP in conic form), `interior_point` (the iteration) and `newton` (the driver).
 `cones`, `definite_cone` and `resistance_cones` implement the constraints; `certificates` and
-`polish` turn dual iterates into bounds.
+`polish` turn dual iterates into bounds. `by_sdp` uses a general-purpose solver instead.
 """

@@ -5,7 +5,6 @@ eigenvalue constraint is factorised into an embedding of the nodes. The duals of
 budget rows are converted to the units of the instance.
 """
 
-from collections.abc import Sequence
 from typing import Any, TypeVar
 
 import numpy as np
@@ -23,11 +22,14 @@ from planner.models.gossip_rates.proofs.certificate import (
 from planner.models.gossip_rates.proofs.check import duals_of, with_bound
 from planner.models.gossip_rates.proofs.duals import dual_terms
 from planner.models.gossip_rates.view import NetworkView
+from planner.solvers.gossip_rates.common.dual_solutions import (
+    RANK_TOLERANCE,
+    Proof,
+    dual_fields,
+    gram_factor,
+)
 from planner.solvers.gossip_rates.search.exact.definite_cone import LaplacianLmi
 from planner.solvers.gossip_rates.search.exact.programs import RateModel
-
-RANK_TOLERANCE = 1e-12
-"""Eigenvalues this much smaller than the largest are left out of stored points."""
 
 MIN_REFERENCE_SHARE = 1e-9
 """Lower limit on reference rates, relative to the largest."""
@@ -35,8 +37,6 @@ MIN_REFERENCE_SHARE = 1e-9
 P = TypeVar("P", bound=DualCertificate)
 SATURATION_TOLERANCE = 1e-9
 """Relative slack below which an odd set counts as saturated."""
-
-Proof = EmbeddingCertificate | MessagesCertificate | RadiusCertificate | ReferenceCertificate
 
 
 def rates(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray:
@@ -106,43 +106,6 @@ def _budget_duals(
     return dual_fields(view, model.names, dual, sets)
 
 
-def dual_fields(
-    view: NetworkView,
-    names: Sequence[tuple[str, int]],
-    dual: FloatArray,
-    sets: tuple[IntArray, ...] = (),
-) -> dict[str, Any]:
-    """Return the multipliers of the shared limits as the fields of a certificate."""
-    set_duals, chosen = [], []
-    by_node = {
-        "node_price": view.concurrency,
-        "clock_price": view.clock,
-        "nic_price": view.nic_time,
-    }
-    fields: dict[str, Any] = {
-        name: np.zeros(view.nodes) for name, limit in by_node.items() if limit is not None
-    }
-    for (kind, index), multiplier in zip(names, np.maximum(dual, 0.0).tolist(), strict=True):
-        if kind == "total" and view.total is not None:
-            fields["total_price"] = multiplier / view.total
-        elif kind == "node" and view.concurrency is not None:
-            fields["node_price"][index] = multiplier / float(view.concurrency[index])
-        elif kind == "clock" and view.clock is not None:
-            fields["clock_price"][index] = multiplier / float(view.clock[index])
-        elif kind == "nic":
-            fields["nic_price"][index] = multiplier
-        elif kind == "count" and view.max_edges:
-            fields["count_price"] = multiplier / view.max_edges
-        elif kind == "set":
-            chosen.append(sets[index])
-            set_duals.append(multiplier * 2 / (len(sets[index]) - 1))
-    if chosen:
-        fields["set_price"] = np.array(set_duals)
-        fields["set_start"] = np.cumsum([0, *map(len, chosen)])
-        fields["set_node"] = np.concatenate(chosen)
-    return fields
-
-
 def _radius(
     view: NetworkView, model: RateModel, upper: LaplacianLmi, lower: LaplacianLmi
 ) -> RadiusCertificate:
@@ -162,14 +125,6 @@ def _radius(
         negative=vectors[:, negative] * np.sqrt(-values[negative]),
         node_price=multiplier,
     )
-
-
-def gram_factor(matrix: FloatArray) -> FloatArray:
-    """Return X such that X X^T is the semidefinite matrix, without negligible eigenvalues."""
-    values, vectors = np.linalg.eigh(matrix)
-    significant = values > RANK_TOLERANCE * values[-1]
-    points: FloatArray = vectors[:, significant][:, ::-1] * np.sqrt(values[significant][::-1])
-    return points
 
 
 def _with_saturated_sets(view: NetworkView, proof: P, sets: tuple[IntArray, ...]) -> P:

@@ -21,15 +21,18 @@ from planner.models.gossip_rates.proofs.certificate import MessagesCertificate, 
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Budget, Run, StopReason
 from planner.solvers.engines.threads import blas_threads
+from planner.solvers.gossip_rates.common.dual_solutions import Proof
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
-from planner.solvers.gossip_rates.common.limits import first_end_calls, limit_rows, scale_with_calls
-from planner.solvers.gossip_rates.common.synchronous import within_eigenvalue_limit
+from planner.solvers.gossip_rates.common.limits import (
+    first_end_calls,
+    scale_to_boundary,
+    scale_with_calls,
+)
 from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
-from planner.solvers.gossip_rates.search.exact.certificates import Proof, certificate, rates
+from planner.solvers.gossip_rates.search.exact.certificates import certificate, rates
 from planner.solvers.gossip_rates.search.exact.interior_point import follow_central_path
 from planner.solvers.gossip_rates.search.exact.polish import polished
 from planner.solvers.gossip_rates.search.exact.programs import (
-    SATURATION_TOLERANCE,
     RateModel,
     rates_model,
     weights_model,
@@ -304,26 +307,3 @@ def rates_at(
     if view.clock is None:
         return scale_to_boundary(view, rate, sets), np.zeros(0)
     return scale_with_calls(view, rate, first_end_calls(view, model.used, z / z[-1]))
-
-
-def scale_to_boundary(
-    view: NetworkView, rate: FloatArray, sets: tuple[IntArray, ...] = ()
-) -> FloatArray:
-    """Return the rates scaled to the first limit that they reach; weights are only reduced.
-
-    Only the excess over the minimum rates is scaled, so that these remain satisfied.
-    """
-    if view.objective in SYNCHRONOUS:
-        return within_eigenvalue_limit(view, rate)
-    excess, rows = np.maximum(rate - view.min_rate, 0.0), limit_rows(view, sets)
-    excess[view.max_rate - view.min_rate <= SATURATION_TOLERANCE * view.max_rate] = 0.0
-    for row in rows:
-        if row.weight @ view.min_rate >= 1 - SATURATION_TOLERANCE:
-            excess[row.weight > 0] = 0.0
-    slack = [1 - float(row.weight @ view.min_rate) for row in rows]
-    usage = [float(row.weight @ excess) for row in rows]
-    capped = (excess > 0) & (view.max_rate < np.finfo(np.float64).max)
-    slack += (view.max_rate - view.min_rate)[capped].tolist()
-    usage += excess[capped].tolist()
-    factors = [a / b for a, b in zip(slack, usage, strict=True) if b > 0]
-    return view.min_rate + min(factors, default=1.0) * excess

@@ -27,8 +27,10 @@ from planner.models.gossip_rates.laplacian.matrices import (
 )
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
 from planner.solvers.gossip_rates.common.limits import (
+    SATURATION_TOLERANCE,
     BudgetRow,
     clock_rows,
+    interior_rates,
     limit_rows,
     max_rate_rows,
 )
@@ -39,9 +41,6 @@ from planner.solvers.gossip_rates.search.exact.resistance_cones import (
     ResistanceCone,
     TotalResistanceCone,
 )
-
-SATURATION_TOLERANCE = 1e-11
-"""Relative slack below which the minimum rates saturate a limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,20 +143,6 @@ def rates_model(
         rows=budgets if rows else None,
         names=tuple(row.name for row in rows),
     )
-
-
-def interior_rates(
-    rows: list[BudgetRow], min_rate: FloatArray, max_rate: FloatArray, fixed: np.ndarray
-) -> FloatArray:
-    """Return rates strictly within all limits, fixed ones at their value."""
-    load = np.max([row.weight for row in rows], axis=0, initial=0.0) if rows else 0 * min_rate
-    step = np.where(load > 0, 1 / np.where(load > 0, load, 1.0), max_rate - min_rate)
-    step = np.where(fixed, 0.0, np.minimum(step, max_rate - min_rate))
-    share = 0.5
-    for row in rows:
-        if (usage := float(row.weight @ step)) > 0:
-            share = min(share, 0.5 * (1 - float(row.weight @ min_rate)) / usage)
-    return min_rate + share * step
 
 
 def _objective_cones(view: NetworkView, used: IntArray, interior: FloatArray) -> RateModel:

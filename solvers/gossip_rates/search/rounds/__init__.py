@@ -1,5 +1,5 @@
 """Gossip in synchronous rounds, each of which is a matching.
 
-`matching_rounds` is the exact method, built on `odd_sets` and `decomposition`. `relaxed` is the
-heuristic for large graphs, built on `peeling` and `repair`. `edge_colouring` gives uniform rounds.
+`matching_rounds` is the exact method, and `relaxed` the heuristic for large graphs; both build on
+`common/matchings/`. `greedy_pairs` chooses the pairs of an exported schedule for one-peer SGD.
 """

@@ -11,7 +11,6 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import MatchingPlan, RatesPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
-from planner.solvers.gossip_rates.baselines.mixing_bound import with_view
 from planner.solvers.gossip_rates.common.initial_plan import distance_certificate
 from planner.solvers.gossip_rates.common.matchings.decomposition import decompose_rates
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import equal_rounds
@@ -25,6 +24,7 @@ from planner.solvers.gossip_rates.common.matchings.repair import (
 )
 from planner.solvers.gossip_rates.common.refusals import unevaluated_note
 from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
+from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.large import unfolding
 

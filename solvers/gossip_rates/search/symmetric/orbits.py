@@ -20,11 +20,11 @@ from planner.models.gossip_rates.proofs.check import bound_of
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.threads import blas_threads
+from planner.solvers.gossip_rates.common.dual_solutions import Proof, gram_factor
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.refusals import RATE_OBJECTIVES, refuses_limits
 from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
 from planner.solvers.gossip_rates.search.exact import newton
-from planner.solvers.gossip_rates.search.exact.certificates import Proof, gram_factor
 from planner.solvers.gossip_rates.search.exact.cones import LinearRows, VariableBounds
 from planner.solvers.gossip_rates.search.exact.interior_point import (
     ConicProgram,

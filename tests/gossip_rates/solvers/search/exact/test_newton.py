@@ -9,8 +9,7 @@ import planner as pl
 from planner.models.gossip_rates.evaluate import evaluate
 from planner.models.gossip_rates.proofs.check import check_certificate
 from planner.solvers.contract import Budget, Run
-from planner.solvers.gossip_rates.formulation import sdp
-from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact import by_sdp, newton
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 CVX = ["01", "12", "23", "04", "17", "13", "45", "46", "26", "37", "56", "67", "16"]
@@ -59,7 +58,7 @@ def test_newton_agrees_with_the_semidefinite_programme(objective):
     for _ in range(2):
         instance = pl.load(draw(rng, objective))
         worth, bounds = [], []
-        for method in (newton, sdp):
+        for method in (newton, by_sdp):
             answer = method.solve(instance, Run(Budget()))
             if answer.infeasible:
                 break

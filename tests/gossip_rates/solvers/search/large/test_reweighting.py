@@ -16,8 +16,7 @@ from planner.models.gossip_rates.laplacian.resistances import (
 )
 from planner.solvers.contract import Budget, Run
 from planner.solvers.gossip_rates import choose
-from planner.solvers.gossip_rates.formulation import sdp
-from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact import by_sdp, newton
 from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.symmetric import orbits
 from planner.solvers.gossip_rates.search.symmetric.two_classes import two_classes
@@ -57,7 +56,7 @@ def enclosure(instance, answer):
 def assert_encloses_cvxpy(instance, answer, gap):
     """The optimum of the semidefinite programme lies between value and bound, which are close."""
     low, high = enclosure(instance, answer)
-    optimum = evaluate(instance, sdp.solve(instance, Run()).plan).objectives[0].value
+    optimum = evaluate(instance, by_sdp.solve(instance, Run()).plan).objectives[0].value
     assert low * (1 - 1e-6) <= optimum <= high * (1 + 1e-6)
     assert low <= high <= low * (1 + gap)
 
