@@ -20,11 +20,11 @@ else:
     import planner.api.descriptions as _shared
     import planner.results.result as _results
     from planner.models.base.sidecar import Sidecar as _Sidecar
-    from planner.models.gossip_rates.fields import Budget as _Budget
-    from planner.models.gossip_rates.fields import Edge as _Edge
-    from planner.models.gossip_rates.fields import EdgeList as _EdgeList
-    from planner.models.gossip_rates.fields import Family as _Family
-    from planner.models.gossip_rates.fields import Worker as _Worker
+    from planner.models.gossip_rates.input.fields import Budget as _Budget
+    from planner.models.gossip_rates.input.fields import Edge as _Edge
+    from planner.models.gossip_rates.input.fields import EdgeList as _EdgeList
+    from planner.models.gossip_rates.input.fields import Family as _Family
+    from planner.models.gossip_rates.input.fields import Worker as _Worker
     from planner.models.gossip_rates.instance import GossipRates as _GossipRates
     from planner.models.gossip_rates.plan import MatchingPlan as _MatchingPlan
     from planner.models.gossip_rates.plan import RatesPlan as _RatesPlan

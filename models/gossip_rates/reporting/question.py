@@ -1,0 +1,97 @@
+"""The rows that restate an instance in its answer."""
+
+from collections.abc import Iterator
+
+from planner.models.base.quantities import DURATION, SIZE
+from planner.models.base.readable import counted, readable
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS, Fields
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.view import NetworkView
+
+_OBJECTIVES = {
+    "fastest_mixing": "the fastest averaging, by algebraic connectivity",
+    "edge_selection": "the links with the highest algebraic connectivity",
+    "gradient_rate": "the most gradient steps that the exchanges keep up with",
+    "fewest_messages": "the least communication per gradient step",
+    "total_resistance": "the least effective resistance between all pairs",
+    "fdla": "the fastest convergence per round, with any weights",
+    "fmmc": "the fastest convergence per round, with non-negative weights",
+}
+
+
+def question(instance: GossipRates) -> Iterator[tuple[str, str]]:
+    """Yield the network, the objective, the duration of an exchange, the limits and defaults."""
+    view = instance.view
+    links = counted(view.edges, "link")
+    if instance.overlay == "complete":
+        links = f"{counted(view.edges, 'route')}, one for each pair"
+    yield "network", f"{counted(view.nodes, 'worker')}, {links}"
+
+    meaning = _OBJECTIVES[instance.objective]
+    if instance.algorithm:
+        yield "objective", f"{meaning}, for `{instance.algorithm}`"
+    else:
+        yield "objective", f"{meaning} (`{instance.objective}`)"
+
+    if instance.message_size is not None and view.edges:
+        extremes = (view.duration.min(), view.duration.max())
+        times = " to ".join(dict.fromkeys(readable(float(time), DURATION) for time in extremes))
+        yield "exchange", f"{readable(instance.message_size, SIZE)} in {times}"
+    if instance.objective not in SYNCHRONOUS and (budgets := list(_budgets(instance, view))):
+        yield "budget", ", ".join(budgets)
+    yield "assumed", "; ".join(_assumptions(instance, view))
+
+
+def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
+    """Yield the limits that the user has stated."""
+    budget = fields.budget
+    if view.total and fields._is_written("budget.total"):
+        yield _total(view)
+    if budget.node:
+        yield f"{_exchanges(budget.node)} at a time per worker"
+    if budget.link:
+        yield "1 exchange at a time per link"
+    if budget.bandwidth:
+        yield "within the bandwidths"
+    if budget.matching:
+        yield "rounds of disjoint pairs"
+    if budget.clock:
+        yield f"each worker calls a peer at a rate of {budget.clock:g} per {_period(view)}"
+    if budget.edges:
+        yield f"at most {counted(budget.edges, 'optional link')}"
+
+
+def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
+    yield "workers agree once the squared error has fallen to a millionth"
+    if fields.message_size is not None:
+        yield f"{fields.duplex} duplex"
+
+    if fields.objective in SYNCHRONOUS:
+        if fields.message_size is not None:
+            yield "a worker makes one exchange at a time"
+        if view.min_eigenvalue is not None:
+            yield f"eigenvalues of the mixing matrix of at least {view.min_eigenvalue:.3g}"
+        return
+
+    if view.total and not fields._is_written("budget.total"):
+        yield f"a budget of {_total(view)}"
+    if fields.objective == "fewest_messages" and (view.cost == 1).all():
+        yield "an exchange costs 1"
+    if fields.message_size is None:
+        yield "an exchange lasts one time unit"
+    if not fields.budget.matching:
+        yield "no waiting for busy peers"
+
+
+def _total(view: NetworkView) -> str:
+    if (view.cost == 1).all():
+        return f"{_exchanges(view.total or 0)} per {_period(view)} in total"
+    return f"{view.total:g} per {_period(view)} for the cost of all exchanges"
+
+
+def _exchanges(number: float) -> str:
+    return "1 exchange" if number == 1 else f"{number:,g} exchanges"
+
+
+def _period(view: NetworkView) -> str:
+    return "second" if view.unit == "1/s" else "time unit"

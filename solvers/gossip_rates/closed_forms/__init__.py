@@ -1,1 +1,0 @@
-"""Closed-form optima: `closed_forms` recognises the graph; `trees` and `products` solve it."""

@@ -1,0 +1,1 @@
+"""The `headline` of an answer, which compares the plan with current practice."""
