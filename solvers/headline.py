@@ -148,7 +148,7 @@ class Headline:
     needed_exports: Sequence[str] = ()
     """Those of `Problem.main_exports` that the plan needs, whichever other one is loaded."""
     can_run: bool = True
-    """Whether the system can carry out the plan; otherwise the answer offers no export."""
+    """Whether the plan can and should be carried out; otherwise the answer offers no export."""
 
 
 def throughput(

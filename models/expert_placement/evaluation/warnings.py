@@ -206,7 +206,9 @@ def _irregular_topology(view: View) -> Iterator[PlanWarning]:
 def _spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
     in_order = np.tile(np.arange(view.experts), (view.layers, 1))
     spread, kept = _remote_nodes(view, plan.experts), _remote_nodes(view, in_order)
-    basis = "estimated for half of the groups per token" if view.profile.trace is None else "traced"
+    basis = "traced"
+    if view.profile.trace is None:
+        basis = "estimated, as if each token chose from half of the groups"
     if spread > NOTABLE * kept:
         yield PlanWarning(
             code="expert-groups-ignored",

@@ -48,7 +48,8 @@ def explain(
     fair = "its share by speed" if view.speed.min() < view.speed.max() else "the mean load"
     busiest = "the busiest GPU of a step" if view.sums_steps else f"GPU {view.working[gpu]}"
     sentences = [
-        f"In this layer, the least balanced, {busiest} has {ratios[layer]:.4g} times {fair}."
+        f"This layer is the least balanced on the planned loads: {busiest} has "
+        f"{ratios[layer]:.4g} times {fair}."
     ]
     if not view.sums_steps and slots.any():
         expert = placed[layer, gpu, slots.argmax()]

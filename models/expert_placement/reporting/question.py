@@ -43,6 +43,8 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
         system += f" and {readable(instance.limits.memory, SIZE)} for experts"
     elif instance.topology.gpu_memory:
         system += f" and {readable(instance.topology.gpu_memory, SIZE)}"
+    if view.speed.min() < view.speed.max():
+        system += f"; their speeds range from {view.speed.min():g} to {view.speed.max():g}"
     yield "system", system
 
     yield "routing", _routing(instance, view)
@@ -57,7 +59,8 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
         saving = f"each must lower the peak by {view.price:,g} {unit}"
         yield "moves", f"{saving}; `migration.price: 0` makes them free"
     elif instance.limits_moves:
-        yield "moves", f"free up to the limit; `migration.relative_price: {MOVE_PRICE}` saves some"
+        fewer = f"for fewer, set `migration.relative_price: {MOVE_PRICE}`"
+        yield "moves", f"cost nothing within the limit; {fewer}"
     if assumed := list(_assumptions(instance, view)):
         yield "assumed", "; ".join(assumed)
 
@@ -80,7 +83,7 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
     if view.has_replicas:
         yield _SPLITS[fields.split]
     if view.expert_bytes:
-        yield f"{view.model.bytes_per_weight:g} B per weight"
+        yield f"weights of {8 * view.model.bytes_per_weight:g} bits"
     if not (fields.limits.memory or fields.topology.gpu_memory):
         yield "no memory limit"
     if fields.balances and view.profile.trace is not None:
@@ -100,7 +103,7 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
 def _forward_pass(fields: Fields, view: View) -> str:
     """Return the size of a pass, or what an estimate of its time lacks."""
     if (tokens := fields.workload.tokens_per_pass) is None:
-        return "not timed without `workload.tokens_per_pass`"
+        return "for a time per layer, give `workload.tokens_per_pass`"
     size = f"{counted(tokens, 'token')} over all GPUs"
     if missing := missing_fields(view):
         rates = "a `cluster` in place of the GPUs of `topology`"

@@ -11,7 +11,7 @@ from planner.models.gossip_rates.view import NetworkView
 _OBJECTIVES = {
     "fastest_mixing": "the fastest averaging, by algebraic connectivity",
     "edge_selection": "the links with the highest algebraic connectivity",
-    "gradient_rate": "the most gradient steps that the exchanges keep up with",
+    "gradient_rate": "the highest rate of gradient steps that communication sustains",
     "fewest_messages": "the least communication per gradient step",
     "total_resistance": "the least effective resistance between all pairs",
     "fdla": "the fastest convergence per round, with any weights",
@@ -36,6 +36,8 @@ def question(instance: GossipRates) -> Iterator[tuple[str, str]]:
     if instance.message_size is not None and view.edges:
         extremes = (view.duration.min(), view.duration.max())
         times = " to ".join(dict.fromkeys(readable(float(time), DURATION) for time in extremes))
+        if extremes[0] < extremes[1]:
+            times += ", depending on the link"
         yield "exchange", f"{readable(instance.message_size, SIZE)} in {times}"
     if instance.objective not in SYNCHRONOUS and (budgets := list(_budgets(instance, view))):
         yield "budget", ", ".join(budgets)
@@ -70,7 +72,7 @@ def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
         if fields.message_size is not None:
             yield "a worker makes one exchange at a time"
         if view.min_eigenvalue is not None:
-            yield f"eigenvalues of the mixing matrix of at least {view.min_eigenvalue:.3g}"
+            yield f"for stability, no eigenvalue of the weights is below {view.min_eigenvalue:.3g}"
         return
 
     if view.total and not fields._is_written("budget.total"):

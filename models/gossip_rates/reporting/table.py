@@ -31,7 +31,7 @@ def table(instance: GossipRates, plan: GossipPlan) -> Table:
             columns.append(Column("dropped", np.isin(edges, plan.dropped)))
         return columns
 
-    return Table("edges", view.edges, make)
+    return Table("links", view.edges, make)
 
 
 def _has_calls(plan: RatesPlan) -> bool:

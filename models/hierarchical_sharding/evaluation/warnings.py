@@ -94,9 +94,8 @@ def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[st
     if batch is None or (chosen := batch.recomputation_of(number)).activations == 1:
         return ()
     return (
-        f"The plan assumes the recomputation `{chosen.name}`, which keeps "
-        f"{chosen.activations:.0%} of the activations. The exports `fsdp2` and `megatron-fsdp` "
-        "apply `full`; otherwise turn on activation checkpointing in your training code.",
+        f"The plan needs {chosen.name} recomputation. Turn on activation checkpointing in your "
+        "training code; only the exports `fsdp2` and `megatron-fsdp` do that, for all layers.",
     )
 
 

@@ -24,7 +24,7 @@ _OVERLAPS = {
 }
 _LOSSES = {
     "torchtitan": "TorchTitan's activations, and its chunked loss with recomputation",
-    "deepspeed": "the activations and the fused loss of TRL",
+    "deepspeed": "TRL's activation memory, with its fused loss",
 }
 
 
@@ -111,6 +111,6 @@ def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Itera
     framework = given_at(written, "job.framework")
     has_default_loss = not any(map(given._is_written, ("job.loss", "job.loss_chunks")))
     if is_estimated and framework is None:
-        yield "activations as without fused kernels (see `job.framework`)"
+        yield "the activation memory of unfused kernels (see `job.framework`)"
     elif is_estimated and has_default_loss and view.separate_output and framework in _LOSSES:
         yield _LOSSES[framework]

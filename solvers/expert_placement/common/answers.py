@@ -18,7 +18,7 @@ from planner.solvers.engines.threads import blas_threads
 from planner.solvers.expert_placement.common.pins import GroupAssignmentError
 
 NO_GROUP_ASSIGNMENT = "No plan was found that keeps both `pin` and `limits.groups_on_nodes`."
-LOOSE = "The bound allows a new placement in every step, so it may be out of reach."
+LOOSE = "The bound assumes a new placement for every step, so it may be out of reach."
 
 
 def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:

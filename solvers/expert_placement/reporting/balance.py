@@ -119,6 +119,8 @@ def _eplb_notes(view: View, rival: Rival) -> list[str]:
         notes.append(counted(moves(view, rival.placed).sum(), "move"))
     if view.has_replicas and view.fields.split in ("nearest", "uneven"):
         notes.append("splits tokens evenly")
+    if view.speed.min() < view.speed.max():
+        notes.append("ignores the GPUs' speeds")
     return notes
 
 

@@ -66,7 +66,7 @@ def _overview(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[s
     if family and not (family.sglang == "replicas" and family.has_deepep):
         return
     if outcome.metrics.get("peak_to_average_sglang", 0) > outcome.metrics["peak_to_average"] + TIE:
-        yield "with DeepEP", "SGLang prefers near replicas; `--set split=nearest` plans for that"
+        yield "with DeepEP", "SGLang uses the nearest replica; `--set split=nearest` plans for that"
 
 
 def _moves(view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
@@ -107,11 +108,11 @@ def _rates(instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: O
         decision = f"Exchange on {links}, {_span(rate)} times per {period}"
 
     is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
+    dropped = list(_dropped(instance, plan))
+    usual = partial(Baseline, note="keeping every link" if dropped else "")
     baselines = [
-        Baseline(name="uniform rates", method="uniform", plan=lambda: equal_plan(view)),
-        Baseline(
-            name="degree-based rates", method="metropolis", plan=lambda: metropolis_plan(view)
-        ),
+        usual(name="uniform rates", method="uniform", plan=lambda: equal_plan(view)),
+        usual(name="degree-based rates", method="metropolis", plan=lambda: metropolis_plan(view)),
     ]
     cost = _COSTS.get(outcome.objective)
 
@@ -124,7 +125,7 @@ def _rates(instance: GossipRates, plan: GossipPlan, rate: FloatArray, outcome: O
         comparative=LOWER if cost else FASTER,
         gain=f"{{difference}} {cost} than with {{baseline}}" if cost else _AGREEMENT,
         scope_note=_scope_note(outcome.bound_scope),
-        details=[*_dropped(instance, plan), *_unused(view, plan)],
+        details=[*dropped, *_unused(view, plan)],
         exports=["gossip-schedule"] if is_greedy else None,
         export_options={"pairs": "greedy"} if is_greedy else {},
     )
@@ -167,8 +168,9 @@ def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headli
 
     is_compared = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
     if metropolis.is_advised and is_compared:
-        reason = "with stochastic gradients, gradient tracking trains as well with them"
-        return replace(parts, decision="Use Metropolis weights instead of this plan", reason=reason)
+        reason = "with stochastic gradients, gradient tracking trains equally well with them"
+        decision = "Use Metropolis weights instead of this plan"
+        return replace(parts, decision=decision, reason=reason, can_run=False)
     return parts
 
 

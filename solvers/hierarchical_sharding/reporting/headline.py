@@ -81,7 +81,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         gain=gain,
         failures={"memory-over-limit": "does not fit in memory"},
         remark=remark,
-        bound_note="" if "any" in view.frameworks else "for the frameworks below",
+        bound_note="" if "any" in view.frameworks else "for the plans named below",
         details=[(label, text) for label, text in details.items() if text],
         exports=[each.replace("_", "-") for each in frameworks] or None,
     )
