@@ -12,7 +12,7 @@ from planner.formats.options import Options
 from planner.models.base.arrays import FloatArray
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.shipped import SHARES, shipped_table
-from planner.solvers.heterogeneous_training.calibration import (
+from planner.solvers.heterogeneous_training.calibration.constants import (
     Factor,
     Measurement,
     Regression,

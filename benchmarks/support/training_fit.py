@@ -17,8 +17,8 @@ from planner.models.base.arrays import FloatArray
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.shipped import family_of
 from planner.models.descriptions.tables import forget_tables
-from planner.models.heterogeneous_training.accuracy import KINDS
-from planner.solvers.heterogeneous_training.calibration import (
+from planner.models.heterogeneous_training.evaluation.accuracy import KINDS
+from planner.solvers.heterogeneous_training.calibration.constants import (
     Factor,
     Measurement,
     Regression,

@@ -12,9 +12,9 @@ from benchmarks.support.driver import DATA, table
 from benchmarks.support.training_fit import Run
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.uncertainty import COVERAGE
-from planner.models.heterogeneous_training import accuracy
-from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.evaluation import accuracy
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.messages import UNVALIDATED
 
 MIXED_RUNS = DATA / "mixed_runs/runs.jsonl"

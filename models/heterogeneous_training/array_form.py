@@ -5,11 +5,11 @@ import numpy as np
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate, has_short_stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.layouts.pipeline import PipelineFactory
-from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
+from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
 
 
 class LayerPartitions(ArrayForm):

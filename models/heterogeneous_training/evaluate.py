@@ -14,22 +14,22 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.costs.layout import Layout
+from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.costs.graph import evaluate_graph
+from planner.models.heterogeneous_training.costs.grid import evaluate_grid
 from planner.models.heterogeneous_training.costs.network import Place
-from planner.models.heterogeneous_training.graphs.costs import evaluate_graph
-from planner.models.heterogeneous_training.grids.costs import evaluate_grid
+from planner.models.heterogeneous_training.costs.part_costs import block_gpus
+from planner.models.heterogeneous_training.evaluation.run_cost import run_metrics
+from planner.models.heterogeneous_training.evaluation.warnings import warnings_of
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration
-from planner.models.heterogeneous_training.layouts.part_costs import block_gpus
-from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.placements import (
+from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
+from planner.models.heterogeneous_training.search_space.placements import (
     SCOPE,
     is_contiguous_placement,
     spreading_error,
 )
-from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
-from planner.models.heterogeneous_training.run_cost import run_metrics
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
-from planner.models.heterogeneous_training.warnings import warnings_of
 
 VIOLATIONS = {
     "stages-malformed": (

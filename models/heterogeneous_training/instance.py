@@ -9,16 +9,16 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.descriptions.job import EXPERT_LOADS
-from planner.models.heterogeneous_training.costs.layout_model import LayoutCosts
-from planner.models.heterogeneous_training.costs.protocol import CostModel
-from planner.models.heterogeneous_training.defaults import DEFAULTS
-from planner.models.heterogeneous_training.fields import Fields, Limits, Training
+from planner.models.heterogeneous_training.costs.rules import CostModel
 from planner.models.heterogeneous_training.input import former
-from planner.models.heterogeneous_training.machines import has_few_old_gpus, needs_fp16
-from planner.models.heterogeneous_training.placements import has_nic_bound_links
+from planner.models.heterogeneous_training.input.defaults import DEFAULTS
+from planner.models.heterogeneous_training.input.fields import Fields, Limits, Training
+from planner.models.heterogeneous_training.input.machines import has_few_old_gpus, needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.profiles.cost_model import PerLayerCosts
-from planner.models.heterogeneous_training.validation import find_issues, issue
+from planner.models.heterogeneous_training.search_space.placements import has_nic_bound_links
+from planner.models.heterogeneous_training.simulation.layout_model import LayoutCosts
+from planner.models.heterogeneous_training.simulation.per_layer_model import PerLayerCosts
+from planner.models.heterogeneous_training.validation.issues import find_issues, issue
 from planner.models.heterogeneous_training.view import View
 
 

@@ -7,7 +7,7 @@ from pydantic import Field
 from planner.models.base.artefacts import Plan
 from planner.models.base.record import Name, Record
 from planner.models.costs.layout import Recompute, Sharding
-from planner.models.heterogeneous_training.machines import Amount, Degree
+from planner.models.heterogeneous_training.input.machines import Amount, Degree
 
 
 def _added(default: object) -> Any:

@@ -17,25 +17,25 @@ from planner.models.costs.memory import state_bytes
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.corrections import Corrections, at_speeds
-from planner.models.heterogeneous_training.costs.network import Part, Place, Send
-from planner.models.heterogeneous_training.costs.protocol import CostModel
-from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
-from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
-from planner.models.heterogeneous_training.costs.spreading import SpreadNetwork
-from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
-from planner.models.heterogeneous_training.input.former import FEW_CLUSTERS
-from planner.models.heterogeneous_training.layouts.part_costs import PartCostModel, block_gpus
-from planner.models.heterogeneous_training.layouts.ranges import Degrees, Ranges
-from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.profiles.layers import (
+from planner.models.heterogeneous_training.costs.corrections import Corrections, at_speeds
+from planner.models.heterogeneous_training.costs.degrees import Degrees, Ranges
+from planner.models.heterogeneous_training.costs.layers import (
     LayerCosts,
     measured_costs,
     predicted_costs,
 )
+from planner.models.heterogeneous_training.costs.network import Part, Place, Send
+from planner.models.heterogeneous_training.costs.part_costs import PartCostModel, block_gpus
+from planner.models.heterogeneous_training.costs.rules import CostModel
+from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
+from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
+from planner.models.heterogeneous_training.costs.spreading import SpreadNetwork
+from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute
+from planner.models.heterogeneous_training.input.former import FEW_CLUSTERS
+from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 
 if TYPE_CHECKING:
-    from planner.models.heterogeneous_training.layouts.bounds.table import FamilyTable
+    from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
 
 IntOrArray = TypeVar("IntOrArray", int, IntArray)
 _DEFAULT_DEGREES = (1, 2, 4, 8)

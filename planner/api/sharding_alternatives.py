@@ -127,7 +127,7 @@ def _faster_training(
     if fix is None or training is None or training.view.training.uses_trainer:
         return None  # Trainer has no layouts but shardings.
     from planner.api.training.diagnosis_text import layout_words
-    from planner.solvers.heterogeneous_training.layouts.method import quick_search
+    from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 
     training = training._attempts()[0]  # As the command solves it.
     search = quick_search(training, run, LAYOUT_STEPS, seconds / LEAST_SPEEDUP)
@@ -239,7 +239,7 @@ def _model_parallelism(
     where: str = "on the same devices",
 ) -> Iterator[Fix]:
     """Yield the first framework in which `heterogeneous_training` fits the job."""
-    from planner.solvers.heterogeneous_training.layouts.method import quick_search
+    from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 
     for fix, training in _training_questions(instance, run, resized, where):
         if quick_search(training, run, 0).solution:

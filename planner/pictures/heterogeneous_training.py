@@ -8,16 +8,15 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.quantities import MEMORY
+from planner.models.heterogeneous_training.costs.graph import stage_loads
+from planner.models.heterogeneous_training.costs.grid import stage_seconds
 from planner.models.heterogeneous_training.evaluate import cluster_names
-from planner.models.heterogeneous_training.graph_fields import LayerGraph
-from planner.models.heterogeneous_training.graphs.costs import stage_loads
-from planner.models.heterogeneous_training.grids.costs import stage_seconds
+from planner.models.heterogeneous_training.input.graph_fields import LayerGraph
+from planner.models.heterogeneous_training.input.machines import Scattered
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration
-from planner.models.heterogeneous_training.layouts.least_memory import least_memory_plan
-from planner.models.heterogeneous_training.machines import Scattered
 from planner.models.heterogeneous_training.plan import GraphPlan, GridPlan, PipelinePlan
-from planner.models.heterogeneous_training.timeline import timeline
+from planner.models.heterogeneous_training.reporting.timeline import timeline
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.pictures import charts
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import Picture, guarded
@@ -40,6 +39,7 @@ from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.messages import lacks_memory
 from planner.results.result import Result
+from planner.solvers.heterogeneous_training.search.layouts.least_memory import least_memory_plan
 
 VISIBLE_SHARE = 0.01
 """Of a step; a shorter activity gets no bar of its own."""

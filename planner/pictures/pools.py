@@ -10,8 +10,8 @@ from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.costs.network import clusters_of, facing, stage_pairs
 from planner.models.heterogeneous_training.evaluate import cluster_names
-from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import chunk_layers
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 from planner.pictures.diagram import LETTER, LINE, PAD, Diagram
 from planner.pictures.picture import Picture, guarded

@@ -28,23 +28,29 @@ else:
     from planner.models.descriptions.settings import ModelSettings as _ModelSettings
     from planner.models.descriptions.settings import RopeScaling as _RopeScaling
     from planner.models.descriptions.settings import Router as _Router
-    from planner.models.heterogeneous_training.fields import BandwidthFit as _BandwidthFit
-    from planner.models.heterogeneous_training.fields import Limits as _Limits
-    from planner.models.heterogeneous_training.fields import Model as _Model
-    from planner.models.heterogeneous_training.fields import Profile as _Profile
-    from planner.models.heterogeneous_training.fields import ProfiledLayer as _ProfiledLayer
-    from planner.models.heterogeneous_training.fields import Search as _Search
-    from planner.models.heterogeneous_training.fields import Training as _Training
-    from planner.models.heterogeneous_training.graph_fields import GraphLayer as _GraphLayer
-    from planner.models.heterogeneous_training.graph_fields import LayerGraph as _LayerGraph
-    from planner.models.heterogeneous_training.graph_fields import Variant as _Variant
-    from planner.models.heterogeneous_training.instance import HeterogeneousTraining as _HeterogeneousTraining
-    from planner.models.heterogeneous_training.machines import Cluster as _Cluster
-    from planner.models.heterogeneous_training.machines import Gpu as _Gpu
-    from planner.models.heterogeneous_training.machines import Region as _Region
-    from planner.models.heterogeneous_training.machines import Scattered as _Scattered
-    from planner.models.heterogeneous_training.measurement_fields import MeasuredOn as _MeasuredOn
-    from planner.models.heterogeneous_training.measurement_fields import Measurement as _Measurement
+    from planner.models.heterogeneous_training.input.fields import BandwidthFit as _BandwidthFit
+    from planner.models.heterogeneous_training.input.fields import Limits as _Limits
+    from planner.models.heterogeneous_training.input.fields import Model as _Model
+    from planner.models.heterogeneous_training.input.fields import Profile as _Profile
+    from planner.models.heterogeneous_training.input.fields import ProfiledLayer as _ProfiledLayer
+    from planner.models.heterogeneous_training.input.fields import Search as _Search
+    from planner.models.heterogeneous_training.input.fields import Training as _Training
+    from planner.models.heterogeneous_training.input.graph_fields import GraphLayer as _GraphLayer
+    from planner.models.heterogeneous_training.input.graph_fields import LayerGraph as _LayerGraph
+    from planner.models.heterogeneous_training.input.graph_fields import Variant as _Variant
+    from planner.models.heterogeneous_training.instance import (
+        HeterogeneousTraining as _HeterogeneousTraining,
+    )
+    from planner.models.heterogeneous_training.input.machines import Cluster as _Cluster
+    from planner.models.heterogeneous_training.input.machines import Gpu as _Gpu
+    from planner.models.heterogeneous_training.input.machines import Region as _Region
+    from planner.models.heterogeneous_training.input.machines import Scattered as _Scattered
+    from planner.models.heterogeneous_training.input.measurement_fields import (
+        MeasuredOn as _MeasuredOn,
+    )
+    from planner.models.heterogeneous_training.input.measurement_fields import (
+        Measurement as _Measurement,
+    )
     from planner.models.heterogeneous_training.plan import GraphPlan as _GraphPlan
     from planner.models.heterogeneous_training.plan import GraphStage as _GraphStage
     from planner.models.heterogeneous_training.plan import GridPlan as _GridPlan
@@ -83,7 +89,9 @@ else:
             source: str | None = ...,
             units: _typing.Literal["physical", "normalised"] = ...,
             clusters: _abc.Sequence[_Cluster | _input.Fields] | _input.Array = ...,
-            links: _abc.Sequence[_Link | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
+            links: _abc.Sequence[_Link | _input.Fields | _abc.Sequence[_typing.Any]]
+            | _input.Array
+            | _input.Network = ...,
             profiles: _abc.Sequence[_Profile | _input.Fields] | _input.Array = ...,
             training: _Training | _input.Fields | None = ...,
             search: _Search | _input.Fields = ...,
@@ -91,7 +99,11 @@ else:
             limits: _Limits | _input.Fields = ...,
             measurements: _abc.Sequence[_Measurement | _input.Fields] | _input.Array = ...,
             storage_bandwidth: _input.Quantity | None = ...,
-            sailor_network: _abc.Sequence[_BandwidthFit | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
+            sailor_network: _abc.Sequence[
+                _BandwidthFit | _input.Fields | _abc.Sequence[_typing.Any]
+            ]
+            | _input.Array
+            | _input.Network = ...,
             scattered: _Scattered | _input.Fields | None = ...,
             graph: _LayerGraph | _input.Fields | None = ...,
         ) -> None: ...
@@ -114,7 +126,10 @@ else:
             nodes_per_domain: int = ...,
             gpu: _Gpu | _input.Fields | str,
             nics: _abc.Sequence[_Nic | _input.Fields] | _input.Array = ...,
-            switches: _abc.Mapping[_typing.Any, _abc.Sequence[_Switch | _input.Fields] | _input.Array] | _input.Array = ...,
+            switches: _abc.Mapping[
+                _typing.Any, _abc.Sequence[_Switch | _input.Fields] | _input.Array
+            ]
+            | _input.Array = ...,
             calibration: _Calibration | _input.Fields | str | None = ...,
             speed: float = ...,
             hosts: _abc.Sequence[str | int] | _input.Array = ...,
@@ -337,7 +352,9 @@ else:
             qkv_bias: bool = ...,
             attention_output_bias: bool = ...,
             feed_forward_bias: bool = ...,
-            activation: _typing.Literal["silu", "gelu", "gelu_tanh", "quick_gelu", "relu", "squared_relu"] = ...,
+            activation: _typing.Literal[
+                "silu", "gelu", "gelu_tanh", "quick_gelu", "relu", "squared_relu"
+            ] = ...,
             activation_clamp: float | None = ...,
             activation_offset: float = ...,
             attention_scale: float | None = ...,
@@ -440,13 +457,26 @@ else:
             overlap_gradients: bool = ...,
             collectives: _typing.Literal["flat", "best"] = ...,
             precision: _typing.Literal["bf16", "fp8", "mxfp8", "nvfp4"] = ...,
-            framework: _typing.Literal["megatron", "torchtitan", "transformers", "deepspeed", "composer", "automodel", "nanotron", "other"] | None = ...,
+            framework: _typing.Literal[
+                "megatron",
+                "torchtitan",
+                "transformers",
+                "deepspeed",
+                "composer",
+                "automodel",
+                "nanotron",
+                "other",
+            ]
+            | None = ...,
             overlap_tensor: bool = ...,
             overlap_experts: bool = ...,
             dispatcher: _typing.Literal["alltoall", "deepep", "hybridep"] = ...,
             expert_load: float | None = ...,
             cuda_graphs: _typing.Literal["none", "partial", "full"] = ...,
-            recompute_modules: _abc.Sequence[_typing.Literal["core_attn", "layernorm", "mla_up_proj", "mlp", "moe", "moe_act"]] | _input.Array = ...,
+            recompute_modules: _abc.Sequence[
+                _typing.Literal["core_attn", "layernorm", "mla_up_proj", "mlp", "moe", "moe_act"]
+            ]
+            | _input.Array = ...,
             loss_chunks: int | None = ...,
             outer_sharding: bool | None = ...,
             megatron_fsdp_margin: float | str | None = ...,
@@ -494,8 +524,10 @@ else:
             self,
             *,
             rank: int,
-            targets: _abc.Sequence[_typing.Literal["q", "k", "v", "o", "gate", "up", "down"]] | _input.Array = ...,
-            also_trained: _abc.Sequence[_typing.Literal["embedding", "output"]] | _input.Array = ...,
+            targets: _abc.Sequence[_typing.Literal["q", "k", "v", "o", "gate", "up", "down"]]
+            | _input.Array = ...,
+            also_trained: _abc.Sequence[_typing.Literal["embedding", "output"]]
+            | _input.Array = ...,
             dropout: float = ...,
             target_modules: _abc.Sequence[str] | _input.Array | str | None = ...,
             target_parameters: _abc.Sequence[str] | _input.Array = ...,
@@ -514,14 +546,22 @@ else:
             micro_batch: _abc.Sequence[int] | _input.Array | int | None = ...,
             micro_batch_tokens: int | None = ...,
             interleave: _abc.Sequence[int] | _input.Array | int = ...,
-            recompute: _abc.Sequence[_typing.Literal["none", "selective", "full"]] | _input.Array | _typing.Literal["none", "selective", "full"] | None = ...,
+            recompute: _abc.Sequence[_typing.Literal["none", "selective", "full"]]
+            | _input.Array
+            | _typing.Literal["none", "selective", "full"]
+            | None = ...,
             sharded_optimizer: _abc.Sequence[bool] | _input.Array | bool | None = ...,
-            sharding: _abc.Sequence[_typing.Literal["none", "optimizer", "gradients", "parameters"]] | _input.Array | _typing.Literal["none", "optimizer", "gradients", "parameters"] | None = ...,
+            sharding: _abc.Sequence[_typing.Literal["none", "optimizer", "gradients", "parameters"]]
+            | _input.Array
+            | _typing.Literal["none", "optimizer", "gradients", "parameters"]
+            | None = ...,
             shard_group: _abc.Sequence[int] | _input.Array | int | None = ...,
             context: _abc.Sequence[int] | _input.Array | int | None = ...,
             expert: _abc.Sequence[int] | _input.Array | int | None = ...,
             expert_tensor: _abc.Sequence[int] | _input.Array | int | None = ...,
-            per_stage: _abc.Sequence[_typing.Literal["tensor", "recompute"]] | _input.Array | _typing.Literal["tensor", "recompute"] = ...,
+            per_stage: _abc.Sequence[_typing.Literal["tensor", "recompute"]]
+            | _input.Array
+            | _typing.Literal["tensor", "recompute"] = ...,
             extra_warmup: int = ...,
             mixed_stages: bool | None = ...,
             consecutive_ranks: bool = ...,

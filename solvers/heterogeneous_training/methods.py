@@ -1,7 +1,7 @@
 """Registry of the methods for training on heterogeneous clusters, and where each applies."""
 
-from planner.models.heterogeneous_training.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
 from planner.solvers.contract import Answer, Method
 
 _PACKAGE = "planner.solvers.heterogeneous_training"
@@ -51,7 +51,7 @@ METHODS = (
         name="chain",
         proves="exact",
         summary="Branch and bound: heuristic search, then all plans that the bounds cannot prune.",
-        entry=f"{_PACKAGE}.pipeline_methods:chain",
+        entry=f"{_PACKAGE}.search.pipeline:chain",
         uses_seed=True,
         is_quick=_is_quick,
         refuses=_needs_clusters,
@@ -63,7 +63,7 @@ METHODS = (
         proves="bounded",
         summary="Partition search with bottleneck matchings: scattered devices; exact for few "
         "regions.",
-        entry=f"{_PACKAGE}.grid:solve",
+        entry=f"{_PACKAGE}.search.grid.annealing:solve",
         uses_seed=True,
         refuses=lambda instance: None if instance.scattered else "it needs `scattered` devices",
         fits=lambda instance: "the devices are given by a matrix",
@@ -73,7 +73,7 @@ METHODS = (
         name="graph",
         proves="exact",
         summary="Dynamic programming: the cuts of a layer graph, with a knapsack per stage.",
-        entry=f"{_PACKAGE}.graph:solve",
+        entry=f"{_PACKAGE}.search.graph:solve",
         refuses=lambda instance: None if instance.graph else "it needs a `graph`",
         fits=lambda instance: "the layers are given as a graph",
         wins_on="two_towers",
@@ -82,7 +82,7 @@ METHODS = (
         name="ilp",
         proves="bounded",
         summary="Stage assignment: an integer program in PuLP, with the 1F1B schedule.",
-        entry=f"{_PACKAGE}.pipeline_methods:ilp",
+        entry=f"{_PACKAGE}.search.pipeline:ilp",
         duplicates_auto=True,
         isolated=True,
         refuses=_not_for_ilp,
@@ -92,7 +92,7 @@ METHODS = (
             name=name,
             proves="baseline",
             summary=summary,
-            entry=f"{_PACKAGE}.pipeline_methods:{name}",
+            entry=f"{_PACKAGE}.search.pipeline:{name}",
             is_quick=_is_quick,
             refuses=_needs_clusters,
         )

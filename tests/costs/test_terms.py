@@ -16,9 +16,9 @@ from planner.models.costs.tensors import shape_of
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.profiles.layers import model_flops
 
 FIELDS = {
     "layers": 2,

@@ -10,7 +10,7 @@ from planner.models.costs.collectives import ring_seconds
 from planner.models.costs.layout import ZERO_STAGES, Layout
 from planner.models.costs.memory import state_bytes
 from planner.models.descriptions.catalog import model_catalog
-from planner.models.heterogeneous_training.layouts.part_costs import NO_RINGS
+from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
 
 PROBLEMS = ("hierarchical_sharding", "operator_sharding", "heterogeneous_training")
 REPRESENTATIVE = ("llama-3-8b", "qwen3-0.6b")

@@ -32,5 +32,5 @@ def test_a_long_plan_is_not_listed_to_choose_its_export():
 def test_listing_the_exports_of_a_training_plan_searches_no_layouts(monkeypatch):
     job = {"problem": "heterogeneous_training", "cluster": "H100:2", "model": "qwen3-0.6b"}
     result = pl.solve(job | {"job": {"sequence": 512, "global_batch": 2}})
-    monkeypatch.delattr("planner.solvers.heterogeneous_training.layouts.method.times_below")
+    monkeypatch.delattr("planner.solvers.heterogeneous_training.search.layouts.method.times_below")
     assert "settings-csv" in [each.name for each in pl.applicable_exports(result)]

@@ -29,5 +29,5 @@ def public():
 def without_pools(monkeypatch):
     """Treat profiles as if they had too many layers for pooled stages."""
     monkeypatch.setattr(
-        "planner.models.heterogeneous_training.profiles.pooled.pools._MAX_ENTRIES", 0
+        "planner.models.heterogeneous_training.proofs.profiles.pooled.pools._MAX_ENTRIES", 0
     )

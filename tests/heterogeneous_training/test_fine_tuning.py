@@ -8,8 +8,8 @@ from repeats import ALL, all_but, repeated
 import planner as pl
 from planner.models.costs.parts import Memory
 from planner.models.heterogeneous_training import evaluate
-from planner.models.heterogeneous_training.enumeration import optimum
-from planner.models.heterogeneous_training.layouts.least_memory import least_memory_plan
+from planner.models.heterogeneous_training.variants.enumeration import optimum
+from planner.solvers.heterogeneous_training.search.layouts.least_memory import least_memory_plan
 
 LORA = {"adapter": {"rank": 16}}
 QLORA = LORA | {"frozen_precision": "nf4"}

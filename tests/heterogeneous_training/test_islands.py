@@ -3,10 +3,10 @@
 from itertools import combinations
 
 import planner as pl
-from planner.models.heterogeneous_training.certificate import work_bound
-from planner.models.heterogeneous_training.layouts.bounds.table import table_of
+from planner.models.heterogeneous_training.proofs.certificate import work_bound
+from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 
 
 def job(names, down=(), nics=1, layers=12, **search):

@@ -7,11 +7,11 @@ from narrow_search import NARROW
 
 import planner as pl
 from planner.api.training.diagnosis_text import training_instance
-from planner.models.heterogeneous_training.machines import has_few_old_gpus
+from planner.models.heterogeneous_training.input.machines import has_few_old_gpus
 from planner.results.comparison import comparison_table
 from planner.solvers.headline import Outcome
-from planner.solvers.heterogeneous_training.headline import headline
-from planner.solvers.heterogeneous_training.layouts import best_first, method
+from planner.solvers.heterogeneous_training.reporting.headline import headline
+from planner.solvers.heterogeneous_training.search.layouts import best_first, method
 
 
 def question(cluster="A100-80G:2,V100-32G:1", sequence=8192, **job):

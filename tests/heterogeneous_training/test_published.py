@@ -9,9 +9,9 @@ import planner as pl
 from planner.formats.heterogeneous_training.training_runs import FORMAT, measurements
 from planner.formats.options import Options
 from planner.models.heterogeneous_training import evaluate
-from planner.models.heterogeneous_training.certificate import work_bound
-from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.certificate import work_bound
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 MODERN = dict.fromkeys(
     ("flash_attention", "sequence_parallel", "sharded_optimizer", "overlap_gradients"), True

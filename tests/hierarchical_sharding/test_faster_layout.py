@@ -10,7 +10,7 @@ from click.testing import CliRunner
 import planner as pl
 from planner.api.sharding_alternatives import faster_layout, fixes_of
 from planner.cli.main import main
-from planner.solvers.heterogeneous_training.layouts import method
+from planner.solvers.heterogeneous_training.search.layouts import method
 
 NICS = [{"fabric": "eth", "profile": "TCP-25"}]
 POOL = {"name": "a", "gpu": "H100", "nodes": 2, "gpus_per_node": 1, "nics": NICS}

@@ -24,7 +24,7 @@ from tiny_models import TINY_MODELS
 import planner as pl
 from planner.formats.frameworks.huggingface.config import read_model
 from planner.models.costs.layout import ZERO_STAGES
-from planner.models.heterogeneous_training.fields import Model
+from planner.models.heterogeneous_training.input.fields import Model
 
 pytest.importorskip("trl")
 # Compiling torchao warns of an invalid escape sequence, which would fail a plain import.

@@ -10,7 +10,7 @@ from planner.models.costs.compute import Device
 from planner.models.costs.schedule import end_units, scheduled
 from planner.models.costs.setting import Setting
 from planner.models.costs.traffic import stage_traffic
-from planner.models.heterogeneous_training.layouts.part_costs import NO_RINGS
+from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
 from tests.peers.test_training_launch import launch_of, needs, reports
 
 MICRO_BATCHES = 4

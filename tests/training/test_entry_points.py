@@ -16,14 +16,14 @@ from planner.api.training import train as train_module
 from planner.api.training.narrowed import is_narrowed
 from planner.api.training.stored import summary_of
 from planner.cli.verbs.train import command
-from planner.models.heterogeneous_training.layouts.pipeline import PipelineFactory
-from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
 from planner.service import intake
 from planner.service.bodies import SolveBody
 from planner.service.settings import Settings
 from planner.solvers.contract import Budget
-from planner.solvers.heterogeneous_training.layouts import alternatives, method
-from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
+from planner.solvers.heterogeneous_training.search.layouts import alternatives, method
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
 QUICK = [
     ("qwen3-0.6b", "H100:8", 2048, 512, {}),

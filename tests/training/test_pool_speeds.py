@@ -11,7 +11,10 @@ from planner.api.training.diagnosis_text import training_instance
 from planner.api.training.trials import identity
 from planner.cli.main import main
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.solvers.heterogeneous_training.pool_speeds import loading_plans, with_fitted_speeds
+from planner.solvers.heterogeneous_training.calibration.pool_speeds import (
+    loading_plans,
+    with_fitted_speeds,
+)
 
 POOL = {"gpu": "H100", "nodes": 1, "gpus_per_node": 1, "nics": NICS}
 JOB = {

@@ -8,7 +8,7 @@ from narrow_search import NARROW_OVERRIDES
 
 import planner as pl
 from planner.results import shown
-from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
 GIB = 2**30
 NO_INTERLEAVING = {"search.interleave": 1, "search.context": 1}

@@ -25,9 +25,9 @@ from planner.models.base.arrays import FloatArray
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.shipped import family_of, shipped_table
 from planner.models.descriptions.tables import forget_tables
-from planner.models.heterogeneous_training.accuracy import expected_error
-from planner.models.heterogeneous_training.iteration import Iteration
-from planner.solvers.heterogeneous_training.calibration import (
+from planner.models.heterogeneous_training.evaluation.accuracy import expected_error
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.solvers.heterogeneous_training.calibration.constants import (
     Factor,
     Measurement,
     Regression,

@@ -27,9 +27,9 @@ from benchmarks.support.training_ranges import MIXED_RUNS, USER_RUNS, range_tabl
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.pricing import OUTSIDE_ALLOCATOR, reserved_bytes
 from planner.models.descriptions.shipped import shipped_table
-from planner.models.heterogeneous_training.accuracy import KINDS
-from planner.models.heterogeneous_training.iteration import Iteration
-from planner.solvers.heterogeneous_training.calibration import (
+from planner.models.heterogeneous_training.evaluation.accuracy import KINDS
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.solvers.heterogeneous_training.calibration.constants import (
     FOLDS,
     Regression,
     calibrate,

@@ -11,7 +11,7 @@ import planner as pl
 from benchmarks.support.driver import table
 from planner.models.costs.layout import FSDP
 from planner.models.costs.pricing import reserved_bytes
-from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.instance import instance_of
 
 JOBS = (

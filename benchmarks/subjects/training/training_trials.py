@@ -27,11 +27,11 @@ from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.heterogeneous_training.training_runs import FORMAT
 from planner.formats.options import Options
 from planner.models.heterogeneous_training import Instance
-from planner.models.heterogeneous_training.iteration import Iteration
-from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
-from planner.models.heterogeneous_training.measured_plans import measured_on
+from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.solvers.heterogeneous_training.calibration import Measurement
+from planner.models.heterogeneous_training.reporting.measured_on import measured_on
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.solvers.heterogeneous_training.calibration.constants import Measurement
 
 TABLES = DATA / "training_runs/sweep.csv", DATA / "training_runs/runs.csv"
 MIXED = DATA / "mixed_runs/runs.jsonl"

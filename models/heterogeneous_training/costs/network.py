@@ -28,8 +28,8 @@ from planner.models.costs.groups import link_share, smallest_piece
 from planner.models.costs.parts import Links, Pattern
 from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.descriptions.hardware import LATENCY
-from planner.models.heterogeneous_training.fields import Fields, Training
-from planner.models.heterogeneous_training.machines import Calibration
+from planner.models.heterogeneous_training.input.fields import Fields, Training
+from planner.models.heterogeneous_training.input.machines import Calibration
 
 OVERLAP_SLOWDOWN = 0.1256
 """Share of hidden communication by which computing slows down (Galvatron's value for A100)."""

@@ -19,7 +19,7 @@ from planner.models.heterogeneous_training.costs.network import (
     facing,
     stage_pairs,
 )
-from planner.models.heterogeneous_training.machines import Cluster
+from planner.models.heterogeneous_training.input.machines import Cluster
 
 
 class _Load(NamedTuple):

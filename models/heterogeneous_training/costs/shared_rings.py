@@ -17,7 +17,7 @@ from planner.models.heterogeneous_training.costs.network import (
     Sharing,
     facing,
 )
-from planner.models.heterogeneous_training.machines import Cluster
+from planner.models.heterogeneous_training.input.machines import Cluster
 
 
 class Port(NamedTuple):

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import TypeVar
 
 from planner.models.base.former import switched_on
-from planner.models.heterogeneous_training.fields import Fields, Model, Training
-from planner.models.heterogeneous_training.machines import Cluster, Nic
+from planner.models.heterogeneous_training.input.fields import Fields, Model, Training
+from planner.models.heterogeneous_training.input.machines import Cluster, Nic
 
 Given = TypeVar("Given", bound=Fields)
 

@@ -9,11 +9,11 @@ from planner.api.training.diagnosis_text import error_of, training_instance
 from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, Remark
 from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.evaluate import evaluate
-from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
-from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed
 
 MEAN_LENGTHS = (32, 128, 512, 2048, 8192)
 """Tokens per sample at which plans are compared if the mean is unknown."""

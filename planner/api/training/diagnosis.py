@@ -37,14 +37,14 @@ from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError, refuse
 from planner.models.descriptions.job import DATA_OPTIONS, TRAINER_FRAMEWORKS, RunLength
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
 _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
 _DATA = (*DATA_OPTIONS, *RunLength.model_fields, "sequence_variation", "packing", "fused_deltanet")

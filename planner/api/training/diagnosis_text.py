@@ -15,18 +15,18 @@ from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, S
 from planner.formats.frameworks.megatron.job import VERSION
 from planner.formats.frameworks.megatron.read import OVERLAPPED_GATHER
 from planner.models.base.readable import counted
-from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.messages import range_remark, warnings_of
 from planner.results.outline import KeyMetric, Outline, Row, Section, under
-from planner.solvers.heterogeneous_training.headline import trainer_settings
+from planner.solvers.heterogeneous_training.reporting.headline import trainer_settings
 
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-    from planner.models.heterogeneous_training.iteration import StageCosts
     from planner.models.heterogeneous_training.plan import PipelinePlan
+    from planner.models.heterogeneous_training.simulation.iteration import StageCosts
     from planner.results.result import Result
 
 _USUAL_ERROR = 0.1

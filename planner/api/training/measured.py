@@ -21,7 +21,7 @@ from planner.loading import load_instance
 from planner.loading.words import quote
 from planner.models.base.errors import InputError, refuse
 from planner.results.result import Result
-from planner.solvers.heterogeneous_training.pool_speeds import with_fitted_speeds
+from planner.solvers.heterogeneous_training.calibration.pool_speeds import with_fitted_speeds
 
 LATEST = "measured.result.json"
 """The result in a folder of trials that holds their measurements so far."""

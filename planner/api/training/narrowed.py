@@ -1,11 +1,11 @@
 """Reads results of earlier versions of `train`, which pinned their instance to the chosen plan."""
 
-from planner.models.heterogeneous_training.expand import MOST_CHUNKS
-from planner.models.heterogeneous_training.fields import SHARED_CHOICES, Limits
+from planner.models.heterogeneous_training.input.expand import MOST_CHUNKS
+from planner.models.heterogeneous_training.input.fields import SHARED_CHOICES, Limits
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
-from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields, varied
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields, varied
 
 _NOTE = "The instance is narrowed to the layout of this plan"
 

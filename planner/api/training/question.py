@@ -30,9 +30,9 @@ from planner.models.descriptions.cluster import Cluster, Price, cluster_fields_o
 from planner.models.descriptions.job import Framework, Optimizer, Precision, Tokens
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.validation import MAX_BATCH
+from planner.models.heterogeneous_training.validation.issues import MAX_BATCH
 from planner.results.result import Result
-from planner.solvers.heterogeneous_training.layouts.alternatives import SIMPLICITY_MARGIN
+from planner.solvers.heterogeneous_training.search.layouts.alternatives import SIMPLICITY_MARGIN
 
 ModelSource = Transformer | str | Path
 ClusterSource = Cluster | str | Path

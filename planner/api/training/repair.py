@@ -16,8 +16,8 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.method import quick_search
-from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
+from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed, pinned_fields
 
 _CHOICES = (
     ("micro_batch",),

@@ -22,7 +22,7 @@ from planner.models.base.errors import InputError, StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.alternatives import (
+from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
     SIMPLICITY_MARGIN,
 )
 

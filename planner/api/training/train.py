@@ -31,13 +31,13 @@ from planner.loading.output import unwritable, write_files
 from planner.models.base.errors import StoppedError, refuse
 from planner.models.base.readable import counted
 from planner.models.descriptions.job import Framework, Optimizer, Precision
-from planner.models.heterogeneous_training.hints import idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.reporting.hints import idle_words
 from planner.results.messages import lacks_memory
 from planner.results.result import Result
 from planner.solvers.contract import Budget, Listener, Run
-from planner.solvers.heterogeneous_training.layouts.advice import batch_advice, mixing_advice
+from planner.solvers.heterogeneous_training.reporting.advice import batch_advice, mixing_advice
 
 SEARCH_SHARE = 0.7
 """Of a time limit, for the fastest plan and its proof."""

@@ -25,10 +25,10 @@ from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
 from planner.results.shown import time_range
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.method import quick_search
-from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
-from planner.solvers.heterogeneous_training.layouts.one_cluster import in_one_cluster
-from planner.solvers.heterogeneous_training.pool_speeds import loading_plans
+from planner.solvers.heterogeneous_training.calibration.pool_speeds import loading_plans
+from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed, pinned_fields
+from planner.solvers.heterogeneous_training.search.layouts.one_cluster import in_one_cluster
 
 TRIALS = 3
 """The trials of one round, unless measuring the pools takes more."""

@@ -34,7 +34,7 @@ def command(
     import planner as pl
     from planner.api.training.diagnosis_text import training_instance
     from planner.api.training.trials import trial_words
-    from planner.models.heterogeneous_training.measured_plans import measured_on
+    from planner.models.heterogeneous_training.reporting.measured_on import measured_on
 
     with noticed(results=[result]):
         written = pl.trials(result, output, slurm=slurm, options=named_values(options))

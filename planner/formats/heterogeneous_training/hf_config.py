@@ -57,9 +57,12 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return an instance with the model's shape; raises `InputError`."""
-    from planner.models.heterogeneous_training.defaults import MICRO_BATCH_TOKENS, SHORT_SEQUENCE
-    from planner.models.heterogeneous_training.fields import Model
-    from planner.models.heterogeneous_training.validation import MAX_BATCH
+    from planner.models.heterogeneous_training.input.defaults import (
+        MICRO_BATCH_TOKENS,
+        SHORT_SEQUENCE,
+    )
+    from planner.models.heterogeneous_training.input.fields import Model
+    from planner.models.heterogeneous_training.validation.issues import MAX_BATCH
 
     shape, notes, longest = read_model(source)
     default_sequence = min(SEQUENCE, longest or SEQUENCE)

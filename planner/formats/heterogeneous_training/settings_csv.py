@@ -43,8 +43,8 @@ def check(result: "Result", instance: "Instance") -> None:
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write a row per setting in seconds and bytes; `pipeline` is empty where any is."""
     from planner.models.heterogeneous_training.plan import PipelinePlan
-    from planner.models.heterogeneous_training.rejections import verdicts
-    from planner.solvers.heterogeneous_training.profiles.method import runners_up
+    from planner.models.heterogeneous_training.proofs.rejections import verdicts
+    from planner.solvers.heterogeneous_training.search.profiles.method import runners_up
 
     check(result, instance)
     plan, rows = result.plan, []
@@ -101,10 +101,10 @@ def _layout_rows(instance: "Instance", plan: Any, time: float | None) -> list[li
     """Return the rows of a `model`: of the settings that its framework can run, the best."""
     import numpy as np
 
-    from planner.models.heterogeneous_training.layouts.bounds.table import table_of
-    from planner.models.heterogeneous_training.layouts.infeasibility import shortfalls
-    from planner.models.heterogeneous_training.layouts.ranges import Degrees
-    from planner.solvers.heterogeneous_training.layouts.method import times_below
+    from planner.models.heterogeneous_training.costs.degrees import Degrees
+    from planner.models.heterogeneous_training.proofs.layouts.infeasibility import shortfalls
+    from planner.models.heterogeneous_training.proofs.layouts.table import table_of
+    from planner.solvers.heterogeneous_training.search.layouts.method import times_below
 
     view = instance.view
     table = table_of(view)

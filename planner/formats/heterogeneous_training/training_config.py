@@ -56,7 +56,7 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.formats.frameworks.configuration import Supplied
     from planner.loading.shared.gpus import cluster_of, read_gpus
     from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN
-    from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
+    from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
     # The service imports uploads in a working directory that holds nothing else.
     root = Path.cwd() if source.resolve().is_relative_to(Path.cwd()) else source.parent

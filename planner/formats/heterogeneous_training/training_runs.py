@@ -17,7 +17,7 @@ from planner.formats.yaml_writer import InstanceData
 from planner.models.base.readable import counted
 
 if TYPE_CHECKING:
-    from planner.solvers.heterogeneous_training.calibration import Fit, Measurement
+    from planner.solvers.heterogeneous_training.calibration.constants import Fit, Measurement
 
 KEPT_RUNS = 64
 """The most runs that become `measurements`, so that the file stays readable."""
@@ -68,7 +68,7 @@ def read(source: Path, options: Options) -> InstanceData:
 
     Every further GPU of the table becomes a cluster without nodes, with constants of its own.
     """
-    from planner.solvers.heterogeneous_training.calibration import calibrate
+    from planner.solvers.heterogeneous_training.calibration.constants import calibrate
 
     runs, _, notes = read_runs(source, options)
     fit = calibrate(runs)
@@ -104,8 +104,8 @@ def read(source: Path, options: Options) -> InstanceData:
 
 def _as_measurements(runs: list["Measurement"], values: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the runs with the first one's GPU and framework, as the fitted constants see them."""
-    from planner.models.heterogeneous_training.machines import Calibration
-    from planner.models.heterogeneous_training.measured_plans import measured_on
+    from planner.models.heterogeneous_training.input.machines import Calibration
+    from planner.models.heterogeneous_training.reporting.measured_on import measured_on
 
     fitted = {"calibration": Calibration.model_validate(values["clusters"][0]["calibration"])}
     entries = []

@@ -15,7 +15,7 @@ from planner.formats.sample import Match, Sample
 from planner.models.base.errors import InputError
 from planner.models.descriptions.job import Adapter
 from planner.models.descriptions.transformer import Transformer
-from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
 TRL = "model_name_or_path: Qwen/Qwen3-8B\noutput_dir: out\n"
 AXOLOTL = "base_model: Qwen/Qwen3-8B\noutput_dir: out\n"

@@ -12,8 +12,8 @@ from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError, StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.method import quick_search
-from planner.solvers.heterogeneous_training.layouts.narrowing import varied
+from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import varied
 
 MOST_GPUS = 32_768
 """Larger pools are not tried."""

@@ -21,16 +21,16 @@ from planner.models.costs.adapters import adapts_experts
 from planner.models.costs.uncertainty import SCALED_ERROR
 from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration
-from planner.models.heterogeneous_training.machines import needs_fp16
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
 from planner.results.shown import expected_error
 from planner.solvers.contract import Answer, Run
-from planner.solvers.heterogeneous_training.layouts.method import quick_search
-from planner.solvers.heterogeneous_training.layouts.narrowing import (
+from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import (
     competitive_fields,
     narrowed,
     varied,

@@ -6,18 +6,18 @@ from typing import Any
 from planner.api.training.narrowed import is_narrowed
 from planner.api.training.summary.records import RunnerUp
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.layouts.bounds.table import table_of
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.layouts.alternatives import (
+from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
     Alternatives,
     Complexity,
     TimedPlan,
 )
-from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed
-from planner.solvers.heterogeneous_training.pipeline_methods import chain
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed
+from planner.solvers.heterogeneous_training.search.pipeline import chain
 
 _TIE = 0.001
 """Share of the step time below which a faster plan of the result's own kind is not listed."""

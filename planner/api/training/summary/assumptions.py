@@ -8,8 +8,8 @@ from itertools import combinations
 from planner.models.base.quantities import DURATION, LINK_RATE, RATE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.variants import FeatureName
+from planner.models.heterogeneous_training.input.machines import Cluster
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.machines import Cluster
 
 _LINKS = {"switch": "NVLink", "mesh": "a mesh", "pcie": "PCIe", "measured": "a measured link"}
 _WITHOUT_RUNS: tuple[FeatureName, ...] = (

@@ -15,10 +15,10 @@ from planner.api.training.summary.words import (
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, readable
 from planner.models.costs.pricing import reserved_bytes
-from planner.models.heterogeneous_training.accuracy import trains_in_fp16
+from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration, StageCosts
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.simulation.iteration import Iteration, StageCosts
 from planner.models.heterogeneous_training.view import View
 from planner.results import shown
 from planner.results.instance import instance_of, known_instance
@@ -57,7 +57,9 @@ def shown_iteration(result: Result, view: View) -> Iteration | None:
     """Return a step of the plan or, if nothing fits, of the layout that comes closest."""
     plan = result.plan if result.value is not None else None
     if lacks_memory(result):
-        from planner.models.heterogeneous_training.layouts.least_memory import least_memory_plan
+        from planner.solvers.heterogeneous_training.search.layouts.least_memory import (
+            least_memory_plan,
+        )
 
         plan = least_memory_plan(view)
     return Iteration(view, plan, simulate=False) if isinstance(plan, PipelinePlan) else None

@@ -31,9 +31,9 @@ from planner.api.training.summary.words import (
 from planner.loading.changes.written import for_result
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration
-from planner.models.heterogeneous_training.measured_plans import measured_plans
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.reporting.measured_on import measured_plans
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results import shown
 from planner.results.caveats import caveat_rows, decisive_warnings
 from planner.results.comparison import comparison_table
@@ -42,12 +42,12 @@ from planner.results.messages import lacks_memory, reasons_of, violations_of
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.performance import headline_parts
 from planner.results.proof import proof_rows
-from planner.solvers.heterogeneous_training.layouts.alternatives import (
+from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
     KEPT_MEASURED,
     RUNNER_UP_MARGIN,
     SIMPLICITY_MARGIN,
 )
-from planner.solvers.heterogeneous_training.layouts.parameters import OUT_OF_SCOPE_MARGIN
+from planner.solvers.heterogeneous_training.search.layouts.parameters import OUT_OF_SCOPE_MARGIN
 
 if TYPE_CHECKING:
     from planner.api.training.summary.records import Enough, Remedy, TrainingSummary

@@ -8,16 +8,16 @@ from typing import cast
 from planner.loading.changes.written import for_result
 from planner.loading.words import printable
 from planner.models.costs import adapters
-from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.evaluate import cluster_names
+from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 from planner.results import shown
 from planner.results.outline import Row, under
 from planner.results.result import Result
-from planner.solvers.heterogeneous_training.headline import trainer_settings
+from planner.solvers.heterogeneous_training.reporting.headline import trainer_settings
 
 GIB = 2**30
 

@@ -15,7 +15,7 @@ from planner.loading.words import quote
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
-    from planner.models.heterogeneous_training.machines import Cluster
+    from planner.models.heterogeneous_training.input.machines import Cluster
 
 # Underscores are not standard, but they are common in /etc/hosts and in ssh aliases.
 _LABEL = r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)"

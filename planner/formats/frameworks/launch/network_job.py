@@ -39,7 +39,10 @@ def job_fields(
     result: "Result", instance: "Instance", options: Options, problem: str
 ) -> InstanceData:
     """Return an instance with the whole `cluster` inline; raises `CapabilityError`."""
-    from planner.models.heterogeneous_training.traffic import tensor_rings, training_traffic
+    from planner.models.heterogeneous_training.simulation.traffic import (
+        tensor_rings,
+        training_traffic,
+    )
 
     launch = Launch(result, instance, f"A `{problem}` instance")
     fields = _cluster_fields(result, launch, options)

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from planner.models.costs.layout import Layout
     from planner.models.descriptions.job import Framework
     from planner.models.descriptions.transformer import Transformer
-    from planner.models.heterogeneous_training.fields import Model
-    from planner.models.heterogeneous_training.machines import Nic
+    from planner.models.heterogeneous_training.input.fields import Model
+    from planner.models.heterogeneous_training.input.machines import Nic
     from planner.results.result import Result
 
 PROBLEMS = ("heterogeneous_training",)
@@ -76,9 +76,9 @@ class Launch:
         self, result: "Result", instance: "Instance", target: str, options: Options | None = None
     ) -> None:
         from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-        from planner.models.heterogeneous_training.iteration import Iteration
-        from planner.models.heterogeneous_training.placements import used_nodes
         from planner.models.heterogeneous_training.plan import PipelinePlan
+        from planner.models.heterogeneous_training.search_space.placements import used_nodes
+        from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
         if not isinstance(result.plan, PipelinePlan) or result.violations:
             raise CapabilityError(
@@ -136,7 +136,7 @@ class Launch:
 
     def broken_rules(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
         """Yield the rules of a framework that the model breaks in a layout."""
-        from planner.models.heterogeneous_training.frameworks import broken_rules
+        from planner.models.heterogeneous_training.input.frameworks import broken_rules
 
         if self.model is None or self.sequence is None:
             return
@@ -243,7 +243,9 @@ class Launch:
 
     def renumbering(self) -> str:
         """Return Python source that gives torchrun's processes their ranks, if they need it."""
-        from planner.models.heterogeneous_training.placements import has_consecutive_ranks
+        from planner.models.heterogeneous_training.search_space.placements import (
+            has_consecutive_ranks,
+        )
 
         if has_consecutive_ranks(self.view, self.costs.places):
             return ""

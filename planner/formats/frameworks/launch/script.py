@@ -14,7 +14,7 @@ from planner.models.descriptions import hardware, names
 from planner.models.descriptions.hostlist import hostlist
 
 if TYPE_CHECKING:
-    from planner.models.heterogeneous_training.machines import Cluster, Gpu
+    from planner.models.heterogeneous_training.input.machines import Cluster, Gpu
 
 MEMORY_TOLERANCE = 0.1
 """ECC, or GB for GiB, changes a GPU's size by up to 7 %; two sizes of one model differ by more."""

@@ -4,7 +4,7 @@ from itertools import groupby
 
 from planner.formats.frameworks.launch.ranks import Launch, nccl_variables
 from planner.formats.options import Options
-from planner.models.heterogeneous_training.transports import SOCKET
+from planner.models.heterogeneous_training.simulation.transports import SOCKET
 
 _GROUPS = """
 # The pools share no RDMA fabric, so each process group gets its NCCL network by its ranks.

@@ -5,7 +5,7 @@ import io
 
 from planner.formats.frameworks.configuration import Setup
 from planner.formats.frameworks.megatron.arguments import FLAGS
-from planner.models.heterogeneous_training.machines import Cluster
+from planner.models.heterogeneous_training.input.machines import Cluster
 
 _FEATURES = {"experts", "latent_attention", "window", "head_size", "prediction_layers"}
 """Those of a model for which the table has columns."""

@@ -1,0 +1,330 @@
+"""Input schema of a training job: model or layer profiles, recipe, search space and limits."""
+
+from collections.abc import Callable, Mapping
+from typing import Annotated, Any, Literal
+
+from pydantic import BeforeValidator, ConfigDict, Field, field_serializer, model_validator
+
+from planner.models.base.former import FORMER, Correction
+from planner.models.base.instance import Instance
+from planner.models.base.numbers import COUNT, NUMBER, WHOLE
+from planner.models.base.quantities import AnySize, Duration, Rate
+from planner.models.base.record import Count, Name, Record, Share, Text
+from planner.models.costs.layout import Sharding
+from planner.models.descriptions.job import Recipe, RunLength, Tokens
+from planner.models.descriptions.settings import merged
+from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.variants import Variants
+from planner.models.heterogeneous_training.input.graph_fields import LayerGraph
+from planner.models.heterogeneous_training.input.machines import (
+    Amount,
+    Cluster,
+    Degree,
+    Efficiency,
+    Link,
+    Preset,
+    Scattered,
+    needs_fp16,
+)
+from planner.models.heterogeneous_training.input.measurement_fields import Measurement
+
+Recompute = Literal["none", "selective", "full"]
+RECOMPUTE: tuple[Recompute, ...] = ("none", "selective", "full")
+"""From the fastest to the slowest."""
+
+SHARED_CHOICES = (
+    "pipeline",
+    "data",
+    "context",
+    "expert",
+    "expert_tensor",
+    "micro_batch",
+    "interleave",
+    "sharding",
+)
+"""The fields of `Search` of which all stages of a plan take the same value."""
+
+_LISTED = BeforeValidator(lambda value: [value] if isinstance(value, int | str) else value)
+Degrees = Annotated[tuple[Degree, ...], Field(min_length=1, max_length=1024), _LISTED]
+
+
+class _DenseModel(Preset):
+    """The fields of a plain dense transformer; a class of its own so that they are listed first."""
+
+    architecture: Text | None = None
+    """A catalog model such as `llama-3-8b`; supplies all omitted fields except `sequence`."""
+    layers: Degree
+    """Transformer layers."""
+    hidden: Degree
+    """Hidden size."""
+    heads: Degree
+    """Attention heads."""
+    sequence: Count
+    """Sequence length in tokens."""
+    vocabulary: Count
+    """Vocabulary size."""
+    key_value_heads: Degree | None = None
+    """Key-value heads (GQA); by default equal to `heads`."""
+    feed_forward: Count | None = None
+    """Feed-forward (MLP) width; by default four times `hidden`."""
+    gated: bool | None = None
+    """Whether the MLP is gated (three matrices, as in SwiGLU, instead of two)."""
+    tied: bool | None = None
+    """Whether the input and output embeddings are tied."""
+    positions: Count | None = None
+    """Rows of a learned position embedding; too small to count in time and memory."""
+
+    @classmethod
+    def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the shape of the `architecture`."""
+        if values.get("architecture") is None:
+            return {}
+        named = Transformer.named(values["architecture"])
+        # The names of old results gave no `positions`, and their digests depend on that.
+        left_out = set() if named.settings else {"positions"}
+        return named.model_dump(include=set(cls.model_fields) - left_out)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _filled(cls, values: Any) -> Any:
+        """Unlike in other presets, a value inside `settings` leaves the others of the name."""
+        return merged(cls.named_fields(values), values) if isinstance(values, Mapping) else values
+
+
+class Model(Variants, _DenseModel):
+    """The shape of a decoder-only transformer: dense, mixture-of-experts or hybrid."""
+
+    model_config = ConfigDict(json_schema_extra={"required": ["sequence"]})
+
+    @field_serializer("settings", mode="wrap")
+    def _whole_beside_name(self, settings: Any, write: Callable[[Any], Any]) -> Any:
+        """Keep the defaults too where the `architecture` would fill them in when it is read."""
+        return (
+            settings.model_dump(mode="json") if settings and self.architecture else write(settings)
+        )
+
+    def transformer(self) -> Transformer:
+        """Return the shared description; raises `ValidationError` if the fields do not fit."""
+        fields = {
+            field: value
+            for field, value in self
+            if field in Transformer.model_fields and value is not None
+        }
+        return Transformer.model_validate(fields)
+
+
+class ProfiledLayer(Record):
+    """Measurements of a layer, for one micro-batch on one GPU of its TP group."""
+
+    count: Degree = 1
+    """Number of consecutive identical layers."""
+    forward: Duration
+    """Forward time, including TP communication."""
+    backward: Duration
+    """Backward time, including TP communication but not recomputation."""
+    update: Duration = 0.0
+    """Optimizer step time, unsharded."""
+    parameters: Annotated[float, Field(ge=0, le=1e15), COUNT] = 0.0
+    """Parameters held by this GPU."""
+    activations: AnySize = 0.0
+    """Activations kept until the backward pass."""
+    output: AnySize = 0.0
+    """Output that the whole TP group passes to the next layer."""
+
+
+class Profile(Record):
+    """All layers of a model, including embedding and loss, measured in one configuration."""
+
+    gpu: Text
+    """The name of a cluster or of a GPU type."""
+    tensor: Degree = 1
+    """Tensor-parallel degree."""
+    micro_batch: Degree = 1
+    """Micro-batch size in samples."""
+    layers: tuple[ProfiledLayer, ...] = Field(min_length=1)
+    """In the order of the forward pass."""
+
+
+class BandwidthFit(Record):
+    """GB/s between two nodes as c2 u^2 + c1 u + c0, with u = log2 of the megabytes sent."""
+
+    sender: Name
+    """The sending cluster."""
+    senders: Degree
+    """GPUs that send."""
+    receiver: Name
+    """The receiving cluster."""
+    receivers: Degree
+    """GPUs that receive."""
+    coefficients: tuple[float, ...] = Field(min_length=3, max_length=3)
+    """c2, c1 and c0."""
+
+
+class Training(RunLength, Recipe):
+    """How the model is trained, with 16-bit activations."""
+
+    global_batch: Count
+    """Global batch size in samples."""
+    embedding_exchange: Correction = None
+    """Whether a tied embedding's all-reduce between clusters is priced."""
+    shared_nics: Correction = None
+    """Whether the sends of a pipeline share NICs and uplinks with their gradients, and
+    `embedding_exchange` applies within a cluster too."""
+    shared_ring_nics: Correction = None
+    """Whether the gradient rings of stages on the same node share its NICs, with each other and
+    with `embedding_exchange`."""
+    uneven_domains: Correction = None
+    """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece."""
+    attention_by_gpu: bool | None = None
+    """Whether `flash_attention` leaves GPUs idle that cannot run it (V100, T4); `solve` then tries
+    it on and off, and keeps the faster plan. On for such a mix unless `flash_attention` is given.
+    """
+    tokens: Tokens | None = None
+    """Tokens of the whole run of a `model`; gives `duration`, `gpu_hours` and `cost`."""
+    chosen_expert_load: Annotated[float, Field(ge=1, le=1024), NUMBER] | None = None
+    """Without `expert_load`, the load that `solve` chose, and for which the bound of its result
+    holds. It is 1 before a search."""
+
+    @property
+    def chooses_expert_load(self) -> bool:
+        """Whether the load is a default, which never refuses a plan, instead of a limit."""
+        return self.expert_load is None and self.chosen_expert_load is not None
+
+    @property
+    def effective_expert_load(self) -> float:
+        """`expert_load`, or else the load that a search chose."""
+        return self.expert_load or self.chosen_expert_load or 1.0
+
+
+class Search(Record):
+    """The search space, within the constraints of `training.framework`."""
+
+    tensor: Degrees | None = None
+    """Tensor-parallel (TP) degrees; by default those of the profiles, or 1, 2, 4 and 8."""
+    pipeline: Degrees | None = None
+    """Pipeline-parallel (PP) degrees; by default 1 to 64."""
+    data: Degrees | None = None
+    """Data-parallel (DP) degrees; by default all."""
+    micro_batch: Degrees | None = None
+    """Micro-batch sizes; by default those of the profiles, or 1, 2, 4 and 8. With `transformers`
+    and `deepspeed`, also all divisors of the global batch up to 65,536 tokens."""
+    micro_batch_tokens: Count | None = None
+    """With a `model`, the default `micro_batch` also has all powers of two up to so many tokens.
+    In version 2, it is 32,768 for sequences of fewer than 4,096 tokens."""
+    interleave: Degrees = (1,)
+    """Virtual pipeline stages (chunks) per stage; above 1 only for a `model`. More chunks shorten
+    the bubble. With a `job`, the default is 1 to 16.
+    """
+    recompute: Annotated[tuple[Recompute, ...], Field(min_length=1), _LISTED] | None = None
+    """Activation recomputation. By default `none` for profiles; for a `model` also `full` and,
+    without FlashAttention, `selective`.
+    """
+    sharded_optimizer: Annotated[tuple[bool, ...], Field(min_length=1), _LISTED] | None = None
+    """Whether the optimizer state is sharded over the replicas (ZeRO-1); by default only for a
+    `model`.
+    """
+    sharding: Annotated[tuple[Sharding, ...], Field(min_length=1), _LISTED] | None = None
+    """Which state is sharded over the replicas; replaces `sharded_optimizer`. `gradients` and
+    `parameters` are FSDP. If neither field is given: all that the framework supports, but `none`
+    only with `transformers` and `deepspeed`.
+    """
+    shard_group: Degrees | None = None
+    """Size of an FSDP shard group (HSDP); by default all replicas, or a power of two that fills at
+    least an NVLink domain. With TorchTitan and a domain of another size, any power of two.
+    """
+    context: Degrees | None = None
+    """Context-parallel (CP) degrees; by default the powers of two that leave each rank at least
+    1,024 tokens.
+    """
+    expert: Degrees | None = None
+    """Expert-parallel (EP) degrees; by default all divisors of `model.experts`."""
+    expert_tensor: Degrees | None = None
+    """TP degrees of the routed experts (ETP); by default 1 and the TP degree."""
+    per_stage: Annotated[tuple[Literal["tensor", "recompute"], ...], _LISTED] = ()
+    """Settings that may differ between stages."""
+    extra_warmup: Annotated[Amount, Field(le=16), WHOLE] = 0
+    """Extra in-flight micro-batches, beyond plain 1F1B, that stages before the last may use to hide
+    slow links.
+    """
+    mixed_stages: bool | None = None
+    """Whether the replicas of a stage may span several clusters; allowed by default."""
+    consecutive_ranks: bool = False
+    """With a `model`, whether the search skips plans whose ranks leave a node and return to it.
+    Only the launch files of Megatron-LM and TorchTitan can start those."""
+    spread_stages: bool | None = None
+    """With a `model`, whether the stages of a cluster may be spread over all its nodes, to use
+    their NICs towards other clusters. In version 2, they may by default where such NICs are slower
+    than the cluster's own fabric."""
+    every_cluster: bool = False
+    """Whether every cluster that has nodes must be used."""
+    untried_margin: Share = 0.12
+    """The method `chain` keeps a plan of `measurements` at this cluster size unless an untried one
+    is faster by a margin: the spread of their ratios, from 3 % up to this share."""
+    simplest_within: Annotated[Share, Field(le=0.25)] | None = None
+    """With a `model`, the method `chain` returns the simplest plan that is at most this share
+    slower than the fastest: with the fewest of TP, PP, interleaving, CP, EP and FSDP, then without
+    idle GPUs. By default it returns the fastest."""
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether it allows a single layout."""
+        return all(len(getattr(self, name) or ()) == 1 for name in SHARED_CHOICES)
+
+
+class Limits(Record):
+    """The usable share of GPU memory."""
+
+    memory_share: Efficiency = 0.92
+    """Usable fraction of GPU memory; the rest is for the CUDA context, NCCL and fragmentation."""
+    reserved: bool | None = None
+    """Whether the memory that PyTorch's allocator is estimated to reserve must fit the GPU too,
+    beside 1.5 GiB for the driver, the CUDA context and NCCL. On for a `model`, unless
+    `memory_share` is raised above its default.
+    """
+
+
+class Fields(Instance):
+    """Either `clusters` and `training` with `model` or `profiles`, or `scattered`, or `graph`."""
+
+    problem: Literal["heterogeneous_training"]
+    schema_version: Literal[1, 2]
+    clusters: tuple[Cluster, ...] = Field(default=(), max_length=16)
+    """Groups of identical nodes."""
+    links: tuple[Link, ...] = ()
+    """Trunks and latencies between clusters."""
+    model: Model | None = None
+    """The model, if its times are to be predicted."""
+    profiles: tuple[Profile, ...] = ()
+    """Measured layer times, instead of `model`."""
+    training: Training | None = None
+    """Batch, precision and kernels."""
+    search: Search = Search()
+    """The search space."""
+    cost_model: Annotated[Literal[1, 2] | None, FORMER] = None
+    """Version of the cost model for a `model`; a new solve takes 2. Version 1 covers dense layers
+    only, without context parallelism, FSDP, FP8 or blocking sends."""
+    limits: Limits = Limits()
+    """The memory limit."""
+    measurements: tuple[Measurement, ...] = Field(default=(), max_length=1024)
+    """Trial runs of a `model`. A plan that ran keeps its time and is known to fit; one that ran out
+    of memory is excluded, with similar plans that need about as much. Other predictions are scaled
+    by measured over predicted time: the highest ratio of the runs with the same TP, PP, EP and use
+    of FSDP, or else the median of all.
+    """
+    storage_bandwidth: Rate | None = None
+    """Aggregate rate at which checkpoints are written; counts where the clusters have an `mtbf`."""
+    sailor_network: tuple[BandwidthFit, ...] = ()
+    """Replaces NICs and links: evaluates `profiles` as Sailor's simulator does, for comparison with
+    its plans. Written by `planner import sailor`.
+    """
+    scattered: Scattered | None = None
+    """Devices with latency and bandwidth matrices; replaces all other fields."""
+    graph: LayerGraph | None = None
+    """A layer graph on identical devices; replaces all other fields."""
+
+    @property
+    def excluded_clusters(self) -> list[Cluster]:
+        """The clusters that no plan may use, because they cannot run FlashAttention."""
+        job = self.training
+        excludes = job is not None and job.attention_by_gpu and job.flash_attention
+        return [each for each in self.clusters if excludes and needs_fp16([each])]

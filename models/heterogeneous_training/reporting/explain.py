@@ -1,0 +1,293 @@
+"""Bottleneck, sensitivity and robustness analysis of a training plan.
+
+The sensitivity to each bandwidth is a finite difference of the simulated iteration time. Robustness
+is a Monte Carlo estimate under uniform errors in all speeds and bandwidths.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.artefacts import Certificate
+from planner.models.base.evaluation import Reason
+from planner.models.base.quantities import DURATION, MEMORY
+from planner.models.base.readable import readable
+from planner.models.heterogeneous_training.costs.graph import stage_loads
+from planner.models.heterogeneous_training.costs.grid import stage_seconds
+from planner.models.heterogeneous_training.evaluate import cluster_names, evaluate
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, PipelinePlan
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.models.heterogeneous_training.view import View
+
+REASONS = {
+    "slowest-stage": ("The slowest pipeline stage.", "19 layers on `ib`"),
+    "fullest-stage": ("The stage with the least memory headroom.", "71 of 73.2 GiB"),
+    "uplink-time": ("The time that oversubscribed uplinks add to the plan.", "13 s of 15 s"),
+    "link-worth": (
+        "The time that NICs or a trunk of twice the rate would save with the same plan.",
+        "1.2 s per step",
+    ),
+    "under-noise": (
+        "Sensitivity of the plan to errors of up to 10 % in speeds and bandwidths.",
+        "14.1 s to 16.3 s",
+    ),
+}
+
+NOISE, DRAWS = 0.1, 32
+NOTABLE_SAVING = 0.001
+"""Share of the step from which the saving of a faster link is reported."""
+
+
+def _rates(instance: HeterogeneousTraining) -> dict[str, tuple[str, float]]:
+    """Return the name and B/s of every NIC and trunk by its path."""
+    nic_rates = {
+        f"clusters[{index}].nics[{nic_index}].bandwidth": (
+            f"the NICs of {cluster.name} on the fabric {nic.fabric}",
+            nic.bandwidth,
+        )
+        for index, cluster in enumerate(instance.clusters)
+        for nic_index, nic in enumerate(cluster.nics)
+    }
+    return nic_rates | {
+        f"links[{index}].trunk": (f"the trunk between {link.a} and {link.b}", link.trunk)
+        for index, link in enumerate(instance.links)
+        if link.trunk
+    }
+
+
+def _scaled_view(instance: HeterogeneousTraining, factors: Mapping[str, float]) -> View:
+    """Return the view of an instance whose values at some paths are multiplied."""
+
+    def scaled(record: Any, path: str, name: str, **others: Any) -> Any:
+        if (factor := factors.get(f"{path}.{name}")) is not None:
+            others[name] = getattr(record, name) * factor
+        return record.model_copy(update=others)
+
+    clusters = []
+    for index, cluster in enumerate(instance.clusters):
+        nics = [
+            scaled(nic, f"clusters[{index}].nics[{nic_index}]", "bandwidth")
+            for nic_index, nic in enumerate(cluster.nics)
+        ]
+        clusters.append(scaled(cluster, f"clusters[{index}]", "speed", nics=nics))
+    links = [scaled(link, f"links[{index}]", "trunk") for index, link in enumerate(instance.links)]
+    return instance.view.with_fields(clusters=clusters, links=links)
+
+
+def _link_groups(instance: HeterogeneousTraining) -> dict[str, list[str]]:
+    """Return the paths of the rates that are raised together, by a path or by a fabric's name.
+
+    Equal NICs at both ends of a link save nothing alone, so a fabric is also raised as a whole.
+    """
+    rates = _rates(instance)
+    nics = (nic for cluster in instance.clusters for nic in cluster.nics)
+    fabrics: dict[str, list[str]] = {}
+    for path, nic in zip(rates, nics, strict=False):
+        fabrics.setdefault(f"all NICs on {nic.fabric}", []).append(path)
+
+    shared = {name: paths for name, paths in fabrics.items() if len(paths) > 1}
+    return {path: [path] for path in rates} | shared
+
+
+def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
+    """Return the seconds saved per extra GB/s of each NIC and trunk, over a rise of 1 %."""
+    time, rates = Iteration(instance.view, plan).time, _rates(instance)
+    savings = {}
+    for name, paths in _link_groups(instance).items():
+        rise = 0.01 * min(rates[path][1] for path in paths)
+        view = _scaled_view(instance, {path: 1 + rise / rates[path][1] for path in paths})
+        savings[name] = (time - Iteration(view, plan).time) / rise * 1e9
+    return savings
+
+
+def _rebalanced_time(iteration: Iteration) -> float:
+    """Return the time after moving layers off the slowest stage for as long as that helps."""
+    best = iteration.time
+    for _ in range(4 * len(iteration.stages)):
+        plan, costs = iteration.plan, iteration.stages
+        sizes = [stage.layers for stage in plan.stages]
+        slowest = int(np.argmax([x.work for x in costs]))
+        receivers = [
+            (x.work * (1 + 1 / sizes[index]), index)
+            for index, x in enumerate(costs)
+            if index != slowest and x.memory * (1 + 1 / sizes[index]) <= x.memory_limit
+        ]
+        if (
+            not receivers
+            or sizes[slowest] <= plan.interleave
+            or min(receivers)[0] >= costs[slowest].work
+        ):
+            break
+        sizes[slowest] -= 1
+        sizes[min(receivers)[1]] += 1
+        stages = [
+            x.model_copy(update={"layers": n}) for x, n in zip(plan.stages, sizes, strict=True)
+        ]
+        iteration = Iteration(iteration.view, plan.model_copy(update={"stages": stages}))
+        if all(stage.memory <= stage.memory_limit for stage in iteration.stages):
+            best = min(best, iteration.time)
+    return best
+
+
+def robustness(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
+    """Return times under uniform noise on each speed, NIC and trunk, from a fixed seed.
+
+    Regret is the share by which the plan is slower than the same stages with rebalanced layers.
+    """
+    paths = [
+        *_rates(instance),
+        *(f"clusters[{index}].speed" for index in range(len(instance.clusters))),
+    ]
+    times, regrets = [], []
+    for factors in np.random.default_rng(0).uniform(1 - NOISE, 1 + NOISE, (DRAWS, len(paths))):
+        iteration = Iteration(
+            _scaled_view(instance, dict(zip(paths, factors.tolist(), strict=True))), plan
+        )
+        times.append(iteration.time)
+        regrets.append(iteration.time / _rebalanced_time(iteration) - 1 if iteration.time else 0.0)
+    low, high = np.percentile(times, [5, 95]).tolist()
+    return {
+        "noise": NOISE,
+        "draws": DRAWS,
+        "mean": sum(times) / DRAWS,
+        "p5": low,
+        "p95": high,
+        "mean_regret": sum(regrets) / DRAWS,
+        "worst_regret": max(regrets),
+    }
+
+
+def report(instance: HeterogeneousTraining, plan: AnyPlan) -> dict[str, Any]:
+    """Return sensitivity, robustness and the load of each boundary, for `plan-json`."""
+    if not isinstance(plan, PipelinePlan) or evaluate(instance, plan).objective.value is None:
+        return {}
+    iteration = Iteration(instance.view, plan)
+    return {
+        "seconds_saved_per_gigabyte_per_second": sensitivity(instance, plan),
+        "robustness": robustness(instance, plan),
+        "boundaries": [
+            {
+                "fabric": boundary.fabric,
+                "seconds": boundary.busy + boundary.delay,
+                "busy_seconds": boundary.busy * iteration.batches,
+            }
+            for boundary in iteration.boundaries
+        ],
+    }
+
+
+def explain(
+    instance: HeterogeneousTraining, plan: AnyPlan, certificate: Certificate | None
+) -> list[Reason]:
+    """Return the bottlenecks of a plan, and for a pipeline its sensitivity and robustness."""
+    if evaluate(instance, plan).objective.value is None:
+        return []
+    if isinstance(plan, PipelinePlan):
+        return list(_pipeline_reasons(instance, plan))
+    if isinstance(plan, GraphPlan):
+        assert instance.graph is not None
+        seconds, memory = stage_loads(instance.graph, plan)
+        index = int(np.argmax(seconds))
+        used = readable(memory[index], MEMORY)
+        message = f"The stage takes {_time(seconds[index])} and uses {used} per device."
+        return [
+            Reason(
+                code="slowest-stage", constraint="graph", where=f"stage {index}", message=message
+            )
+        ]
+    assert instance.scattered is not None
+    sync, send = stage_seconds(instance.scattered, plan)
+    message = (
+        f"Its gradient synchronisation takes {_time(sync.max())}; transfers at all stage "
+        f"boundaries take {_time(send.sum())}."
+    )
+    return [
+        Reason(
+            code="slowest-stage",
+            constraint="scattered.regions",
+            where=f"stage {sync.argmax()}",
+            message=message,
+        )
+    ]
+
+
+def _time(seconds: float) -> str:
+    return readable(float(seconds), DURATION)
+
+
+def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reason]:
+    iteration = Iteration(instance.view, plan)
+    non_blocking = [pool.model_copy(update={"switches": {}}) for pool in instance.clusters]
+    added = iteration.time - Iteration(instance.view.with_fields(clusters=non_blocking), plan).time
+    if added > 1e-9 * iteration.time:
+        message = (
+            f"They add {_time(added)} to each step of this layout; another layout may gain more "
+            "from a non-blocking fabric. Add uplinks and solve again, or keep the busiest groups "
+            "below one leaf; the export `flow-splitting` times each phase."
+        )
+        where = "oversubscribed uplinks"
+        yield Reason(code="uplink-time", constraint="cluster.fabrics", where=where, message=message)
+    stages = {
+        f"stage {index} on {cluster_names(iteration.view, iteration.places[index])}": stage
+        for index, stage in enumerate(iteration.stages)
+    }
+    where, stage = max(stages.items(), key=lambda item: item[1].work)
+    busy = stage.work * iteration.batches / iteration.time if iteration.time else 0.0
+    message = f"It is the slowest stage, and is busy for {100 * busy:.0f} % of the step."
+    if len(stages) == 1:
+        message = f"Its forward and backward passes take {100 * busy:.0f} % of the step."
+    yield Reason(code="slowest-stage", constraint="clusters", where=where, message=message)
+    where, stage = min(stages.items(), key=lambda item: item[1].memory_limit - item[1].memory)
+    if stage.memory:
+        spare = readable(max(stage.whole_limit - stage.memory, 0), MEMORY)
+        limit = readable(stage.whole_limit, MEMORY)
+        field = iteration.binding_memory_limit(list(stages).index(where))
+        is_reserved = field == "limits.reserved"
+        because = ", above which its reserved memory would not fit" if is_reserved else ""
+        message = f"Each GPU has {spare} left of the {limit} that it may allocate{because}."
+        if stage.headroom:
+            headroom = readable(stage.headroom, MEMORY)
+            message += f" `training.expert_load` takes {headroom} of what is left."
+        yield Reason(code="fullest-stage", constraint=field, where=where, message=message)
+    yield from _faster_links(instance, iteration)
+    yield _under_noise(instance, plan)
+
+
+def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iterator[Reason]:
+    """Yield what each link would save at twice its rate, the largest saving first."""
+    rates, groups = _rates(instance), _link_groups(instance)
+    savings = {}
+    for name, paths in groups.items():
+        doubled = _scaled_view(instance, dict.fromkeys(paths, 2.0))
+        savings[name] = iteration.time - Iteration(doubled, iteration.plan).time
+
+    for name, saved in sorted(savings.items(), key=lambda item: -item[1]):
+        if saved <= NOTABLE_SAVING * iteration.time:
+            break
+        yield Reason(
+            code="link-worth",
+            constraint=name if name in rates else "clusters",
+            where=rates[name][0] if name in rates else name,
+            message=f"At twice the rate, this plan would take {_time(saved)} less per step.",
+        )
+
+
+def _under_noise(instance: HeterogeneousTraining, plan: PipelinePlan) -> Reason:
+    noisy = robustness(instance, plan)
+    message = (
+        f"If each is off by up to {100 * NOISE:g} %, a step takes {_time(noisy['p5'])} to "
+        f"{_time(noisy['p95'])} in nine of ten cases."
+    )
+    if noisy["worst_regret"] > NOTABLE_SAVING:
+        message += (
+            f" Dividing the layers again would then gain {100 * noisy['mean_regret']:.1f} % on "
+            f"average, and {100 * noisy['worst_regret']:.1f} % at most."
+        )
+    return Reason(
+        code="under-noise",
+        constraint="clusters",
+        where="GPU speeds and link rates",
+        message=message,
+    )

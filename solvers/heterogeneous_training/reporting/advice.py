@@ -1,0 +1,100 @@
+"""What-if searches around a training plan: only its fastest GPU type, or a nearby global batch.
+
+Each solves a modified instance briefly, and returns a sentence that compares the throughputs. They
+raise `StoppedError` when their run is over.
+"""
+
+from planner.models.descriptions.shipped import lacks_bf16
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.reporting.hints import idle_gpus, idle_words
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import (
+    competitive_fields,
+    narrowed,
+    on_clusters,
+    varied,
+)
+from planner.solvers.heterogeneous_training.search.layouts.parameters import ALONE_STEPS
+
+MAX_BATCH_CHANGE = 0.15
+"""Share by which a suggested batch may differ from the given one."""
+MIN_GAIN_FROM_IDLE_GPUS = 0.02
+"""Minimum gain in samples per second for suggesting a batch that uses idle GPUs."""
+MIN_GAIN = 0.05
+"""The same for any other batch."""
+_STEPS = 300_000
+"""Effort of the search at each batch."""
+
+
+def mixing_advice(
+    instance: HeterogeneousTraining, plan: PipelinePlan, seconds: float, run: Run
+) -> str | None:
+    """Return the gain of a plan over its fastest GPU type alone; `None` if it uses one type."""
+    view = instance.view
+    idle = idle_gpus(instance, plan)
+    pools = [view.clusters[at] for at in view.alive]
+    used = {pool.gpu.name for pool in pools if idle.get(pool.name, 0) < pool.gpus}
+    if len(used) < 2:
+        return None
+    fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
+    kept = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
+    other = on_clusters(instance, kept)._with_flash_attention(not lacks_bf16(fastest))
+    search = quick_search(other, run, ALONE_STEPS)
+    gpus = f"{other.view.gpus:,} {fastest} alone"
+    if search.solution is None:
+        return f"No plan was found on the {gpus}."
+    view = next(instance._preparations_for(search.solution)).view
+    if view.corrections.ran:  # Which runs take precedence depends on the size of the cluster.
+        search.objective = Iteration(view, search.solution).time
+    view.best_alone[kept] = search.solution, search.objective  # The headline compares with it too.
+    gain = search.objective / seconds - 1
+    if gain < 0:
+        return f"The {gpus} give {100 * (seconds / search.objective - 1):.0f} % more throughput."
+    return f"{100 * gain:.0f} % more throughput than the best plan found on the {gpus}."
+
+
+def _nearby_batches(batch: int, gpus: int) -> list[int]:
+    """Return batches near one that more GPUs divide evenly, in replicas of 1, 2, 4, ... GPUs."""
+    batches = []
+    replicas = gpus
+    while batch % replicas:
+        rounded = max(round(batch / replicas), 1) * replicas
+        if abs(rounded - batch) <= MAX_BATCH_CHANGE * batch:
+            batches.append(rounded)
+        if replicas % 2:
+            break
+        replicas //= 2
+    return list(dict.fromkeys(batches))
+
+
+def batch_advice(
+    instance: HeterogeneousTraining, plan: PipelinePlan, seconds: float, run: Run, *, field: str
+) -> str | None:
+    """Return which GPUs a plan leaves out, and a nearby batch that uses them or is clearly faster.
+
+    `field` is the prefix of the suggested override, such as `training.global_batch=`.
+    """
+    view, words = instance.view, idle_words(instance, plan)
+    idle = sum(idle_gpus(instance, plan).values())
+    samples_per_second = view.training.global_batch / seconds
+    min_gain = MIN_GAIN_FROM_IDLE_GPUS if idle else MIN_GAIN
+    # The batch that the most GPUs divide is the likeliest; idle GPUs justify a second search.
+    for batch in _nearby_batches(view.training.global_batch, view.gpus)[: 2 if idle else 1]:
+        other = varied(instance, training=view.training.model_copy(update={"global_batch": batch}))
+        if not idle:  # Otherwise, more GPUs may pay for more recomputation.
+            other = narrowed(other, competitive_fields(instance, seconds, run))
+        search = quick_search(other, run, _STEPS, batch / samples_per_second / (1 + min_gain))
+        if search.solution is None:
+            continue
+        left = sum(idle_gpus(other, search.solution).values())
+        gain = batch / search.objective / samples_per_second - 1
+        faster = f"gives {100 * gain:.0f} % more samples per second."
+        if left < idle:
+            used = f"{view.gpus - left:,}" if left else "all"
+            return f"{words} `{field}{batch}` uses {used} and {faster}"
+        if gain >= MIN_GAIN:
+            return f"{words or ''} `{field}{batch}` {faster}".lstrip()
+    return words and f"{words} No faster plan was found with them, at this batch or a nearby one."

@@ -1,0 +1,31 @@
+"""Explanation of a plan: its bottlenecks, and advice on idle GPUs that may take a short search."""
+
+from planner.models.base.artefacts import Certificate
+from planner.models.base.evaluation import Reason
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
+from planner.models.heterogeneous_training.reporting.explain import explain as bottlenecks
+from planner.models.heterogeneous_training.reporting.hints import hints
+
+
+def explain(
+    instance: HeterogeneousTraining, plan: AnyPlan, certificate: Certificate | None
+) -> list[Reason]:
+    """Return a plan's bottlenecks, then its hints; idle GPUs get a batch that would use them."""
+    binding = bottlenecks(instance, plan, certificate)
+    if not binding or not isinstance(plan, PipelinePlan):
+        return binding
+    unused = []
+    for hint in hints(instance, plan):
+        message: str | None = hint.message
+        if hint.code == "gpus-idle":
+            from planner.solvers.heterogeneous_training.search.pipeline import idle_gpu_advice
+
+            message = idle_gpu_advice(instance, plan)
+        unused.append(hint.model_copy(update={"message": message}))
+    if instance.search.is_pinned:
+        message = "`search` allows this layout alone. The bound says nothing of other layouts."
+        unused.append(
+            Reason(code="layout-pinned", constraint="search", where="all degrees", message=message)
+        )
+    return [*binding, *unused]

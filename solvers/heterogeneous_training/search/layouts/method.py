@@ -1,0 +1,150 @@
+"""The layout search as sequences of stages, and the effort that each stage gets.
+
+A round shortlists configurations (parallelism degrees) by their lower bounds, builds plans for the
+best of them, improves these by hill climbing, and enumerates what the bounds leave open. Under a
+time limit that the user has set, further rounds get more effort.
+"""
+
+import contextlib
+import math
+from collections.abc import Sequence
+
+from planner.models.base.arrays import BoolArray
+from planner.models.base.errors import StoppedError
+from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
+from planner.models.heterogeneous_training.search_space.placements import SCOPE
+from planner.solvers.contract import Answer, Run
+from planner.solvers.heterogeneous_training.search.layouts import (
+    best_first,
+    certificates,
+    parameters,
+)
+from planner.solvers.heterogeneous_training.search.layouts.best_first import (
+    HEURISTIC_STAGES,
+    INITIAL_STAGES,
+    RANKING_STAGES,
+)
+from planner.solvers.heterogeneous_training.search.layouts.hill_climbing import climb_placements
+from planner.solvers.heterogeneous_training.search.layouts.one_cluster import try_single_clusters
+from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, StepBudget
+from planner.solvers.heterogeneous_training.search.layouts.shrinking import (
+    double_replicas,
+    eliminate_clusters,
+)
+from planner.solvers.heterogeneous_training.search.layouts.spreading import try_spread_stages
+
+ROUND_STAGES = (
+    *RANKING_STAGES,
+    certificates.certify_period_bound,
+    best_first.explore_shortlist,
+    climb_placements,
+    eliminate_clusters,
+    double_replicas,
+    try_single_clusters,
+    certificates.certify_by_exhaustion,
+    try_spread_stages,
+)
+BRIEF_STAGES = (
+    best_first.prune_shortlist,
+    best_first.explore_shortlist,
+    certificates.enumerate_shortlist,
+)
+"""A round without certificates, on a given shortlist."""
+
+
+def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_SCALES) -> Answer:
+    """Run the initial stages, and rounds with these multiples of the usual effort."""
+    run = search.run
+    search.submit_measured()
+    if isinstance(run.previous, PipelinePlan):
+        previous = evaluate(search.instance, run.previous)
+        if not previous.violations and previous.objective.value is not None:
+            search.submit(run.previous, previous.objective.value, in_scope=previous.scope == SCOPE)
+    search.soft_deadline = run.part(parameters.SEARCH_TIME_SHARE)
+    with contextlib.suppress(StoppedError):
+        search.run_stages(INITIAL_STAGES)
+        for scale in scales:
+            search.run_stages(ROUND_STAGES, _round_budget(search.cluster_count, scale))
+            if search.is_closed or not _asks_for_effort(run):
+                break
+    return search.answer()
+
+
+def _asks_for_effort(run: Run) -> bool:
+    """Return whether the run has a time limit that the user has set."""
+    is_default = run.budget.is_default_effort or run.budget.is_safeguard
+    return run.remaining() is not None and not is_default
+
+
+def _round_budget(clusters: int, scale: float) -> StepBudget:
+    """Return the budget of a round that has `scale` times the usual effort."""
+    steps = parameters.ROUND_STEPS * clusters**parameters.CLUSTER_EXPONENT
+    steps = scale * min(steps, parameters.MAX_ROUND_STEPS)
+    growth = math.ceil(scale)
+    return StepBudget(
+        # One cluster needs no hill climbing, so exploration gets that half too.
+        exploration=steps if clusters == 1 else steps / 2,
+        hill_climbing=steps / 2,
+        exhaustion=min(
+            steps, growth * parameters.EXHAUSTION_STEPS, parameters.MAX_EXHAUSTION_STEPS
+        ),
+        shortlist=growth * parameters.SHORTLIST_SIZE,
+    )
+
+
+def search_within(search: LayoutSearch, wider: LayoutSearch, is_allowed: BoolArray) -> None:
+    """Briefly search a part of a wider search space, which `is_allowed` marks in its shortlist."""
+    if search.objective <= wider.unlisted_bound:
+        # That shortlist has every configuration that matters, already bounded.
+        search.table = wider.table
+        search.shortlist = wider.shortlist.take(is_allowed)
+        search.unlisted_bound = wider.unlisted_bound
+    else:
+        search.run_stages((*INITIAL_STAGES, best_first.shortlist_configurations))
+    search.run_stages(
+        BRIEF_STAGES, _round_budget(search.cluster_count, parameters.BRIEF_EFFORT_SHARE)
+    )
+
+
+def quick_search(
+    instance: HeterogeneousTraining, run: Run, steps: float, cutoff: float = math.inf
+) -> LayoutSearch:
+    """Return a search that has spent about `steps` on plans below a cutoff, and none on a proof."""
+    search = LayoutSearch(instance, run.part(), cutoff)
+    search.tick()
+    search.run_stages((*INITIAL_STAGES, LayoutSearch.submit_measured))
+    if steps and search.has_cutoff:
+        budget = StepBudget(exploration=steps, shortlist=parameters.QUICK_SHORTLIST_SIZE)
+        search.run_stages((*HEURISTIC_STAGES, try_spread_stages), budget)
+        search.table.release_costs()
+    if search.solution:
+        found = search.objective, search.solution
+        search.objective, plan = search.view.corrections.preferred(found, search.measured)
+        search.solution = plan if search.objective < cutoff else None
+    return search
+
+
+def collecting_search(
+    instance: HeterogeneousTraining, run: Run, cutoff: float, *, may_spread: bool = False
+) -> LayoutSearch:
+    """Return a search with a fixed cutoff, whose shortlist is ready to be explored."""
+    search = LayoutSearch(instance, run, cutoff, is_collecting=True, may_spread=may_spread)
+    search.tick()
+    best_first.certify_work_bound(search)
+    known = search.table.shortlists
+    if cutoff not in known:
+        search.run_stages((best_first.shortlist_configurations,))
+        known[cutoff] = search.shortlist, search.unlisted_bound
+    search.shortlist, search.unlisted_bound = known[cutoff]
+    return search
+
+
+def times_below(instance: HeterogeneousTraining, cutoff: float) -> dict[Degrees, float]:
+    """Return the best time found for each promising configuration with a plan below a cutoff."""
+    search = collecting_search(instance, Run(), cutoff)
+    search.explore(search.shortlist, STEPS_PER_SECOND * min(search.cluster_count, 4) / 2)
+    return {degrees: best.time for degrees, best in search.simulated.items() if best.time < cutoff}

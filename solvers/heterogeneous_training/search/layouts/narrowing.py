@@ -1,0 +1,56 @@
+"""Copies of a training instance with a restricted or a widened search space."""
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from planner.models.costs.layout import FSDP
+from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.input.fields import SHARED_CHOICES
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.layouts.table import table_of
+from planner.models.heterogeneous_training.search_space.families import styles
+from planner.solvers.contract import Run
+
+
+def varied(instance: HeterogeneousTraining, **fields: Any) -> HeterogeneousTraining:
+    """Return a copy with some fields replaced, without validation and without the cached view."""
+    other = instance.model_copy(update=fields)
+    vars(other).pop("view", None)
+    return other
+
+
+def narrowed(instance: HeterogeneousTraining, fields: Mapping[str, Any]) -> HeterogeneousTraining:
+    """Return a copy with some fields of `search` replaced, without validation."""
+    return varied(instance, search=instance.search.model_copy(update=fields))
+
+
+def on_clusters(instance: HeterogeneousTraining, kept: Collection[int]) -> HeterogeneousTraining:
+    """Return an instance in which only the clusters with these indices have nodes."""
+    clusters = tuple(
+        cluster if index in kept else cluster.model_copy(update={"nodes": 0, "hosts": ()})
+        for index, cluster in enumerate(instance.clusters)
+    )
+    return narrowed(varied(instance, clusters=clusters), {"every_cluster": False})
+
+
+def competitive_fields(instance: HeterogeneousTraining, seconds: float, run: Run) -> dict[str, Any]:
+    """Return the fields of `search` without choices that overflow, or whose work exceeds a time."""
+    table, all_styles = table_of(instance.view, run.check), styles(instance.view)
+    numbers = table.families.style[table.below(seconds)].tolist()
+    kept = [all_styles[number] for number in sorted(set(numbers))]
+    recomputes = dict.fromkeys(name for style in kept for name in style.recomputes)
+    shardings = dict.fromkeys(style.sharding for style in kept)
+    return {"recompute": tuple(recomputes), "sharding": tuple(shardings)} if kept else {}
+
+
+def pinned_fields(plan: PipelinePlan) -> dict[str, Any]:
+    """Return the fields of `search` that allow only the degrees of a plan."""
+    degrees = Degrees.of(plan)
+    values = degrees._asdict() | {"pipeline": degrees.stages}
+    fields: dict[str, Any] = {"tensor": list(degrees.tensors)}
+    fields |= {name: [values[name]] for name in SHARED_CHOICES}
+    fields["recompute"] = list(degrees.recomputes)
+    if degrees.sharding in FSDP:
+        fields["shard_group"] = [degrees.shard_group or degrees.data * degrees.context]
+    return fields

@@ -1,0 +1,99 @@
+"""The search stages for plans whose pipeline stages are spread over the nodes of their clusters.
+
+Spreading relieves the NICs between clusters, and so favours other configurations than consecutive
+GPUs do. These are ranked again, by the period bound that covers spread stages, and get their plans
+from the usual heuristics.
+"""
+
+from planner.models.base.errors import StoppedError
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.certificate import PeriodCertificate
+from planner.models.heterogeneous_training.search_space.pipeline import Candidate
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.models.heterogeneous_training.simulation.pacing import (
+    border_nodes,
+    time_with_free_links,
+)
+from planner.solvers.heterogeneous_training.search.layouts import best_first, parameters
+from planner.solvers.heterogeneous_training.search.layouts.certificates import certify_period_bound
+from planner.solvers.heterogeneous_training.search.layouts.hill_climbing import climb_placements
+from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, by_time
+from planner.solvers.heterogeneous_training.search.layouts.shrinking import (
+    double_replicas,
+    eliminate_clusters,
+)
+
+_STAGES = (
+    best_first.certify_work_bound,
+    *best_first.HEURISTIC_STAGES,
+    climb_placements,
+    eliminate_clusters,
+    double_replicas,
+)
+
+
+def try_spread_stages(search: LayoutSearch) -> None:
+    """Submit a spread plan that clearly beats the best, and certify a bound that covers it."""
+    if not search.view.search.spread_stages or not search.has_cutoff:
+        return
+    if search.solution and search.best_in_scope and _has_enough_nics(search, search.solution):
+        return
+
+    cutoff = search.objective
+    if not (search.solution and search.solution.spread):
+        cutoff /= 1 + parameters.OUT_OF_SCOPE_MARGIN
+    spread = LayoutSearch(search.instance, search.soft_deadline.part(), cutoff, may_spread=True)
+    try:
+        spread.run_stages(_STAGES, search.budget)
+        _submit_best(search, spread, cutoff)
+        _certify_for_all_placements(search, spread)
+    except StoppedError:
+        search.stopped_by = spread.stopped_by or search.stopped_by
+        if spread.solution:
+            search.submit(spread.solution, spread.objective, in_scope=spread.best_in_scope)
+        raise
+
+
+def _submit_best(search: LayoutSearch, spread: LayoutSearch, cutoff: float) -> None:
+    best = min(spread.simulated.values(), key=by_time, default=None)
+    if best and best.time < cutoff:
+        search.record(_spread_only_where_needed(spread, best, cutoff))
+
+
+def _certify_for_all_placements(search: LayoutSearch, spread: LayoutSearch) -> None:
+    """Raise the bound of a search whose plan the exhaustion does not cover."""
+    wants_bound = search.budget.exhaustion > 0
+    if not wants_bound or not isinstance(search.certificate, PeriodCertificate):
+        return
+
+    spread.objective = search.objective  # The bound may reach it, whatever the margin.
+    certify_period_bound(spread)
+    if isinstance(spread.certificate, PeriodCertificate) and spread.bound > search.bound:
+        search.certify(spread.certificate)
+
+
+def _has_enough_nics(search: LayoutSearch, plan: PipelinePlan) -> bool:
+    """Return whether every node already sends to another cluster, and these sends cost little."""
+    view = search.view
+    nodes = sum(cluster.nodes for cluster in view.clusters)
+    if len(border_nodes(Iteration(view, plan, simulate=False))) < nodes:
+        return False
+    return search.objective < time_with_free_links(view, plan) * (1 + parameters.CHEAP_SENDS)
+
+
+def _spread_only_where_needed(search: LayoutSearch, best: Candidate, cutoff: float) -> Candidate:
+    """Return a plan with consecutive stages in each cluster where spreading gains too little."""
+    cutoff = min(cutoff, best.time * (1 + parameters.OUT_OF_SCOPE_MARGIN))
+    for cluster in sorted(best.pipeline.spread_clusters):
+        places = [
+            place._replace(spread=0) if place.parts[0].cluster == cluster else place
+            for place in best.pipeline.places
+        ]
+        pipeline = search.factory.build(best.pipeline.degrees, places, best.pipeline.extra_warmup)
+        if pipeline is None:
+            continue
+
+        candidate = search.simulate(best._replace(pipeline=pipeline))
+        if candidate.time < cutoff:
+            best = candidate
+    return best

@@ -1,0 +1,160 @@
+"""The state that the stages of the profile search share: incumbent, bounds and effort.
+
+A configuration (`Configuration`) fixes the parallelism degrees and the number of pipeline stages.
+The search keeps two lower bounds: `bound` is valid for every placement and has a certificate, and
+`contiguous_bound` is the least bound of any configuration, for contiguous placements only.
+"""
+
+import contextlib
+import math
+from collections.abc import Callable
+
+from planner.models.base.errors import SpentError, StoppedError
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.certificate import WorkCertificate
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
+    StageGraph,
+    StageGraphBuilder,
+)
+from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
+    bounded_configurations,
+    group_of,
+)
+from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
+from planner.models.heterogeneous_training.view import Configuration, View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.heterogeneous_training.common.pipeline_search import PipelineSearch
+from planner.solvers.heterogeneous_training.common.proof import TIE, certify_bound
+from planner.solvers.heterogeneous_training.search.profiles.beam_search import beam_search
+
+Order = tuple[int, ...] | None
+"""The clusters that a pipeline may use, in this order; `None` allows every order."""
+
+STEPS_PER_SECOND = 2e8
+"""Effort is counted in steps, so that answers without a time limit do not depend on the machine."""
+
+
+def iteration_time(instance: HeterogeneousTraining, plan: PipelinePlan) -> float:
+    """Return the iteration time of a plan; infinite if it is infeasible."""
+    evaluation = evaluate(instance, plan)
+    value = evaluation.objective.value
+    return math.inf if evaluation.violations or value is None else value
+
+
+def evaluation_steps(view: View, plan: PipelinePlan) -> int:
+    """Return about the microseconds that it takes to evaluate a plan."""
+    simulated_batches = 0 if view.sailor_fits else view.batches(plan.data, plan.micro_batch)
+    return len(plan.stages) * (500 + 10 * simulated_batches)
+
+
+class ProfileSearch(PipelineSearch):
+    """The best plan so far, and the lower bound of each configuration."""
+
+    def __init__(self, instance: HeterogeneousTraining, run: Run) -> None:
+        super().__init__(instance, run)
+        self.is_contiguous = True
+        """Whether the best plan has a contiguous placement."""
+        self.pooled_bounds: dict[Configuration, float] = {}
+        """Bounds of the pooled relaxation, by `group_of`."""
+        self.configs: list[tuple[float, Configuration]] = []
+        """The configurations to search, sorted by their initial bounds."""
+        self.proved: dict[Configuration, float] = {}
+        """Stronger bounds of some configurations, for contiguous placements."""
+        self.steps = 0.0
+        self.oversized_graphs = 0
+        self._graphs = StageGraphBuilder(self.view, self.tick)
+        self.restart_clock()
+
+    def run_stages(self, *stages: Callable[["ProfileSearch"], None]) -> None:
+        """Run each stage until it ends or its time is up."""
+        for stage in stages:
+            with contextlib.suppress(StoppedError):
+                stage(self)
+
+    def restart_clock(self) -> None:
+        """Lift the deadline, and let later ones refer to the time that is left now."""
+        self.soft_deadline, self._began = self.run, self.run.elapsed()
+        self.available_seconds = self.run.remaining()
+
+    def set_deadline(self, share: float) -> None:
+        """Make `tick` stop the stages when a share of `available_seconds` has passed."""
+        if self.available_seconds is not None:
+            deadline = self._began + share * self.available_seconds
+            self.soft_deadline = self.run.part(seconds=deadline - self.run.elapsed())
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether `bound`, which was rounded down, reaches the target."""
+        return self.bound >= self.target / (1 + TIE)
+
+    @property
+    def cutoff(self) -> float:
+        """The time that a contiguous plan must beat; it wins a tie with any other plan."""
+        return self.target if self.is_contiguous else self.target * (1 + 2 * TIE)
+
+    def submit(self, solution: PipelinePlan, objective: float) -> bool:
+        """Keep and report a plan if it is the best so far; return whether it is."""
+        if objective >= self.objective * (1 + 2 * TIE):
+            return False
+        is_contiguous = is_contiguous_placement(self.view, self.view.places(solution))
+        if is_contiguous and not self.is_contiguous:
+            self.objective = math.inf  # It wins a tie, as an exhaustion can prove it optimal.
+        if is_best := super().submit(solution, objective):
+            self.is_contiguous = is_contiguous
+        return is_best
+
+    def list_configs(self) -> None:
+        """List the configurations, each with the stronger of its work bound and pooled bound."""
+        configs = bounded_configurations(self.view, self.tick)
+        least = min((bound for bound, _ in configs), default=math.inf)
+        if least >= self.bound:
+            self.bound = least
+            self.certificate = WorkCertificate(value=least if configs else None)
+        self.configs = sorted(
+            (max(bound, self.pooled_bounds.get(group_of(self.view, config), 0.0)), config)
+            for bound, config in configs
+        )
+
+    def stage_graph(self, config: Configuration, cutoff: float, order: Order = None) -> StageGraph:
+        """Return the candidate stages of plans below `cutoff`; raises `SpentError` if too many."""
+        try:
+            graph = self._graphs.below(config, cutoff, order)
+        except SpentError:
+            self.steps += 2 * STEPS_PER_SECOND
+            self.oversized_graphs += 1
+            raise
+        self.steps += graph.steps
+        if order is None and not graph.has_plans:
+            self.proved[config] = cutoff
+        return graph
+
+    def search_config(self, config: Configuration, cutoff: float, order: Order) -> None:
+        """Look for a plan of one configuration, unless its stage graph is too large."""
+        with contextlib.suppress(SpentError):
+            graph = self.stage_graph(config, cutoff, order)
+            if graph.has_plans:
+                self.search_graph(graph)
+
+    def search_graph(self, graph: StageGraph) -> None:
+        """Simulate the plans that a beam search finds in a stage graph, and submit the best."""
+        trail, estimates = beam_search(graph, self.tick)
+        self.steps += 2e5 * graph.config.stages + 200 * graph.size
+        if len(estimates):
+            times = graph.paths.times(graph.suffixes(trail), self.tick)
+            self.steps += graph.paths.steps(len(times), 1)
+            self.submit(graph.plan(trail, int(times.argmin())), float(times.min()))
+
+    def contiguous_bound(self) -> float:
+        """Return a time that no contiguous plan of the listed configurations beats."""
+        bounds = (self.proved.get(config, bound) for bound, config in self.configs)
+        return min([self.cutoff, *bounds])
+
+    def certified_answer(self) -> Answer:
+        """Return the best plan, with the strongest certificate that can be verified in time."""
+        if not self.configs or not self.is_contiguous:
+            return self.answer()
+        return certify_bound(
+            self.instance, self.answer(), self.bound, self.contiguous_bound(), self.run
+        )
