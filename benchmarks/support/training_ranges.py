@@ -13,7 +13,7 @@ from benchmarks.support.training_fit import Run
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.uncertainty import COVERAGE
 from planner.models.heterogeneous_training.evaluation import accuracy
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.messages import UNVALIDATED
 

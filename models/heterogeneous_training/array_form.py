@@ -7,8 +7,9 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate, has_short_stage
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
+from planner.models.heterogeneous_training.plan import AnyPlan
 from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
 
 

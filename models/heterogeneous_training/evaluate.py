@@ -14,15 +14,21 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.costs.layout import Layout
-from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
 from planner.models.heterogeneous_training.costs.graph import evaluate_graph
 from planner.models.heterogeneous_training.costs.grid import evaluate_grid
 from planner.models.heterogeneous_training.costs.network import Place
-from planner.models.heterogeneous_training.costs.part_costs import block_gpus
+from planner.models.heterogeneous_training.evaluation.metrics import model_metrics, plan_metrics
 from planner.models.heterogeneous_training.evaluation.run_cost import run_metrics
+from planner.models.heterogeneous_training.evaluation.violations import (
+    degree_violations,
+    search_violations,
+    stage_errors,
+)
 from planner.models.heterogeneous_training.evaluation.warnings import warnings_of
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
+from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan
 from planner.models.heterogeneous_training.search_space.placements import (
     SCOPE,
     is_contiguous_placement,
@@ -95,7 +101,7 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
             for where in disconnected or ["two stages"]
         ]
     unknown = Objective(name=instance.objective_name, value=None, unit="s")
-    counts = instance.view.costs.model_metrics() if instance.clusters else {}
+    counts = model_metrics(instance.view) if instance.clusters else {}
     return Evaluation(objectives=(unknown,), metrics=counts, violations=tuple(violations))
 
 
@@ -113,13 +119,13 @@ def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]
     layouts = [
         degrees.layout(view.training, stage.tensor, stage.recompute) for stage in plan.stages
     ]
-    if violations := view.costs.degree_violations(layouts):
+    if violations := degree_violations(view, layouts):
         yield from violations
         return
     errors = list(_schedule_errors(view, plan))
     places = view.places(plan)
     for index, place in enumerate(places):
-        errors += view.costs.stage_errors(plan, index, layouts[index], place)
+        errors += stage_errors(view, plan, index, layouts[index], place)
     errors += _spreading_errors(view, plan, places, layouts)
     for where in dict.fromkeys(filter(None, errors)):
         yield _violation("stages-malformed", "training", where)
@@ -186,7 +192,7 @@ def _search_violations(iteration: Iteration) -> Iterator[Violation]:
             )
         if len(used) > 1 and name not in search.per_stage:
             yield _violation("outside-search", "search.per_stage", f"stages differ in {name}")
-    yield from view.costs.search_violations(iteration)
+    yield from search_violations(iteration)
     if plan.stages[-1].extra_warmup or plan.stages[0].extra_warmup > search.extra_warmup:
         yield _violation(
             "outside-search", "search.extra_warmup", "a stage holds too many micro-batches"
@@ -285,6 +291,6 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
     if view.model and samples_per_second:
         peak = sum(count * (gpu.peak or 0) for count, gpu in gpu_counts)
         metrics["tokens_per_second"] = samples_per_second * view.sample_tokens
-        metrics |= view.costs.plan_metrics(iteration, samples_per_second, peak)
+        metrics |= plan_metrics(iteration, samples_per_second, peak)
         metrics |= run_metrics(iteration, metrics)
     return metrics

@@ -1,4 +1,4 @@
-"""The instance of training on heterogeneous clusters, and the choice of its cost model."""
+"""The instance of training on heterogeneous clusters, with its derived defaults."""
 
 import functools
 from collections.abc import Iterator, Mapping
@@ -9,21 +9,15 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.descriptions.job import EXPERT_LOADS
-from planner.models.heterogeneous_training.costs.rules import CostModel
 from planner.models.heterogeneous_training.input import former
 from planner.models.heterogeneous_training.input.defaults import DEFAULTS
 from planner.models.heterogeneous_training.input.fields import Fields, Limits, Training
 from planner.models.heterogeneous_training.input.machines import has_few_old_gpus, needs_fp16
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.search_space.families import count_families
 from planner.models.heterogeneous_training.search_space.placements import has_nic_bound_links
-from planner.models.heterogeneous_training.simulation.layout_model import LayoutCosts
-from planner.models.heterogeneous_training.simulation.per_layer_model import PerLayerCosts
 from planner.models.heterogeneous_training.validation.issues import find_issues, issue
 from planner.models.heterogeneous_training.view import View
-
-
-def _cost_model(given: Fields) -> type[CostModel]:
-    return LayoutCosts if given.model is not None and given.cost_model == 2 else PerLayerCosts
 
 
 class HeterogeneousTraining(Fields):
@@ -39,7 +33,7 @@ class HeterogeneousTraining(Fields):
     @functools.cached_property
     def view(self) -> View:
         """The clusters and the job with all defaults filled in; only where there are clusters."""
-        return View(self, _cost_model(self))
+        return View(self)
 
     def __getstate__(self) -> dict[Any, Any]:
         """Leave out `view`, whose caches cannot be sent to another process."""
@@ -195,11 +189,12 @@ class HeterogeneousTraining(Fields):
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the validation errors that concern several fields, or the size of the search."""
-        issues = list(find_issues(self, _cost_model(self)))
+        issues = list(find_issues(self))
         yield from issues
         if not issues and self.clusters:
-            costs = View(self, _cost_model(self)).costs
-            count, limit = costs.count_families(), costs.max_families
+            view = View(self)
+            count = count_families(view) if view.costs.prices_layouts else view.combinations
+            limit = view.costs.max_families
             if count > limit:
                 message = (
                     f"the search space has {count:,} combinations, not counting the number of "

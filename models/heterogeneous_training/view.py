@@ -8,39 +8,36 @@ import functools
 import itertools
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from planner.models.base.arrays import IntArray
 from planner.models.costs.compute import Device
-from planner.models.costs.layout import Layout, Sharding
+from planner.models.costs.layout import LOSS_CHUNKS, Layout, Sharding, Values
 from planner.models.costs.memory import state_bytes
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
-from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.corrections import Corrections, at_speeds
-from planner.models.heterogeneous_training.costs.degrees import Degrees, Ranges
 from planner.models.heterogeneous_training.costs.layers import (
     LayerCosts,
     measured_costs,
     predicted_costs,
 )
-from planner.models.heterogeneous_training.costs.network import Part, Place, Send
-from planner.models.heterogeneous_training.costs.part_costs import PartCostModel, block_gpus
-from planner.models.heterogeneous_training.costs.rules import CostModel
+from planner.models.heterogeneous_training.costs.network import Place, Send
+from planner.models.heterogeneous_training.costs.part_costs import PartCostModel
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
-from planner.models.heterogeneous_training.costs.spreading import SpreadNetwork
 from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.input.former import FEW_CLUSTERS
-from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
-
-if TYPE_CHECKING:
-    from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
+from planner.models.heterogeneous_training.input.frameworks import offered_shardings
+from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 
 IntOrArray = TypeVar("IntOrArray", int, IntArray)
 _DEFAULT_DEGREES = (1, 2, 4, 8)
 TRAINER_TOKENS = 65_536
 """Tokens up to which Trainer is offered micro-batches of more than 8 samples."""
+CONTEXT_TOKENS = 1_024
+"""Minimum tokens of a sample per context-parallel rank, unless `search.context` is given."""
 
 
 class Configuration(NamedTuple):
@@ -73,23 +70,12 @@ class Configuration(NamedTuple):
         )
 
 
-class View:
+class View(BaseView):
     """An instance with its defaults resolved, and with caches for its costs."""
 
-    def __init__(self, given: Fields, costs: type[CostModel]) -> None:
-        if excluded := given.excluded_clusters:
-            absent = {"nodes": 0, "hosts": ()}
-            clusters = (x.model_copy(update=absent) if x in excluded else x for x in given.clusters)
-            given = given.model_copy(update={"clusters": tuple(clusters)})
-        assert given.training is not None
-        self.given = given
-        self.clusters, self.model, self.training = given.clusters, given.model, given.training
-        self.search = search = given.search
-        self.costs = costs(self)
-        self.index = {cluster.name: index for index, cluster in enumerate(self.clusters)}
-        self.alive = tuple(index for index, cluster in enumerate(self.clusters) if cluster.nodes)
-        """The clusters that have nodes."""
-        self.gpus = sum(cluster.gpus for cluster in self.clusters)
+    def __init__(self, given: Fields) -> None:
+        super().__init__(given)
+        given, search = self.given, self.search
         self.profiles = {
             (profile.gpu, profile.tensor, profile.micro_batch): profile
             for profile in given.profiles
@@ -99,14 +85,12 @@ class View:
             if self.model
             else sum(layer.count for layer in given.profiles[0].layers)
         )
-        self.constants = [self.costs.constants(cluster) for cluster in self.clusters]
         self.corrections = Corrections(self)
         self.clusters = at_speeds(given.clusters, self.corrections.speeds)
         self.memory = [
             min(self.memory_limits(index).values()) for index in range(len(self.clusters))
         ]
         """The bytes that a plan may allocate on a GPU of each cluster."""
-        self.network = SpreadNetwork(given, self.constants)
         self.sailor_fits = {
             (
                 self.index[fit.sender],
@@ -138,8 +122,8 @@ class View:
             else search.mixed_stages
         )
         self._costs: dict[tuple[int, int, int, str], LayerCosts] = {}
-        self.table: FamilyTable | None = None
-        """What `layouts.bounds.table.table_of` has made."""
+        self.table: Any = None
+        """The cache of `proofs.layouts.table.table_of`."""
         self.best_alone: dict[frozenset[int], tuple[PipelinePlan, float]] = {}
         """The best plan found on some of the clusters alone, and its seconds."""
         self._state_bytes: dict[tuple[int, bool], float] = {}
@@ -173,8 +157,8 @@ class View:
         return job.samples * job.epochs * length if job.samples and length else None
 
     def with_fields(self, **changes: Any) -> "View":
-        """Return the view of the instance with some fields replaced, under the same cost model."""
-        return View(self.given.model_copy(update=changes), type(self.costs))
+        """Return the view of the instance with some fields replaced."""
+        return View(self.given.model_copy(update=changes))
 
     @functools.cached_property
     def uncorrected(self) -> "View":
@@ -182,33 +166,6 @@ class View:
         margins = {"megatron_fsdp_margin": 0.0, "chosen_expert_load": None}
         training = self.training.model_copy(update=margins)
         return self.with_fields(measurements=(), training=training)
-
-    def places(self, plan: PipelinePlan) -> list[Place]:
-        """Return the GPUs of each stage, with defaults filled in; context ranks are replicas."""
-        next_gpu, places = [0] * len(self.clusters), []
-        for stage in plan.stages:
-            parts = []
-            for host in stage.hosts:
-                cluster = self.index[host.cluster]
-                replicas = (host.replicas or plan.data) * plan.context
-                first = (
-                    next_gpu[cluster] + -next_gpu[cluster] % stage.tensor
-                    if host.first_gpu is None
-                    else host.first_gpu
-                )
-                next_gpu[cluster] = max(next_gpu[cluster], first + replicas * stage.tensor)
-                parts.append(Part(cluster, first, replicas))
-
-            spread = 0
-            if stage.hosts[0].cluster in plan.spread:
-                layout = Degrees.of(plan).layout(self.training, stage.tensor, stage.recompute)
-                spread = int(block_gpus(layout))
-            places.append(Place(stage.tensor, tuple(parts), spread))
-        return places
-
-    def capacity(self, place: Place) -> float:
-        """Return the memory of the smallest GPU of a stage."""
-        return min(self.clusters[part.cluster].gpu.memory for part in place.parts)
 
     def hosts(self, place: Place, context: int = 1) -> tuple[Host, ...]:
         """Return the GPUs of a stage as a plan names them; `context` ranks form one replica."""
@@ -244,18 +201,12 @@ class View:
         return has_parts or not training.flash_attention
 
     @functools.cached_property
-    def transformer(self) -> Transformer:
-        """The shared description of the `model`."""
-        assert self.model is not None
-        return self.model.transformer()
-
-    @functools.cached_property
     def prices(self) -> PartCostModel:
         """What the parts of the `model` cost."""
-        return PartCostModel(self)
+        return PartCostModel(self, self.sends)
 
     @functools.cached_property
-    def ranges(self) -> Ranges:
+    def ranges(self) -> "Ranges":
         """The further degrees of a `model`."""
         return Ranges(self)
 
@@ -415,3 +366,59 @@ class View:
         """Return the bytes that a stage may use on a GPU, with a tolerance for rounding."""
         framework = (2e9 if tensor == 1 else 3e9) if self.sailor_fits else 0.0  # Sailor's allowance
         return self.memory[index] * (1 + 1e-12) - framework
+
+
+class Ranges:
+    """Sorted values of `context`, `expert`, `expert_tensor`, `sharding` and `shard_group`."""
+
+    def __init__(self, view: View) -> None:
+        assert view.model is not None
+        self._search = search = view.search
+        powers = [2**power for power in range(view.gpus.bit_length())] or [1]
+        uses_trainer = view.training.uses_trainer
+        max_context = 1 if uses_trainer else max(view.model.sequence // CONTEXT_TOKENS, 1)
+        self.contexts = sorted(set(search.context or (x for x in powers if x <= max_context)))
+        divides_experts = view.transformer.moe_layers and not uses_trainer
+        experts = (view.model.experts or 1) if divides_experts else 1
+        divisors = (x for x in range(1, min(experts, max(view.gpus, 1)) + 1) if experts % x == 0)
+        self.experts = sorted(set(search.expert or divisors))
+        follows_tensor = view.transformer.moe_layers and "tensor" not in search.per_stage
+        default_expert_tensors = [1, *view.tensors] if follows_tensor else [1]
+        self.expert_tensors = sorted(set(search.expert_tensor or default_expert_tensors))
+        self.shard_groups = sorted(set(search.shard_group or powers))
+        domains = (view.clusters[index].gpus_per_domain for index in view.alive)
+        self._smallest_domain = min(domains, default=1)
+        self._needs_even_shards = bool(view.training.even_shards)
+        self._min_tensor = view.tensors[0] if "tensor" in search.per_stage else None
+        has_chunks = Layout(recipe=view.training).follows_torchtitan
+        chooses_chunks = has_chunks and view.training.loss_chunks is None
+        self.loss_chunks: list[int | None] = [1, LOSS_CHUNKS] if chooses_chunks else [None]
+        """Chunks save the memory of the logits, but gather the output layer more often."""
+        self.shardings: list[Sharding]
+        if search.sharding is not None:
+            self.shardings = list(dict.fromkeys(search.sharding))
+        elif search.sharded_optimizer is not None:
+            self.shardings = ["optimizer" if x else "none" for x in view.shardings]
+        else:
+            self.shardings = list(offered_shardings(view.training))
+
+    def offers_expert_tensor(self, expert_tensor: Values, tensor: Values) -> Values:
+        """Return whether an expert TP degree is allowed with a TP degree."""
+        if self._search.expert_tensor is not None:
+            return True
+        return (expert_tensor == 1) | (expert_tensor == tensor)
+
+    def offers_hybrid(self, shard_group: Values, tensor: Values) -> Values:
+        """Return whether an HSDP shard group is allowed; by default it fills an NVLink domain."""
+        if self._search.shard_group is not None:
+            return True
+        group_gpus = shard_group * (self._min_tensor or tensor)
+        if self._needs_even_shards and self._smallest_domain.bit_count() > 1:
+            return True  # A domain of 6 or 72 GPUs rarely divides the model's widths.
+        return (shard_group > 1) & (group_gpus >= self._smallest_domain)
+
+    def offers_full_sharding(self, replicas: Values) -> Values:
+        """Return whether FSDP may shard over all `replicas` of a stage."""
+        if self._search.shard_group is None:
+            return True
+        return sum(replicas == size for size in self.shard_groups) > 0

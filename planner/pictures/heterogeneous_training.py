@@ -13,8 +13,9 @@ from planner.models.heterogeneous_training.costs.grid import stage_seconds
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.input.graph_fields import LayerGraph
 from planner.models.heterogeneous_training.input.machines import Scattered
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import GraphPlan, GridPlan, PipelinePlan
+from planner.models.heterogeneous_training.plan import GraphPlan, GridPlan
 from planner.models.heterogeneous_training.reporting.timeline import timeline
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.pictures import charts

@@ -38,9 +38,6 @@ else:
     from planner.models.heterogeneous_training.input.graph_fields import GraphLayer as _GraphLayer
     from planner.models.heterogeneous_training.input.graph_fields import LayerGraph as _LayerGraph
     from planner.models.heterogeneous_training.input.graph_fields import Variant as _Variant
-    from planner.models.heterogeneous_training.instance import (
-        HeterogeneousTraining as _HeterogeneousTraining,
-    )
     from planner.models.heterogeneous_training.input.machines import Cluster as _Cluster
     from planner.models.heterogeneous_training.input.machines import Gpu as _Gpu
     from planner.models.heterogeneous_training.input.machines import Region as _Region
@@ -51,12 +48,17 @@ else:
     from planner.models.heterogeneous_training.input.measurement_fields import (
         Measurement as _Measurement,
     )
+    from planner.models.heterogeneous_training.input.pipeline_plan import Host as _Host
+    from planner.models.heterogeneous_training.input.pipeline_plan import (
+        PipelinePlan as _PipelinePlan,
+    )
+    from planner.models.heterogeneous_training.input.pipeline_plan import Stage as _Stage
+    from planner.models.heterogeneous_training.instance import (
+        HeterogeneousTraining as _HeterogeneousTraining,
+    )
     from planner.models.heterogeneous_training.plan import GraphPlan as _GraphPlan
     from planner.models.heterogeneous_training.plan import GraphStage as _GraphStage
     from planner.models.heterogeneous_training.plan import GridPlan as _GridPlan
-    from planner.models.heterogeneous_training.plan import Host as _Host
-    from planner.models.heterogeneous_training.plan import PipelinePlan as _PipelinePlan
-    from planner.models.heterogeneous_training.plan import Stage as _Stage
 
     class _Result(_results.Result):
         plan: PipelinePlan | GridPlan | GraphPlan | None

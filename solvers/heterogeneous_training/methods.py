@@ -92,7 +92,7 @@ METHODS = (
             name=name,
             proves="baseline",
             summary=summary,
-            entry=f"{_PACKAGE}.search.pipeline:{name}",
+            entry=f"{_PACKAGE}.baselines.entries:{name}",
             is_quick=_is_quick,
             refuses=_needs_clusters,
         )

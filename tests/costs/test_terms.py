@@ -18,7 +18,7 @@ from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.evaluate import evaluate
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 FIELDS = {
     "layers": 2,

@@ -8,6 +8,11 @@ from repeats import ALL, all_but, repeated
 import planner as pl
 from planner.models.costs.parts import Memory
 from planner.models.heterogeneous_training import evaluate
+from planner.models.heterogeneous_training.proofs.check import (
+    infeasibility_reasons,
+    period_refusal,
+    work_bound,
+)
 from planner.models.heterogeneous_training.variants.enumeration import optimum
 from planner.solvers.heterogeneous_training.search.layouts.least_memory import least_memory_plan
 
@@ -82,8 +87,8 @@ def test_search_and_proofs_agree_with_brute_force(seed):
         assert result.status == "infeasible"
     else:
         assert result.value == pytest.approx(best)
-        assert instance.view.costs.work_bound() <= best
-        assert instance.view.costs.period_refusal(best * 1.001) is not None
+        assert work_bound(instance) <= best
+        assert period_refusal(instance, best * 1.001) is not None
 
 
 @repeated(
@@ -100,7 +105,7 @@ def test_what_is_too_large(options):
     assert min(sizes) >= 0
     assert max(sizes) == sizes.optimizer
     assert sum(sizes) == pytest.approx(found.metrics["peak_memory"])
-    assert "(QLoRA)" in instance.view.costs.infeasibility_reasons()[0].message
+    assert "(QLoRA)" in infeasibility_reasons(instance)[0].message
 
 
 def test_short_sequences_are_offered_ddp_and_large_micro_batches():

@@ -3,7 +3,7 @@
 from itertools import combinations
 
 import planner as pl
-from planner.models.heterogeneous_training.proofs.certificate import work_bound
+from planner.models.heterogeneous_training.proofs.check import work_bound
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search

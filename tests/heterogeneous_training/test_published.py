@@ -9,8 +9,8 @@ import planner as pl
 from planner.formats.heterogeneous_training.training_runs import FORMAT, measurements
 from planner.formats.options import Options
 from planner.models.heterogeneous_training import evaluate
-from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.proofs.certificate import work_bound
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.check import work_bound
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 MODERN = dict.fromkeys(

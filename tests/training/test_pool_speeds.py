@@ -10,7 +10,7 @@ from benchmarks.support.simulated_pools import NICS, case, drawn, losses_of
 from planner.api.training.diagnosis_text import training_instance
 from planner.api.training.trials import identity
 from planner.cli.main import main
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.solvers.heterogeneous_training.calibration.pool_speeds import (
     loading_plans,
     with_fitted_speeds,

@@ -29,7 +29,7 @@ import planner as pl
 from benchmarks.support.driver import DATA, Case, Figure
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory
 
 RUNS = DATA / "heterogeneous_training"

@@ -17,7 +17,7 @@ import numpy as np
 import planner as pl
 from benchmarks.support.driver import DATA, table
 from benchmarks.support.first_plan import COLUMNS, timed_solve
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 FOLDER = DATA / "heterogeneous_training"
 ZONES = "network_multizone_A100_V100.json"

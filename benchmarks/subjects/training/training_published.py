@@ -23,7 +23,7 @@ from benchmarks.support.training_fit import FILES
 from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.heterogeneous_training.training_runs import FORMAT
 from planner.formats.options import Options
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.solvers.heterogeneous_training.calibration.constants import Measurement
 
 RUNS = (

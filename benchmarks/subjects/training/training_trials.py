@@ -28,7 +28,7 @@ from planner.formats.heterogeneous_training.training_runs import FORMAT
 from planner.formats.options import Options
 from planner.models.heterogeneous_training import Instance
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.reporting.measured_on import measured_on
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.heterogeneous_training.calibration.constants import Measurement
@@ -83,7 +83,7 @@ def trials_of(sweep: Sweep, count: int = TRIALS) -> Sweep:
     """Return the layout predicted fastest, and its runners-up of other kinds."""
     view, best = sweep[0].instance.view, dict[Kind, Measurement]()
     for run in sorted(sweep, key=lambda run: Iteration(view, run.plan).time):
-        best.setdefault(Kind.of(view, Degrees.of(run.plan)), run)
+        best.setdefault(Kind.of(view.given, Degrees.of(run.plan)), run)
     return list(best.values())[:count]
 
 

@@ -11,19 +11,17 @@ import math
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
 from statistics import median
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from planner.models.base.instance import digest
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
+from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
 from planner.models.heterogeneous_training.costs.network import Place, clusters_of
 from planner.models.heterogeneous_training.input.fields import Limits
 from planner.models.heterogeneous_training.input.machines import Cluster
 from planner.models.heterogeneous_training.input.measurement_fields import MeasuredOn
-from planner.models.heterogeneous_training.plan import PipelinePlan
-
-if TYPE_CHECKING:
-    from planner.models.heterogeneous_training.view import View
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 NOISE = 0.03
 """The least spread that is assumed between the ratios of runs."""
@@ -75,7 +73,7 @@ def at_speeds(clusters: Sequence[Cluster], speeds: Mapping[str, float]) -> tuple
     )
 
 
-def _last_fit(view: "View", trials: list[Trial]) -> MeasuredOn | None:
+def _last_fit(view: BaseView, trials: list[Trial]) -> MeasuredOn | None:
     """Return the record of the last run that has speeds, and used all the pools that they name."""
     for trial in reversed(trials):
         pools = trial.plan.clusters & view.index.keys()
@@ -84,7 +82,7 @@ def _last_fit(view: "View", trials: list[Trial]) -> MeasuredOn | None:
     return None
 
 
-def system_of(view: "View", index: int) -> str:
+def system_of(view: BaseView, index: int) -> str:
     """Return the entry of `MeasuredOn.systems` for a cluster."""
     gpu = view.clusters[index].gpu
     # Without the defaults, a constant that a later release adds leaves stored entries valid.
@@ -102,7 +100,7 @@ def _difference(system: str, present: list[str]) -> str | None:
     return None
 
 
-def _key(view: "View", plan: PipelinePlan) -> Hashable:
+def _key(view: BaseView, plan: PipelinePlan) -> Hashable:
     """Return what identifies a plan, with its defaults filled in."""
     if not plan.clusters <= view.index.keys():
         return plan.model_dump_json()
@@ -113,12 +111,12 @@ def _key(view: "View", plan: PipelinePlan) -> Hashable:
 class Scaling:
     """The time factors from the successful runs inside one cluster, or across several."""
 
-    def __init__(self, view: "View", trials: list[Trial], *, is_fitted: bool = False) -> None:
+    def __init__(self, view: BaseView, trials: list[Trial], *, is_fitted: bool = False) -> None:
         self.view = view
         by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
             if trial.on.parameters == view.transformer.parameters:
-                by_kind[Kind.of(view, Degrees.of(trial.plan))].append(trial)
+                by_kind[Kind.of(view.given, Degrees.of(trial.plan))].append(trial)
         self.ran: dict[Hashable, list[Trial]] = defaultdict(list)
         self._ratios: dict[Kind, float] = {}
         for kind, group in by_kind.items():
@@ -145,7 +143,7 @@ class Scaling:
         fastest = min(median(x.seconds for x in self.trials_of(each.plan)) for each in trials)
         least: dict[Kind, float] = defaultdict(float)
         for trial in trials:
-            kind = Kind.of(self.view, Degrees.of(trial.plan))
+            kind = Kind.of(self.view.given, Degrees.of(trial.plan))
             least[kind] = max(least[kind], trial.ratio * fastest / trial.seconds, self.median)
         for kind, factor in least.items():
             if abs(math.log(self._ratios[kind] / self.median)) < LARGEST_NOISE:
@@ -167,17 +165,17 @@ class Scaling:
 
     def has_run(self, degrees: Degrees) -> bool:
         """Return whether a plan of a configuration's kind has run."""
-        return Kind.of(self.view, degrees) in self._ratios
+        return Kind.of(self.view.given, degrees) in self._ratios
 
     def factor(self, degrees: Degrees) -> float:
         """Return the factor on the predicted time of a configuration's untried plans."""
-        return self._ratios.get(Kind.of(self.view, degrees), self.median)
+        return self._ratios.get(Kind.of(self.view.given, degrees), self.median)
 
 
 class Corrections:
     """What the measurements imply for the plans of one view; without any, nothing changes."""
 
-    def __init__(self, view: "View") -> None:
+    def __init__(self, view: BaseView) -> None:
         self.view = view
         self.unused: dict[int, str] = {}
         """Why a measurement does not apply, by its index."""
@@ -193,7 +191,7 @@ class Corrections:
         """The plans whose last run ran out of memory."""
         self._shares: dict[Kind, float] = defaultdict(lambda: math.inf)
         for trial in self.failed.values():
-            kind = Kind.of(view, Degrees.of(trial.plan))
+            kind = Kind.of(view.given, Degrees.of(trial.plan))
             self._shares[kind] = min(MEMORY_BACKOFF * trial.on.predicted_memory, self._shares[kind])
         self.timed = [
             x for x in trials if math.isfinite(x.seconds) and _key(view, x.plan) not in self.failed
@@ -277,7 +275,7 @@ class Corrections:
 
     def memory_limit(self, degrees: Degrees, place: Place) -> float:
         """Return the bytes per GPU that the failures of a configuration's kind leave it."""
-        return self._shares[Kind.of(self.view, degrees)] * self.view.capacity(place)
+        return self._shares[Kind.of(self.view.given, degrees)] * self.view.capacity(place)
 
     def known_fit(self, trials: list[Trial], place: Place) -> float:
         """Return the predicted bytes per GPU with which a plan has run."""

@@ -6,8 +6,8 @@ cluster, and the latency and bandwidth of the ring collectives over a stage's da
 
 import functools
 import math
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -16,10 +16,12 @@ from planner.models.costs.layout import Layout, Values
 from planner.models.costs.parts import Links, ModelCosts, PartCosts, Ring
 from planner.models.costs.pricing import layer_kinds, model_costs
 from planner.models.heterogeneous_training.costs import network
+from planner.models.heterogeneous_training.costs.base_view import BaseView
+from planner.models.heterogeneous_training.costs.degrees import block_gpus
 from planner.models.heterogeneous_training.costs.network import ALONE, INSIDE, Part, Place, Sharing
 
-if TYPE_CHECKING:
-    from planner.models.heterogeneous_training.view import View
+EMBEDDING, OUTPUT = -2, -1
+"""Their indices in an array of parts, after the kinds of layers."""
 
 
 class Rings(NamedTuple):
@@ -32,22 +34,17 @@ class Rings(NamedTuple):
 
 
 NO_RINGS = Rings(Ring(), Ring(), Ring(), Ring())
-
-
-def block_gpus(layout: Layout) -> Values:
-    """Return the size of a block: the fewest GPUs that split no TP, CP, EP or HSDP shard group."""
-    block = np.lcm(layout.tensor * layout.context, layout.expert_gpus)
-    if layout.shard_group is None:
-        return block
-    return np.lcm(block, layout.tensor * layout.shard_group)
+Sends = Callable[[Sequence[Place], int], list[network.Send | None]]
+"""The boundary after each stage, given their places and the interleaving; see `View.sends`."""
 
 
 class PartCostModel:
     """The cost formulas bound to an instance; layouts may hold arrays unless a `Place` is given."""
 
-    def __init__(self, view: "View") -> None:
+    def __init__(self, view: BaseView, sends: Sends) -> None:
         assert view.model is not None
         self.view = view
+        self._sends = sends
         self.sequence = view.model.sequence
         self.kinds = np.array(layer_kinds(view.transformer))
         """The kind of each layer; layers of one kind have the same costs."""
@@ -150,7 +147,7 @@ class PartCostModel:
         [send] = view.network.with_uplinks([send], [ends])
         if ends[0].spread:
             # Both ends may share nodes, whose NICs then carry both directions.
-            [send] = view.sends(ends, 1)
+            [send] = self._sends(ends, 1)
         return self.exchanged_bytes * send.busy + 2 * send.latency if send else 0.0
 
     def _slowest_group(self, layout: Layout, part: Part) -> Part:

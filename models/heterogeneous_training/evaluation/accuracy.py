@@ -21,7 +21,7 @@ from planner.models.heterogeneous_training.costs.network import INSIDE, clusters
 from planner.models.heterogeneous_training.evaluation.imbalance import routing_warnings
 from planner.models.heterogeneous_training.evaluation.line_rate import line_rate_seconds
 from planner.models.heterogeneous_training.input.machines import needs_fp16
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.transports import SOCKET
 from planner.models.heterogeneous_training.view import View
@@ -195,8 +195,8 @@ def _rests_on_an_outlier(iteration: Iteration) -> bool:
     The cause, such as a slow link under tensor parallelism, may not affect this plan at all.
     """
     view = iteration.view
-    kinds = {Kind.of(view, Degrees.of(run.plan)) for run in iteration.evidence}
-    if len(kinds) != 1 or Kind.of(view, Degrees.of(iteration.plan)) in kinds:
+    kinds = {Kind.of(view.given, Degrees.of(run.plan)) for run in iteration.evidence}
+    if len(kinds) != 1 or Kind.of(view.given, Degrees.of(iteration.plan)) in kinds:
         return False
     usual = _untried_range(iteration, _error_of_constants(iteration) or 0.0)
     return not usual.low <= iteration.ratio <= usual.high

@@ -6,6 +6,7 @@ from statistics import fmean
 from planner.models.costs.traffic import Sent
 from planner.models.heterogeneous_training.costs.network import INSIDE, Sharing
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.models.heterogeneous_training.simulation.traffic import gpu_traffic
 from planner.models.heterogeneous_training.view import View
 
 
@@ -42,7 +43,7 @@ def _send_seconds(ideal: Iteration, index: int) -> float:
 def _groups(ideal: Iteration, index: int) -> dict[str, Sent]:
     """Return what a GPU of a stage sends in each of its groups."""
     cluster = ideal.view.clusters[ideal.places[index].parts[0].cluster]
-    return ideal.view.costs.traffic(ideal, index, cluster.gpus_per_domain).groups
+    return gpu_traffic(ideal, index, cluster.gpus_per_domain).groups
 
 
 def _shared_node_seconds(ideal: Iteration) -> Iterator[float]:

@@ -11,6 +11,8 @@ from planner.models.descriptions.hf_modules import family_of
 from planner.models.descriptions.shipped import FITTED, SHIPPED
 from planner.models.heterogeneous_training.costs.corrections import SLOW_LINK
 from planner.models.heterogeneous_training.costs.network import INSIDE, clusters_of
+from planner.models.heterogeneous_training.evaluation.accuracy import accuracy_warnings
+from planner.models.heterogeneous_training.evaluation.metrics import unmasked_share
 from planner.models.heterogeneous_training.input.machines import Gpu
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
@@ -90,7 +92,10 @@ def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     yield from _outliers(iteration.view)
     yield from _tied_embedding(iteration)
     yield from _model_code(iteration.view)
-    yield from iteration.view.costs.warnings(iteration)
+    if iteration.view.costs.prices_layouts:
+        yield from accuracy_warnings(iteration)
+    else:
+        yield from window_warnings(iteration.view)
     yield from _assumed_links(iteration)
     yield from _missing_sizes(iteration)
     yield from _blocking_sends(iteration)
@@ -209,7 +214,7 @@ def _executed_share(view: View) -> float:
     model = view.model
     if model is None or not view.training.flash_attention:
         return 1.0
-    return view.costs.unmasked_share(model)
+    return unmasked_share(view, model)
 
 
 def _model_code(view: View) -> Iterator[PlanWarning]:

@@ -9,7 +9,7 @@ from planner.models.base.former import Correction
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions.hardware import Factor
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 StepTime = Annotated[Duration, Field(ge=1e-6, le=1e6)]
 

@@ -1,1 +1,1 @@
-"""TODO."""
+"""What is reported of a plan: `table`, `explain`, `hints`, `timeline` and `measured_on`."""

@@ -16,8 +16,9 @@ from planner.models.base.readable import readable
 from planner.models.heterogeneous_training.costs.graph import stage_loads
 from planner.models.heterogeneous_training.costs.grid import stage_seconds
 from planner.models.heterogeneous_training.evaluate import cluster_names, evaluate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, PipelinePlan
+from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import Reason
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 
 REASONS = {
     "gpus-idle": (

@@ -1,6 +1,6 @@
-"""The plans of `measurements`: what was predicted for them, and which of them are feasible."""
+"""The record `measured_on` of a trial run: its system, and what was predicted for it there."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any, cast
 
 from planner.models.base.errors import Issue
@@ -11,8 +11,8 @@ from planner.models.heterogeneous_training.evaluation.accuracy import conditions
 from planner.models.heterogeneous_training.evaluation.warnings import mfu_at_peak
 from planner.models.heterogeneous_training.input.fields import Training
 from planner.models.heterogeneous_training.input.measurement_fields import MeasuredOn
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.validation.issues import issue
 from planner.models.heterogeneous_training.view import View
@@ -105,11 +105,3 @@ def _impossible(view: View, evaluation: Evaluation, seconds: float) -> tuple[str
         message = f"a step of {seconds:g} s is {ratio:,.0f} times its prediction"
         return message, f"If these are milliseconds, as in Megatron's log, write `{seconds:g}ms`."
     return None
-
-
-def measured_plans(instance: HeterogeneousTraining) -> Iterator[tuple[float, PipelinePlan]]:
-    """Yield the plans that ran and that the instance allows, each after its seconds."""
-    for trial, *_ in instance.view.corrections.ran.values() if instance.measurements else ():
-        evaluation = evaluate(instance, trial.plan)
-        if not evaluation.violations and evaluation.objective.value is not None:
-            yield evaluation.objective.value, trial.plan

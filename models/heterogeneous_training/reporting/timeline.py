@@ -5,8 +5,9 @@ import numpy as np
 from planner.models.base.errors import CapabilityError
 from planner.models.base.timeline import Timeline
 from planner.models.heterogeneous_training.evaluate import cluster_names
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
+from planner.models.heterogeneous_training.plan import AnyPlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 GROUPS = ("forward", "backward", "transfer", "gradients", "update")

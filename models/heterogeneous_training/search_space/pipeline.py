@@ -22,10 +22,9 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.costs.network import ALONE, Place, Sharing
-from planner.models.heterogeneous_training.costs.part_costs import Rings
+from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
 from planner.models.heterogeneous_training.costs.recurrence import finish_times, usual_depth
-from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.proofs.layouts.best_case import EMBEDDING, OUTPUT
+from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.search_space.checks import misplaced, unsupported
 from planner.models.heterogeneous_training.search_space.placements import has_consecutive_ranks
 from planner.models.heterogeneous_training.view import View
@@ -297,7 +296,7 @@ class PlacedPipeline:
         """Return critical-path bounds on the iteration time, as `[bottleneck stage, plan]`.
 
         A path follows the first micro-batch to a stage, all passes of that stage, and the last
-        micro-batch back to a stage's optimizer step. `bounds.period` states the inequalities.
+        micro-batch back to a stage's optimizer step. `proofs.layouts.period` has the formulas.
         """
         batches, stages = self.batches, self.stages
         transfer = self._transfers[1:, None]

@@ -9,32 +9,19 @@ This is the evaluator's implementation; searches and bounds use `costs.recurrenc
 
 import functools
 import math
-from dataclasses import dataclass, field
-from itertools import accumulate, pairwise
 from statistics import median
 from typing import NamedTuple
 
-from planner.models.costs.parts import Memory, Moment
-from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.costs.layers import LayerCosts
-from planner.models.heterogeneous_training.costs.network import Place, Ring
-from planner.models.heterogeneous_training.costs.recurrence import usual_depth
-from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation import sailor
+from planner.models.heterogeneous_training.simulation.layout_model import layout_stage
+from planner.models.heterogeneous_training.simulation.per_layer_model import per_layer_stage
+from planner.models.heterogeneous_training.simulation.placed_plan import (
+    Pass,
+    PlacedPlan,
+)
 from planner.models.heterogeneous_training.simulation.transports import Transports
 from planner.models.heterogeneous_training.view import View
-
-
-class Pass(NamedTuple):
-    """A forward or backward pass of a chunk, and when its result leaves and arrives; seconds."""
-
-    chunk: int
-    batch: int
-    is_forward: bool
-    start: float
-    end: float
-    sent: float
-    arrival: float
 
 
 class Boundary(NamedTuple):
@@ -45,70 +32,23 @@ class Boundary(NamedTuple):
     fabric: str
 
 
-@dataclass
-class StageCosts:
-    """Seconds and bytes of one stage; `forward` and `backward` per chunk and micro-batch."""
-
-    forward: list[float]
-    backward: list[float]
-    collectives: float
-    update: float
-    output: list[float]
-    """Bytes that a tensor group sends after each chunk."""
-    depth: int
-    """Forward passes before the first backward pass, whose activations are held at once."""
-    state: float
-    activations: float
-    memory: float
-    memory_limit: float
-    sync: float = math.inf
-    ring: Ring | None = None
-    breakdown: Memory | None = None
-    """Of `memory`, under cost model 2."""
-    peak_moment: Moment | None = None
-    """`None` where `memory` is the sum of all terms."""
-    headroom: float = 0.0
-    """What the expert load would add to `memory`; `Iteration` takes it off `memory_limit`."""
-    whole_limit: float = math.inf
-    """`memory_limit` before that."""
-    passes: list[Pass] = field(default_factory=list)
-
-    @property
-    def work(self) -> float:
-        """Seconds per micro-batch."""
-        return sum(self.forward) + sum(self.backward)
-
-
-def replica_error(plan: PipelinePlan, index: int, place: Place) -> str | None:
-    """Return an error if the hosts of a stage do not add up to the plan's replicas."""
-    if sum(part.replicas for part in place.parts) != plan.data * plan.context:
-        return f"stage {index} does not have {plan.data} replicas"
-    return None
-
-
-class Iteration:
+class Iteration(PlacedPlan):
     """The costs of a well-formed plan; times are infinite where GPUs cannot reach each other."""
 
     def __init__(self, view: View, plan: PipelinePlan, *, simulate: bool = True) -> None:
-        self.view, self.plan, self.places = view, plan, view.places(plan)
-        self.batches = view.batches(plan.data, plan.micro_batch)
-        self.spans = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
-        """The range of layers of each chunk."""
-        self.scaling = view.corrections.scaling(self.places)
-        degrees, trials = Degrees.of(plan), self.scaling.trials_of(plan)
-        training = view.uncorrected.training if trials else view.training
-        self.layouts = [
-            degrees.layout(training, stage.tensor, stage.recompute) for stage in plan.stages
-        ]
-        self.sharing = view.shared_rings.sharing(self.places)
-        """How many stages share the trunks and NICs that the gradients of each stage cross."""
-        self.stages = [view.costs.stage(self, index) for index in range(len(plan.stages))]
+        super().__init__(view, plan)
+        degrees, trials = self.degrees, self.trials
+
+        stage_costs = layout_stage if view.costs.prices_layouts else per_layer_stage
+        self.stages = [stage_costs(self, index) for index in range(len(plan.stages))]
         for stage, place in zip(self.stages, self.places, strict=True):
             limit = min(stage.memory_limit, view.corrections.memory_limit(degrees, place))
             if trials:
                 limit = max(limit, view.corrections.known_fit(trials, place))
             stage.whole_limit, stage.memory_limit = limit, limit - stage.headroom
-        self.exchange = view.costs.embedding_exchange(self.places)
+        self.exchange = 0.0
+        if view.costs.prices_layouts:
+            self.exchange = view.prices.embedding_exchange(self.places)
         for index in view.shared_rings.waiting_for_exchange(self.places):
             self.stages[index].sync += self.exchange
         self.boundaries = [] if view.sailor_fits else self._boundaries()
@@ -157,23 +97,6 @@ class Iteration:
         if stage.memory_limit < stage.memory <= stage.whole_limit:
             return "training.expert_load"
         return self.view.binding_memory_limit(self.places[index], stage.whole_limit)
-
-    def depth(self, index: int) -> int:
-        """Return the forward passes of a stage before its first backward pass."""
-        plan = self.plan
-        depth = usual_depth(index, len(plan.stages), plan.interleave)
-        depth += plan.stages[index].extra_warmup
-        return int(depth if self.view.sailor_fits else min(depth, self.batches * plan.interleave))
-
-    def layers_of(self, index: int) -> list[int]:
-        """Return the layers of all chunks of a stage."""
-        return [layer for span in self.spans[index :: len(self.places)] for layer in range(*span)]
-
-    def replica_costs(self, index: int) -> list[LayerCosts]:
-        """Return the per-layer costs on each cluster of a stage."""
-        place, plan = self.places[index], self.plan
-        choices = place.tensor, plan.micro_batch, plan.stages[index].recompute
-        return [self.view.layer_costs(part.cluster, *choices) for part in place.parts]
 
     def _boundaries(self) -> list[Boundary]:
         """Return the transfer after each chunk but the last."""

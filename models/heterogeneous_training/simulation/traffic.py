@@ -12,9 +12,13 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from planner.models.base.errors import CapabilityError
+from planner.models.costs.compute import Device
 from planner.models.costs.groups import smallest_piece
-from planner.models.costs.traffic import Sent
+from planner.models.costs.setting import Setting
+from planner.models.costs.traffic import Sent, boundary_bytes, stage_traffic, state_traffic
+from planner.models.heterogeneous_training.costs.layers import worst_case
 from planner.models.heterogeneous_training.costs.network import clusters_of
+from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.topologies.training_traffic import (
     Exchange,
@@ -31,6 +35,38 @@ class StageTraffic(NamedTuple):
     groups: dict[str, Sent]
     output: float
     """Bytes that a GPU outputs per micro-batch and chunk."""
+
+
+def gpu_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
+    """Return the bytes that a GPU of a stage sends, if the stage has `node_gpus` per node."""
+    if iteration.view.costs.prices_layouts:
+        return _layout_traffic(iteration, index, node_gpus)
+    return _per_layer_traffic(iteration, index)
+
+
+def _layout_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
+    view = iteration.view
+    layout, layers = iteration.layouts[index], iteration.layers_of(index)
+    pool = iteration.places[index].parts[0].cluster
+    device = Device.of(view.clusters[pool].gpu, view.constants[pool])
+    links = view.prices.links(pool, NO_RINGS)
+    setting = Setting.of(view.prices.sequence, layout, device, links)
+    if index == 0:
+        layers.append(-1)  # The embedding.
+    if index == layout.pipeline - 1:
+        layers.append(view.layers)  # The output layer.
+    groups = stage_traffic(view.transformer, setting, layers, node_gpus)
+    return StageTraffic(groups, boundary_bytes(view.transformer, setting))
+
+
+def _per_layer_traffic(iteration: Iteration, index: int) -> StageTraffic:
+    layout = iteration.layouts[index]
+    costs = worst_case(iteration.replica_costs(index))
+    parameters = costs.parameters[iteration.layers_of(index)].sum()
+    if layout.pipeline == 1:
+        parameters -= costs.tied
+    output = max(iteration.stages[index].output) / layout.sequence_split
+    return StageTraffic(state_traffic(layout, {"layer": parameters}), output)
 
 
 def training_traffic(
@@ -75,7 +111,7 @@ def tensor_rings(iteration: Iteration, ports: int) -> tuple[Exchange, ...]:
     node_gpus = view.clusters[iteration.places[0].parts[0].cluster].gpus_per_node
     if layout.tensor <= node_gpus:
         return ()
-    output = view.costs.traffic(iteration, 0, node_gpus).output * layout.sequence_split
+    output = gpu_traffic(iteration, 0, node_gpus).output * layout.sequence_split
     all_reduces = 4 * view.layers / layout.pipeline * iteration.batches  # Two per layer and pass.
     size = all_reduces * output * 2 * (layout.tensor - 1) / layout.tensor
     return (_between_nodes("tensor", [Sent(layout.tensor, 1, size)], node_gpus, ports),)
@@ -173,8 +209,8 @@ def _stage_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTra
     pool = view.clusters[iteration.places[index].parts[0].cluster]
     domain_gpus = smallest_piece(group, pool.gpus_per_domain, pool.gpus)
     if not pool.gpus_per_node < domain_gpus < group:
-        return view.costs.traffic(iteration, index, node_gpus)
-    stage = view.costs.traffic(iteration, index, domain_gpus)
+        return gpu_traffic(iteration, index, node_gpus)
+    stage = gpu_traffic(iteration, index, domain_gpus)
     sent = stage.groups["experts"]
     # The size is shared among all other nodes, of which only those in other domains need NICs.
     to_all_nodes = sent.size * (group - node_gpus) / (group - domain_gpus)

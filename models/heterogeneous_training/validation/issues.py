@@ -8,7 +8,7 @@ from planner.models.base.errors import Issue
 from planner.models.descriptions.hardware import protocol_issues
 from planner.models.descriptions.variants import FeatureName, Variants
 from planner.models.heterogeneous_training.costs.graph import graph_bound
-from planner.models.heterogeneous_training.costs.rules import CostModel
+from planner.models.heterogeneous_training.costs.rules import prices_layouts
 from planner.models.heterogeneous_training.input.fields import Fields, Model, Training
 from planner.models.heterogeneous_training.input.graph_fields import MAX_CUTS, LayerGraph
 from planner.models.heterogeneous_training.input.machines import Scattered
@@ -55,7 +55,7 @@ def issue(code: str, loc: Location, message: str, fix: str) -> Issue:
     return Issue(code=code, loc=loc, message=message, fix=fix)
 
 
-def find_issues(given: Fields, costs: type[CostModel]) -> Iterator[Issue]:
+def find_issues(given: Fields) -> Iterator[Issue]:
     """Yield every validation error that involves several fields."""
     if given.is_normalised:
         yield issue(
@@ -73,7 +73,7 @@ def find_issues(given: Fields, costs: type[CostModel]) -> Iterator[Issue]:
         yield from _unused(given, (*others, "sailor_network"), "graph")
         yield from _graph_issues(given.graph)
     else:
-        yield from _job_issues(given, costs)
+        yield from _job_issues(given)
 
 
 def _measurement_issues(given: Fields) -> Iterator[Issue]:
@@ -87,7 +87,7 @@ def _measurement_issues(given: Fields) -> Iterator[Issue]:
             yield issue("one-of", ("measurements", index), message, fix)
 
 
-def _job_issues(given: Fields, costs: type[CostModel]) -> Iterator[Issue]:
+def _job_issues(given: Fields) -> Iterator[Issue]:
     for name in ("clusters", "training"):
         if not getattr(given, name):
             yield issue(
@@ -106,7 +106,7 @@ def _job_issues(given: Fields, costs: type[CostModel]) -> Iterator[Issue]:
     if given.model is not None:
         yield from _at_most(("model", "layers"), given.model.layers, MAX_LAYERS, "layers")
         yield from _unused(given, ("sailor_network",), "model")
-    yield from costs.input_issues(given)
+    yield from layout_issues(given) if prices_layouts(given) else per_layer_issues(given)
     if given.training is not None:
         yield from _at_most(
             ("training", "global_batch"),

@@ -1,6 +1,6 @@
 """Brute force: evaluates every plan of a small instance, as a reference for the searches."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import (
     combinations,
     combinations_with_replacement,
@@ -11,9 +11,11 @@ from itertools import (
 )
 from typing import Any
 
+from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan, Stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import GridPlan, PipelinePlan, Stage
+from planner.models.heterogeneous_training.plan import GridPlan
 from planner.models.heterogeneous_training.search_space.placements import SCOPE, Placements
 from planner.models.heterogeneous_training.view import Configuration, View
 
@@ -65,7 +67,7 @@ def _plans(instance: HeterogeneousTraining) -> Iterator[PipelinePlan | GridPlan]
     if (grid := instance.scattered) is None:
         view = instance.view
         for family, stages, more in product(
-            view.families(), view.pipelines, view.costs.further_degrees()
+            view.families(), view.pipelines, _further_degrees(view)
         ):
             sharded = more.get("sharding", "optimizer") != "none" and family.sharded
             yield from plans_of(view, family._replace(stages=stages, sharded=sharded), **more)
@@ -93,3 +95,22 @@ def optimum(instance: HeterogeneousTraining) -> float | None:
         ),
         default=None,
     )
+
+
+def _further_degrees(view: View) -> list[dict[str, Any]]:
+    """Return all values of the plan fields that `View.families` does not enumerate."""
+    if not view.costs.prices_layouts:
+        return [{}]
+    ranges = view.ranges
+    values: dict[str, Sequence[Any]] = {
+        "context": ranges.contexts,
+        "expert": ranges.experts,
+        "expert_tensor": ranges.expert_tensors,
+        "loss_chunks": ranges.loss_chunks,
+    }
+    return [
+        dict(zip(values, degrees, strict=True), sharding=sharding, shard_group=group)
+        for degrees in product(*values.values())
+        for sharding in ranges.shardings
+        for group in [None, *(ranges.shard_groups if sharding in FSDP else ())]
+    ]

@@ -9,7 +9,7 @@ from planner.api.training.diagnosis_text import error_of, training_instance
 from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, Remark
 from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.evaluate import evaluate
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result

@@ -39,8 +39,9 @@ from planner.models.descriptions.job import DATA_OPTIONS, TRAINER_FRAMEWORKS, Ru
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.input.machines import needs_fp16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
+from planner.models.heterogeneous_training.plan import chunk_layers
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
 from planner.solvers.contract import Run

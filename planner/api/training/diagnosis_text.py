@@ -24,9 +24,9 @@ from planner.solvers.heterogeneous_training.reporting.headline import trainer_se
 
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal
+    from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-    from planner.models.heterogeneous_training.plan import PipelinePlan
-    from planner.models.heterogeneous_training.simulation.iteration import StageCosts
+    from planner.models.heterogeneous_training.simulation.placed_plan import StageCosts
     from planner.results.result import Result
 
 _USUAL_ERROR = 0.1

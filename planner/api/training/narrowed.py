@@ -2,8 +2,8 @@
 
 from planner.models.heterogeneous_training.input.expand import MOST_CHUNKS
 from planner.models.heterogeneous_training.input.fields import SHARED_CHOICES, Limits
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields, varied
 

@@ -12,8 +12,8 @@ from planner.formats.frameworks.configuration import Configuration
 from planner.loading import load_instance
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import StoppedError
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search

@@ -31,8 +31,8 @@ from planner.loading.output import unwritable, write_files
 from planner.models.base.errors import StoppedError, refuse
 from planner.models.base.readable import counted
 from planner.models.descriptions.job import Framework, Optimizer, Precision
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.reporting.hints import idle_words
 from planner.results.messages import lacks_memory
 from planner.results.result import Result

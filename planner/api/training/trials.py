@@ -19,8 +19,8 @@ from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
 from planner.results.shown import time_range

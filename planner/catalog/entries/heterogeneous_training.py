@@ -20,7 +20,7 @@ PROBLEM = Problem(
     report=f"{_PACKAGE}.reporting.explain:report",
     main_exports={"megatron": "launch.sh", "torchtitan": "recipe.py", "trl": "sft.yaml"},
     timeline=f"{_PACKAGE}.reporting.timeline:timeline",
-    formulations={"linear": "planner.solvers.heterogeneous_training.search.pipeline:LINEAR"},
+    formulations={"linear": "planner.solvers.heterogeneous_training.formulation.builder:LINEAR"},
     instances="instances/heterogeneous_training",
     scenarios={
         name: f"{_PACKAGE}.variants.scenarios:{name}" for name in ("node_losses", "link_losses")

@@ -24,7 +24,8 @@ from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage, chunk_layers
+from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
+from planner.models.heterogeneous_training.plan import chunk_layers
 
 MOST_STAGES = 512
 _LONGEST_NAME = 300

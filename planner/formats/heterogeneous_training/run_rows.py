@@ -19,7 +19,7 @@ from planner.models.base.quantities import LINK_RATE
 if TYPE_CHECKING:
     from planner.models.descriptions.transformer import Transformer
     from planner.models.heterogeneous_training import Instance
-    from planner.models.heterogeneous_training.plan import PipelinePlan
+    from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
     from planner.solvers.heterogeneous_training.calibration.constants import Measurement
 
 Columns = Mapping[str, tuple[str, ...]]
@@ -383,7 +383,7 @@ def _instance(row: Mapping[str, Any], gpus: int) -> "Instance":
 
 def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
     """Return the plan of a row, which does not say how its layers are divided."""
-    from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
+    from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 
     count = row["pipeline"]
     chunks = row.get("interleave", 1)

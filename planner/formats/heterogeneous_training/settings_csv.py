@@ -42,7 +42,7 @@ def check(result: "Result", instance: "Instance") -> None:
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write a row per setting in seconds and bytes; `pipeline` is empty where any is."""
-    from planner.models.heterogeneous_training.plan import PipelinePlan
+    from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
     from planner.models.heterogeneous_training.proofs.rejections import verdicts
     from planner.solvers.heterogeneous_training.search.profiles.method import runners_up
 

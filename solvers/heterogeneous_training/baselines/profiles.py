@@ -13,8 +13,8 @@ import numpy as np
 
 from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import least_work_bound
 from planner.models.heterogeneous_training.search_space.placements import Placements

@@ -19,8 +19,8 @@ from planner.models.descriptions.hardware import CONSTANTS
 from planner.models.descriptions.shipped import FITTED, SHARES
 from planner.models.heterogeneous_training.evaluation.accuracy import KINDS, kind_of
 from planner.models.heterogeneous_training.input.machines import Calibration
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.heterogeneous_training.calibration.surrogate import RunSurrogate
 

@@ -1,7 +1,7 @@
 """Vectorised surrogate of a run's time and memory, as functions of the calibration constants.
 
 It evaluates many sets of constants at once, for finite differences. The layers use the evaluator's
-formulas. Only the schedule is replaced by a closed form, whose offset `calibration` corrects.
+formulas. Only the schedule is replaced by a closed form, whose offset `constants` corrects.
 """
 
 from collections.abc import Mapping

@@ -4,8 +4,8 @@ import math
 
 from planner.models.base.artefacts import Certificate
 from planner.models.base.errors import StoppedError
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.contract import Answer, Budget, Run, StopReason
 from planner.solvers.heterogeneous_training.common.proof import TIE
 from planner.solvers.incumbent import Incumbent

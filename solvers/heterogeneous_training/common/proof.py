@@ -14,9 +14,8 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.certificate import (
     ExhaustionCertificate,
     WorkCertificate,
-    has_faster,
-    infeasibility_reasons,
 )
+from planner.models.heterogeneous_training.proofs.check import has_faster, infeasibility_reasons
 from planner.models.heterogeneous_training.proofs.effort import MAX_STEPS, STEPS_PER_SECOND, Effort
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.solvers.contract import Answer, Run

@@ -1,7 +1,7 @@
-"""The integer programs of `planner.formulate`, for the parallelism degrees of a given plan.
+"""The `Builder` of `planner.formulate`: an integer program for the degrees of a given plan.
 
-Under cost model 2, the program partitions the layers among the plan's stages. With per-layer costs,
-it also chooses each stage's GPUs. Both minimise the 1F1B iteration time.
+It selects `layer_partition` under cost model 2 and `stage_assignment` for per-layer costs, and
+states the program's public variables, its scope and its accuracy.
 """
 
 import contextlib
@@ -11,9 +11,12 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, SpentError
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
     StageGraph,
     StageGraphBuilder,
@@ -23,7 +26,7 @@ from planner.models.heterogeneous_training.search_space.pipeline import Pipeline
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.engines.names import name_variables
-from planner.solvers.formulation import MOST_VARIABLES, Accuracy, Agreement, Formulation
+from planner.solvers.formulation import MOST_VARIABLES, Accuracy, Agreement, Builder, Formulation
 
 _CUTOFF_FACTOR = 1e6
 """A multiple of the lower bound that exceeds the time of every plan, as a finite cutoff."""
@@ -33,7 +36,8 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     """Return the program that divides the layers among the stages of a plan."""
     from pulp import lpSum
 
-    from planner.solvers.heterogeneous_training.formulation.layer_partition import PartitionIlp
+    from planner.solvers.heterogeneous_training.formulation.decoding import chosen_layers
+    from planner.solvers.heterogeneous_training.formulation.layer_partition import partition_ilp
     from planner.solvers.heterogeneous_training.formulation.schedule import FULL
 
     extras = [stage.extra_warmup for stage in around.stages]
@@ -43,7 +47,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     pipeline = PipelineFactory(view).build(degrees, view.places(around), extras)
     if pipeline is None:
         raise CapabilityError("the stages of `around` are outside the search space")
-    program = PartitionIlp(pipeline, FULL)
+    program = partition_ilp(pipeline, FULL)
     stages = list(enumerate(program.has_layers))
     has_layers = {
         (stage, count): pick for stage, candidates in stages for count, pick in candidates.items()
@@ -65,7 +69,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         scale=program.schedule.unit,
         accuracy="approximation" if estimates else "exact",
         scope="; ".join([scope, *estimates]),
-        decode=lambda _: pipeline.plan(np.array(program.layers())),
+        decode=lambda _: pipeline.plan(np.array(chosen_layers(program))),
         agreement=partial(_partition_agreement, program.problem, has_layers),
     )
 
@@ -86,13 +90,14 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     """Return the program that chooses the GPUs and layers of each stage."""
     from pulp import lpSum
 
+    from planner.solvers.heterogeneous_training.formulation.decoding import chosen_trail
     from planner.solvers.heterogeneous_training.formulation.schedule import FULL
     from planner.solvers.heterogeneous_training.formulation.stage_assignment import (
-        StageAssignmentIlp,
+        stage_assignment_ilp,
     )
 
     graph = _full_stage_graph(view, around)
-    program = StageAssignmentIlp(graph, [stage.extra_warmup for stage in around.stages], FULL)
+    program = stage_assignment_ilp(graph, [stage.extra_warmup for stage in around.stages], FULL)
     if not all(program.picks):
         raise CapabilityError("no stage fits with the warm-up of `around`; give another plan")
     picks: dict[tuple[Any, ...], Any] = {}
@@ -134,7 +139,7 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
         scale=program.schedule.unit,
         accuracy=accuracy,
         scope=scope,
-        decode=lambda _: graph.plan(program.trail(), 0),
+        decode=lambda _: graph.plan(chosen_trail(program), 0),
     )
 
 
@@ -171,3 +176,24 @@ def _has_configuration(plan: PipelinePlan, config: Configuration) -> bool:
         and all(stage.tensor in config.tensors for stage in plan.stages)
         and all(stage.recompute in config.recomputes for stage in plan.stages)
     )
+
+
+def _why_no_program(instance: HeterogeneousTraining) -> str | None:
+    if not instance.clusters:
+        return "`graph` and `scattered` have no integer program; describe the GPUs as `clusters`"
+    if instance.sailor_network:
+        return (
+            "it models the 1F1B schedule, which `sailor_network` replaces by a closed form; "
+            "describe the network by the clusters' `nics` and by `links` instead"
+        )
+    return None
+
+
+def _formulate(instance: HeterogeneousTraining, around: Plan) -> Formulation:
+    if not isinstance(around, PipelinePlan) or evaluate(instance, around).objective.value is None:
+        raise CapabilityError("`around` must be a pipeline plan that this instance can evaluate")
+    build = layout_formulation if instance.view.costs.prices_layouts else per_layer_formulation
+    return build(instance.view, around)
+
+
+LINEAR = Builder(build=_formulate, refuses=_why_no_program, needs_plan=lambda instance: True)

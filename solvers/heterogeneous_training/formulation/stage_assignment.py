@@ -1,180 +1,122 @@
-"""Stage assignment as an integer program: a unit flow through the graph of candidate stages.
+"""Integer linear program for the GPUs and layers of each stage: a unit flow through a stage graph.
 
-A binary selects the GPUs and layers of each stage, and another each boundary; flow conservation
-joins them into a pipeline. The objective is the 1F1B iteration time of `schedule`. The method `ilp`
-solves one program per configuration.
+Sets       stages s
+           candidates k of stage s: a range of layers on contiguously placed GPUs
+           boundaries b after stage s, each from one node to another; a node v is a placement of a
+           stage with the layer at which that stage ends or begins
+Variables  x[s,k]   binary `stage`: stage s is candidate k
+           z[s,b]   binary `join`: boundary b follows stage s
+
+Minimise the iteration time T subject to
+
+    (1) one_choice     sum_k x[0,k] = 1
+    (2) boundary_out   sum_{k ends at v} x[s,k] = sum_{b leaves v} z[s,b]
+        boundary_in    sum_{k begins at v} x[s+1,k] = sum_{b enters v} z[s,b]
+
+and `duration`, `precedence` and `finish`, which `schedule` states for the binaries x and z. With
+interleaving, (2) also joins the last stage to the first.
+
+The program serves per-layer costs, for one configuration. It chooses among stages that the
+`StageGraph` has enumerated and priced before, and all of them fit into memory.
 """
 
-import contextlib
-import math
 from collections import defaultdict
 from collections.abc import Sequence
-from itertools import pairwise, product
-from typing import Any
+from typing import Any, NamedTuple
 
-import numpy as np
 import pulp
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.errors import StoppedError
-from planner.models.heterogeneous_training.costs.recurrence import usual_depth
-from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
-    Boundaries,
     StageGraph,
     label,
 )
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
-from planner.solvers.contract import Answer, Run
-from planner.solvers.engines.pulp_engine import solve_pulp
+from planner.solvers.heterogeneous_training.formulation.candidates import (
+    candidate_durations,
+    with_warmup,
+    wraparound,
+)
 from planner.solvers.heterogeneous_training.formulation.schedule import (
-    QUICK,
     Detail,
-    Duration,
-    Pipeline,
     Schedule,
+    add_schedule,
 )
-from planner.solvers.heterogeneous_training.search.profiles.contiguous_stages import (
-    PROOF_STEPS,
-    exhaust_configs,
-    search_configs,
-)
-from planner.solvers.heterogeneous_training.search.profiles.state import ProfileSearch
 
 
-class StageAssignmentIlp:
-    """The program of one stage graph.
+class StageAssignmentIlp(NamedTuple):
+    """The PuLP model for one stage graph."""
 
-    `extras` is the extra warm-up of each stage, which fixes the order of its passes.
-    """
-
-    def __init__(self, graph: StageGraph, extras: Sequence[int], detail: Detail) -> None:
-        self.problem = pulp.LpProblem("stages", pulp.LpMinimize)
-        self._graph = graph
-        self._rows = [
-            np.flatnonzero(candidates.extra == extra)
-            for candidates, extra in zip(graph.stages, extras, strict=True)
-        ]
-        self.stages = [
-            Candidates._make(column[rows] for column in candidates)
-            for candidates, rows in zip(graph.stages, self._rows, strict=True)
-        ]
-        """The candidates with that warm-up; `picks` has a binary for each."""
-        self.picks = [self._binaries(f"pick_{index}", len(x)) for index, x in enumerate(self._rows)]
-        self.problem += pulp.lpSum(self.picks[0]) == 1, "one_choice_0"
-        self._joins = [
-            self._add_boundaries(
-                index, label(one.state, one.end), label(other.state, other.start), crossings
-            )
-            for index, ((one, other), crossings) in enumerate(
-                zip(pairwise(self.stages), graph.crossings, strict=False)
-            )
-        ]
-        self.schedule = Schedule(self.problem, self._pipeline(extras), detail)
-
-    def trail(self) -> IntArray:
-        """Return the values of the variables, as a trail of one plan."""
-        taken = [np.argmax([x.value() for x in row]) for row in self.picks + self._joins]
-        candidates = [rows[index] for rows, index in zip(self._rows, taken, strict=False)]
-        return np.array([*candidates, *taken[len(candidates) :], 0]).reshape(2, -1, 1)
-
-    def _binaries(self, name: str, count: int) -> list[Any]:
-        return [
-            self.problem.add_variable(f"{name}_{index}", cat="Binary") for index in range(count)
-        ]
-
-    def _add_boundaries(
-        self, stage: int, ends: IntArray, starts: IntArray, arcs: Boundaries
-    ) -> list[Any]:
-        """Add a binary per boundary after a stage, with flow conservation at both its ends."""
-        joins = self._binaries(f"join_{stage}", len(arcs.busy))
-        for side, labels, picks, endpoints in (
-            ("out", ends, self.picks[stage], arcs.source),
-            ("in", starts, self.picks[(stage + 1) % len(self.picks)], arcs.target),
-        ):
-            balance = defaultdict(list)
-            for node, term in zip(
-                [*labels, *endpoints], [*picks, *(-x for x in joins)], strict=True
-            ):
-                balance[node].append(term)
-            for node, terms in balance.items():
-                self.problem += pulp.lpSum(terms) == 0, f"boundary_{side}_{stage}_{node}"
-        return joins
-
-    def _add_wraparound(self) -> tuple[Boundaries, list[Any]]:
-        """Add the boundary from the last stage to the first, which interleaving crosses."""
-        graph, last, first = self._graph, self.stages[-1].state, self.stages[0].state
-        pairs = product(np.unique(last).tolist(), np.unique(first).tolist())
-        edges = np.array([(*pair, *graph.tables.graph.send(*pair)) for pair in pairs])
-        edges = edges[np.isfinite(edges).all(axis=1)]
-        stage = len(self.stages) - 1
-        layers = np.full(len(edges), graph.tables.view.layers)
-        source, target = edges[:, :2].astype(np.int64).T
-        arcs = Boundaries(source, target, *graph.paths.boundary(stage, edges, layers))
-        return arcs, self._add_boundaries(stage, last, first, arcs)
-
-    def _pipeline(self, extras: Sequence[int]) -> Pipeline:
-        """Return the durations of passes and transfers, as functions of the binaries."""
-        tables, chunks = self._graph.tables, self._graph.config.interleave
-        forward, backward = [], []
-        starts = [candidates.start for candidates in self.stages]
-        for turn in range(chunks):
-            for index, (candidates, picks) in enumerate(zip(self.stages, self.picks, strict=True)):
-                # Only equal layers are interleaved, so a chunk costs the same wherever it lies.
-                layers = candidates.end - candidates.start
-                end = starts[index] + (layers + chunks - 1 - turn) // chunks
-                forward_times, backward_times, *_ = tables.seconds(
-                    candidates.recompute, tables.graph.kind[candidates.state], starts[index], end
-                )
-                forward.append(Duration(forward_times.tolist(), picks))
-                backward.append(Duration(backward_times.tolist(), picks))
-                starts[index] = end
-        boundaries = list(zip(self._graph.crossings, self._joins, strict=False))
-        if chunks > 1:
-            boundaries = ([*boundaries, self._add_wraparound()] * chunks)[:-1]
-        depths = usual_depth(np.arange(len(extras)), len(extras), chunks) + extras
-        return Pipeline(
-            forward=forward,
-            backward=backward,
-            busy=[Duration(arcs.busy.tolist(), joins) for arcs, joins in boundaries],
-            delay=[Duration(arcs.delay.tolist(), joins) for arcs, joins in boundaries],
-            closing=[
-                Duration((candidates.sync + candidates.update).tolist(), picks)
-                for candidates, picks in zip(self.stages, self.picks, strict=True)
-            ],
-            depths=tuple(depths.tolist()),
-            batches=tables.batches,
-            blocks_sends=tables.view.blocks_sends(chunks),
-        )
+    problem: pulp.LpProblem
+    stages: list[Candidates]
+    rows: list[IntArray]
+    """The index of each of these candidates in the stage graph."""
+    picks: list[list[Any]]
+    """For each stage, the binary x of each candidate."""
+    joins: list[list[Any]]
+    """For each stage but the last, the binary z of each boundary."""
+    schedule: Schedule
 
 
-class _IlpSearch(ProfileSearch):
-    """A search that solves each stage graph with HiGHS instead of a beam search."""
+def stage_assignment_ilp(
+    graph: StageGraph, extras: Sequence[int], detail: Detail
+) -> StageAssignmentIlp:
+    """Return the program; `extras` is the extra warm-up, which fixes the order of passes."""
+    problem = pulp.LpProblem("stages", pulp.LpMinimize)
+    rows, stages = with_warmup(graph, extras)
+    last = len(stages) - 1
+    arcs = list(graph.crossings[:last])
+    if graph.config.interleave > 1:
+        arcs.append(wraparound(graph, stages))
+    picks = [_binaries(problem, f"pick_{stage}", len(x)) for stage, x in enumerate(rows)]
+    joins = [_binaries(problem, f"join_{stage}", len(x.busy)) for stage, x in enumerate(arcs)]
 
-    version: str | None = None
+    _one_choice(problem, picks[0])
+    for stage, (boundaries, binaries) in enumerate(zip(arcs, joins, strict=True)):
+        following = (stage + 1) % len(stages)
+        ends, starts = _nodes(stages[stage], stages[following], is_wraparound=stage == last)
+        _boundary(problem, f"out_{stage}", ends, picks[stage], boundaries.source, binaries)
+        _boundary(problem, f"in_{stage}", starts, picks[following], boundaries.target, binaries)
 
-    def search_graph(self, graph: StageGraph) -> None:
-        """Solve one program for each extra warm-up that all stages but the last can have."""
-        earlier_stages = graph.config.stages - 1
-        for extra in range(graph.tables.extra + 1 if earlier_stages else 1):
-            program = StageAssignmentIlp(graph, [extra] * earlier_stages + [0], QUICK)
-            program.schedule.limit(self.objective)
-            if not all(program.picks):
-                continue
-            outcome = solve_pulp(program.problem, run=self.run.part())
-            self.version = outcome.version
-            if outcome.has_solution:
-                trail = program.trail()
-                time = graph.paths.times(graph.suffixes(trail), lambda: None)[0]
-                self.submit(graph.plan(trail, 0), float(time))
+    durations = candidate_durations(
+        graph, list(zip(stages, picks, strict=True)), list(zip(arcs, joins, strict=True)), extras
+    )
+    schedule = add_schedule(problem, durations, detail)
+    return StageAssignmentIlp(problem, stages, rows, picks, joins[:last], schedule)
 
 
-def solve(instance: HeterogeneousTraining, run: Run) -> tuple[Answer, str | None]:
-    """Return the best plan of any program with the stage graphs' bound, and HiGHS's version."""
-    search = _IlpSearch(instance, run)
-    with contextlib.suppress(StoppedError):
-        search.list_configs()
-        search_configs(search, [None], math.inf)
-        if search.solution is None:
-            exhaust_configs(search, PROOF_STEPS)
-    return search.certified_answer(), search.version
+def _binaries(problem: pulp.LpProblem, name: str, count: int) -> list[Any]:
+    return [problem.add_variable(f"{name}_{index}", cat="Binary") for index in range(count)]
+
+
+def _nodes(
+    before: Candidates, after: Candidates, *, is_wraparound: bool
+) -> tuple[IntArray, IntArray]:
+    """Return the nodes at which the candidates before a boundary end, and those after it begin."""
+    if is_wraparound:
+        return before.state, after.state
+    return label(before.state, before.end), label(after.state, after.start)
+
+
+def _one_choice(problem: pulp.LpProblem, picks: list[Any]) -> None:
+    """(1) The first stage is one of its candidates; by (2), so is every other."""
+    problem += pulp.lpSum(picks) == 1, "one_choice_0"
+
+
+def _boundary(
+    problem: pulp.LpProblem,
+    side: str,
+    pick_nodes: IntArray,
+    picks: list[Any],
+    join_nodes: IntArray,
+    joins: list[Any],
+) -> None:
+    """(2) Flow is conserved at each node on one side of a boundary."""
+    balance = defaultdict(list)
+    for node, pick in zip(pick_nodes, picks, strict=True):
+        balance[node].append(pick)
+    for node, join in zip(join_nodes, joins, strict=True):
+        balance[node].append(-join)
+
+    for node, terms in balance.items():
+        problem += pulp.lpSum(terms) == 0, f"boundary_{side}_{node}"

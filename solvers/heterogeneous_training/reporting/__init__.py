@@ -1,1 +1,1 @@
-"""TODO."""
+"""What is said of a solved plan: its `headline`, its `explanation`, and `advice` on changes."""

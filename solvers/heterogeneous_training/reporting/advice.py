@@ -5,8 +5,8 @@ raise `StoppedError` when their run is over.
 """
 
 from planner.models.descriptions.shipped import lacks_bf16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.reporting.hints import idle_gpus, idle_words
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.contract import Run
@@ -98,3 +98,11 @@ def batch_advice(
         if gain >= MIN_GAIN:
             return f"{words or ''} `{field}{batch}` {faster}".lstrip()
     return words and f"{words} No faster plan was found with them, at this batch or a nearby one."
+
+
+def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | None:
+    """Return which GPUs are idle; the layout search also looks for a batch that uses them."""
+    if not instance.view.costs.prices_layouts:
+        return idle_words(instance, plan)
+    seconds = Iteration(instance.view, plan).time
+    return batch_advice(instance, plan, seconds, Run(), field="training.global_batch=")

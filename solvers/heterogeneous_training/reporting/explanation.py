@@ -2,10 +2,12 @@
 
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
+from planner.models.heterogeneous_training.plan import AnyPlan
 from planner.models.heterogeneous_training.reporting.explain import explain as bottlenecks
 from planner.models.heterogeneous_training.reporting.hints import hints
+from planner.solvers.heterogeneous_training.reporting.advice import idle_gpu_advice
 
 
 def explain(
@@ -19,8 +21,6 @@ def explain(
     for hint in hints(instance, plan):
         message: str | None = hint.message
         if hint.code == "gpus-idle":
-            from planner.solvers.heterogeneous_training.search.pipeline import idle_gpu_advice
-
             message = idle_gpu_advice(instance, plan)
         unused.append(hint.model_copy(update={"message": message}))
     if instance.search.is_pinned:

@@ -10,26 +10,25 @@ from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.fields import Training
 from planner.models.heterogeneous_training.input.machines import needs_fp16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
+from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan
 from planner.models.heterogeneous_training.search_space.placements import used_nodes
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.pacing import border_nodes, pacing_links
 from planner.models.heterogeneous_training.simulation.transports import SOCKET
 from planner.solvers.contract import Run
 from planner.solvers.headline import Baseline, Figures, Headline, Outcome, joined, throughput
+from planner.solvers.heterogeneous_training.baselines.entries import single_cluster, uniform
 from planner.solvers.heterogeneous_training.baselines.layouts import Uniform
 from planner.solvers.heterogeneous_training.baselines.profiles import best_pool_plan
 from planner.solvers.heterogeneous_training.methods import (
     WITH_FLASH_ATTENTION,
     WITHOUT_FLASH_ATTENTION,
 )
-from planner.solvers.heterogeneous_training.search.pipeline import (
-    is_quick_to_split_evenly,
-    single_cluster,
-    uniform,
-)
 
+_SMALL_JOB = 32, 2, 1_024
+"""The most GPUs, clusters and samples per batch."""
 LISTED_STAGES = 8
 NO_BASELINE = "The plan is one of the usual layouts, so there is no separate baseline."
 
@@ -230,7 +229,7 @@ def _baselines(
                 name="the best pool alone", short="best pool", method="single_cluster", plan=alone
             )
         )
-    if has_layer_split and is_quick_to_split_evenly(instance):
+    if has_layer_split and _is_quick_to_split_evenly(instance):
         name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
         even = None
         if has_pools and instance.view.costs.prices_layouts:
@@ -257,3 +256,14 @@ def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
     # Where it finds none, the method returns an arbitrary plan, whose violation says nothing.
     is_feasible = isinstance(plan, PipelinePlan) and not evaluate(instance, plan).violations
     return plan if is_feasible else None
+
+
+def _is_quick_to_split_evenly(instance: HeterogeneousTraining) -> bool:
+    """Return whether the baseline `uniform` is fast enough for a headline."""
+    view = instance.view
+    max_gpus, max_clusters, max_batch = _SMALL_JOB
+    return (
+        view.gpus <= max_gpus
+        and len(view.alive) <= max_clusters
+        and view.training.global_batch <= max_batch
+    )

@@ -1,1 +1,1 @@
-"""Layer graphs in Piper's model: `costs` evaluates a plan, `exhaustion` verifies a bound."""
+"""Bounds for layer graphs in Piper's model, which `exhaustion` verifies."""

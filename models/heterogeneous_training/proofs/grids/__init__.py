@@ -1,1 +1,1 @@
-"""Scattered devices in DT-FM's model: `costs` evaluates a plan, `exhaustion` verifies a bound."""
+"""Bounds for scattered devices in DT-FM's model: `neighbour_bound`, and `exhaustion`."""

@@ -22,8 +22,9 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.costs.layout import Layout
 from planner.models.costs.parts import ModelCosts, Ring
+from planner.models.heterogeneous_training.costs.degrees import block_gpus
 from planner.models.heterogeneous_training.costs.network import INSIDE, Part, Place
-from planner.models.heterogeneous_training.costs.part_costs import Rings, block_gpus
+from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
 from planner.models.heterogeneous_training.search_space.families import (
     Families,
     Style,
@@ -34,8 +35,6 @@ from planner.models.heterogeneous_training.view import View
 
 PURE, MIXED, SHARING = range(3)
 """The kinds of stage; the last is mixed, and shares an NVLink domain with a neighbour."""
-EMBEDDING, OUTPUT = -2, -1
-"""Their indices on the `part` axis, after the kinds of layers."""
 NEVER = 1e30
 """Seconds of a transfer without a fabric; finite, so that it can be multiplied by zero."""
 _SHARD_RINGS, _COPY_RINGS = slice(0, 2), slice(2, 4)

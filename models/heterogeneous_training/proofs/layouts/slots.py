@@ -15,11 +15,10 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
 from planner.models.heterogeneous_training.proofs.layouts.best_case import (
-    EMBEDDING,
     MIXED,
     NEVER,
-    OUTPUT,
     PURE,
     SHARING,
     BestCaseCosts,

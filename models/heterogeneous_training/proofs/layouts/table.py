@@ -13,8 +13,7 @@ from collections.abc import Callable, Hashable, Iterator
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.costs.part_costs import block_gpus
+from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
 from planner.models.heterogeneous_training.proofs.layouts.best_case import (
     NEVER,
     PURE,

@@ -22,8 +22,8 @@ from planner.models.costs.uncertainty import SCALED_ERROR
 from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.machines import needs_fp16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result

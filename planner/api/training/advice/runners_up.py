@@ -5,8 +5,8 @@ from typing import Any
 
 from planner.api.training.narrowed import is_narrowed
 from planner.api.training.summary.records import RunnerUp
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result

@@ -16,9 +16,10 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, readable
 from planner.models.costs.pricing import reserved_bytes
 from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.simulation.iteration import Iteration, StageCosts
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.models.heterogeneous_training.simulation.placed_plan import StageCosts
 from planner.models.heterogeneous_training.view import View
 from planner.results import shown
 from planner.results.instance import instance_of, known_instance

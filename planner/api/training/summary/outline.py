@@ -30,9 +30,9 @@ from planner.api.training.summary.words import (
 )
 from planner.loading.changes.written import for_result
 from planner.models.base.readable import counted
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.reporting.measured_on import measured_plans
+from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results import shown
 from planner.results.caveats import caveat_rows, decisive_warnings

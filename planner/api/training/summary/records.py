@@ -12,8 +12,8 @@ from planner.catalog import get
 from planner.formats.applicable import refusal_of
 from planner.formats.registry import format_for
 from planner.models.base.record import Record
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.html import outline_html
 from planner.results.instance import instance_of
 from planner.results.result import Result

@@ -10,8 +10,8 @@ from planner.loading.words import printable
 from planner.models.costs import adapters
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 from planner.results import shown

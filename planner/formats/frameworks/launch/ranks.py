@@ -75,8 +75,8 @@ class Launch:
     def __init__(
         self, result: "Result", instance: "Instance", target: str, options: Options | None = None
     ) -> None:
+        from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
         from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-        from planner.models.heterogeneous_training.plan import PipelinePlan
         from planner.models.heterogeneous_training.search_space.placements import used_nodes
         from planner.models.heterogeneous_training.simulation.iteration import Iteration
 

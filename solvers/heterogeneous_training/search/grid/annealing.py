@@ -17,15 +17,12 @@ from scipy.optimize import linear_sum_assignment
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import StoppedError
-from planner.models.heterogeneous_training.costs.grid import (
-    device_regions,
-    neighbour_bound,
-    pair_costs,
-)
+from planner.models.heterogeneous_training.costs.grid import device_regions, pair_costs
 from planner.models.heterogeneous_training.input.machines import Scattered
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import GridPlan
 from planner.models.heterogeneous_training.proofs.certificate import WorkCertificate
+from planner.models.heterogeneous_training.proofs.grids.neighbour_bound import neighbour_bound
 from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.heterogeneous_training.common.proof import WorkBoundIncumbent, certify_bound
 from planner.solvers.heterogeneous_training.search.grid.mixes import best_mixes_below

@@ -17,8 +17,8 @@ import numpy as np
 
 from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.reporting.hints import idle_gpus
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
@@ -60,7 +60,7 @@ def parallelism_count(view: View, degrees: Degrees) -> int:
     """Return how many of TP, PP, interleaving, CP, EP and FSDP a configuration uses."""
     tensor = max(*degrees.tensors, degrees.expert_tensor)
     sizes = tensor, degrees.stages, degrees.interleave, degrees.context, degrees.expert
-    return [*(size > 1 for size in sizes), Kind.of(view, degrees).is_fsdp].count(True)
+    return [*(size > 1 for size in sizes), Kind.of(view.given, degrees).is_fsdp].count(True)
 
 
 class Complexity(NamedTuple):
@@ -93,7 +93,7 @@ class Alternatives:
         self._candidate_cache: dict[Degrees, list[Candidate]] = {}
         self._best_of_kind: dict[Kind, TimedPlan | None] = {}
         if is_optimal:
-            self._best_of_kind[Kind.of(self.view, Degrees.of(given.plan))] = given
+            self._best_of_kind[Kind.of(self.view.given, Degrees.of(given.plan))] = given
 
     @property
     def fastest(self) -> TimedPlan:
@@ -102,9 +102,9 @@ class Alternatives:
 
     def runners_up(self, *shown: PipelinePlan) -> list[TimedPlan]:
         """Return the best plans of the fastest kinds other than those of `shown`, in order."""
-        taken = {Kind.of(self.view, Degrees.of(plan)) for plan in shown}
+        taken = {Kind.of(self.view.given, Degrees.of(plan)) for plan in shown}
         best: list[TimedPlan] = []
-        measured = [Kind.of(self.view, Degrees.of(plan)) for _, plan in self._search.measured]
+        measured = [Kind.of(self.view.given, Degrees.of(plan)) for _, plan in self._search.measured]
         for kind in dict.fromkeys(x for x in measured if x not in taken):
             taken.add(kind)
             best = self._ranked(best, kind, None)
@@ -117,7 +117,7 @@ class Alternatives:
                 leader = self._leader(taken, cutoff)
             if leader is None:
                 break
-            kind = Kind.of(self.view, leader.pipeline.degrees)
+            kind = Kind.of(self.view.given, leader.pipeline.degrees)
             taken.add(kind)
             best = self._ranked(best, kind, leader)
         return best
@@ -150,7 +150,9 @@ class Alternatives:
         )
         self._search = search
         self._bounds = dict(search.by_bound(search.shortlist))
-        self._kinds = {x: Kind.of(self.view, x) for x in search.table.degrees(search.shortlist)}
+        self._kinds = {
+            x: Kind.of(self.view.given, x) for x in search.table.degrees(search.shortlist)
+        }
         self._ranking_steps = 0
 
     def _candidates(self, degrees: Degrees) -> list[Candidate]:
@@ -191,7 +193,8 @@ class Alternatives:
 
     def _search_kind(self, kind: Kind, leader: Candidate | None) -> TimedPlan | None:
         """Return the best plan that a brief search finds within a kind."""
-        instance = narrowed(self.instance, kind.search_fields(self.view))
+        fields = kind.search_fields(self.view.training, self.view.ranges.shardings)
+        instance = narrowed(self.instance, fields)
         search = LayoutSearch(instance, self.run.part(), may_spread=self._search.may_spread)
         search.submit_measured()
         if leader:
@@ -200,7 +203,7 @@ class Alternatives:
         search_within(search, self._search, is_of_kind)
 
         plan = search.solution
-        if plan is None or Kind.of(self.view, Degrees.of(plan)) != kind:
+        if plan is None or Kind.of(self.view.given, Degrees.of(plan)) != kind:
             return None
         self.found.append(TimedPlan(search.objective, plan))
         return self.found[-1]

@@ -12,9 +12,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
 from planner.models.heterogeneous_training.costs.network import Part, Place, stage_pairs
-from planner.models.heterogeneous_training.costs.part_costs import block_gpus
 from planner.models.heterogeneous_training.search_space.pipeline import (
     BACKWARD,
     FORWARD,

@@ -5,7 +5,7 @@ from itertools import islice
 
 import numpy as np
 
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.layouts.infeasibility import closest
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.models.heterogeneous_training.search_space.pipeline import PipelineFactory

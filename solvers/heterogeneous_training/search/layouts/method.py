@@ -13,8 +13,8 @@ from planner.models.base.arrays import BoolArray
 from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.solvers.contract import Answer, Run

@@ -6,8 +6,8 @@ from typing import Any
 from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.input.fields import SHARED_CHOICES
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.models.heterogeneous_training.search_space.families import styles
 from planner.solvers.contract import Run

@@ -17,15 +17,15 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.certificate import (
     ExhaustionCertificate,
     PeriodCertificate,
 )
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import COST_MODEL_STEPS
 from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
-from planner.models.heterogeneous_training.reporting.measured_on import measured_plans
+from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
 from planner.models.heterogeneous_training.search_space.families import Configurations
 from planner.models.heterogeneous_training.search_space.pipeline import (
     OUT_OF_MEMORY,

@@ -6,7 +6,7 @@ from the usual heuristics.
 """
 
 from planner.models.base.errors import StoppedError
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.certificate import PeriodCertificate
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.models.heterogeneous_training.simulation.iteration import Iteration

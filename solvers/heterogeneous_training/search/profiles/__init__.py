@@ -2,5 +2,5 @@
 
 Read `method` (the sequence of search stages) and `state` (what they share) first. The stages are
 in `pooled_stages`, `local_search` and `contiguous_stages`; the latter use `beam_search`.
-`baselines` and `program` implement the other methods on the same state.
+`ilp` solves integer programs on the same state.
 """

@@ -7,8 +7,8 @@ reorders the stages. The evaluator times every neighbour, so placements need not
 from collections.abc import Iterator
 from itertools import chain, combinations, pairwise
 
+from planner.models.heterogeneous_training.input.pipeline_plan import Stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import Stage
 from planner.solvers.heterogeneous_training.search.profiles.state import (
     ProfileSearch,
     evaluation_steps,

@@ -5,8 +5,8 @@ placements are searched, first by beam search and then exactly. Each stage is a 
 the `ProfileSearch` and submits plans or bounds; it returns at once where it does not apply.
 """
 
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import Configuration
 from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.search.profiles.contiguous_stages import (

@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from itertools import product
 
 from planner.models.base.errors import SpentError, StoppedError
-from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
+from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.proofs.certificate import (
     PooledCertificate,
     WorkCertificate,
-    work_bound,
 )
+from planner.models.heterogeneous_training.proofs.check import work_bound
 from planner.models.heterogeneous_training.proofs.effort import MAX_STEPS, Effort
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
     PooledPipeline,

@@ -11,8 +11,8 @@ from collections.abc import Callable
 
 from planner.models.base.errors import SpentError, StoppedError
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.certificate import WorkCertificate
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
     StageGraph,

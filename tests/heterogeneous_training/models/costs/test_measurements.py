@@ -21,12 +21,12 @@ from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.array_form import LayerPartitions
 from planner.models.heterogeneous_training.costs.corrections import system_of
 from planner.models.heterogeneous_training.input.machines import Calibration
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.certificate import (
     ExhaustionCertificate,
     PeriodCertificate,
-    check_certificate,
 )
+from planner.models.heterogeneous_training.proofs.check import check_certificate
 from planner.models.heterogeneous_training.variants.enumeration import _plans, optimum
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search

@@ -12,7 +12,7 @@ import planner as pl
 from planner.models.heterogeneous_training.costs.network import Part, Place
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.line_rate import line_rate_seconds
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import faster_layout
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of

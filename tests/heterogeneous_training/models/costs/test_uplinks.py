@@ -19,9 +19,9 @@ from planner.models.costs.setting import Setting
 from planner.models.costs.widths import widths_of
 from planner.models.heterogeneous_training.costs.network import Part, Place
 from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.simulation.traffic import training_traffic
+from planner.models.heterogeneous_training.simulation.traffic import gpu_traffic, training_traffic
 from planner.models.heterogeneous_training.variants.enumeration import optimum
 from planner.models.heterogeneous_training.variants.samples import draw
 from planner.models.topologies.training_traffic import phases
@@ -112,7 +112,7 @@ def transfer_times(iteration):
         yield from dict.fromkeys(("forward", "backward"), busy * iteration.batches).items()
         dense, routed, copies, _ = view.prices.rings(layout, place)
         rings = {"data": dense, "shards": dense, "expert_gradients": routed, "replicas": copies}
-        for name, (members, _, size) in view.costs.traffic(iteration, index, GPUS).groups.items():
+        for name, (members, _, size) in gpu_traffic(iteration, index, GPUS).groups.items():
             if size and name == "context":
                 sent = groups.context_bytes(setting, widths)
                 yield name, size / sent * groups.context_seconds(setting, widths)

@@ -9,12 +9,12 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.heterogeneous_training import check_certificate
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.certificate import (
     PooledCertificate,
     WorkCertificate,
-    work_bound,
 )
+from planner.models.heterogeneous_training.proofs.check import work_bound
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.grids.exhaustion import faster_grid
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (

@@ -11,8 +11,8 @@ from planner.models.heterogeneous_training import check_certificate, evaluate
 from planner.models.heterogeneous_training.proofs.certificate import (
     ExhaustionCertificate,
     WorkCertificate,
-    work_bound,
 )
+from planner.models.heterogeneous_training.proofs.check import work_bound
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.grids.exhaustion import faster_grid
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.branch_and_bound import (

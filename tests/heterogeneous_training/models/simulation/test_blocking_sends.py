@@ -10,7 +10,7 @@ import pytest
 import planner as pl
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.costs.recurrence import finish_times
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 
 def calls(stage, stages, batches, forward, backward):

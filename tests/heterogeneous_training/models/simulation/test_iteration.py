@@ -5,7 +5,7 @@ import pytest
 import planner as pl
 from planner.models.costs.parts import ModelCosts, PartCosts
 from planner.models.heterogeneous_training import evaluate
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 COSTS = ModelCosts(

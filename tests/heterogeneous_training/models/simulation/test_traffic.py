@@ -9,7 +9,7 @@ from rank_groups import rank_groups
 
 import planner as pl
 from planner.models.base.errors import CapabilityError
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.traffic import training_traffic
 from planner.models.topologies.training_traffic import phases

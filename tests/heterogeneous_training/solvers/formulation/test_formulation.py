@@ -11,7 +11,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.heterogeneous_training.evaluate import evaluate
-from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
+from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.variants.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.pulp_engine import solve_pulp

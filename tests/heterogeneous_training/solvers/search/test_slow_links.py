@@ -8,7 +8,7 @@ from narrow_search import NARROW
 
 import planner as pl
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.pacing import pacing_links
 from planner.solvers.contract import Run

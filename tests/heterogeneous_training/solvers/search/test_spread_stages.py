@@ -15,8 +15,8 @@ from planner.formats.frameworks.megatron.read import _exported_nodes
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.costs.spreading import spread_gpus
-from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.proofs.certificate import check_certificate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.proofs.check import check_certificate, period_refusal
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
@@ -268,8 +268,8 @@ def test_the_search_spreads_stages_where_that_is_faster(solved, consecutive):
 
 def test_a_bound_for_consecutive_stages_is_not_accepted_for_all(solved):
     consecutive = pl.load(SLOW, overrides={"search.spread_stages": False})
-    assert not consecutive.view.costs.period_refusal(1.01 * solved.value)
-    assert pl.load(SLOW).view.costs.period_refusal(1.01 * solved.value)
+    assert not period_refusal(consecutive, 1.01 * solved.value)
+    assert period_refusal(pl.load(SLOW), 1.01 * solved.value)
 
 
 def test_the_period_bound_of_consecutive_stages_is_certified_with_its_scope(solved):

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.errors import SpentError
-from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
     StageGraph,

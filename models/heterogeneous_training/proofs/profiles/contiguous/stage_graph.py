@@ -17,7 +17,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
-from planner.models.heterogeneous_training.plan import PipelinePlan, Stage
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan, Stage
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.capacity import (
     LayerCapacity,
     LeastLayerCosts,

@@ -1,0 +1,40 @@
+"""Entry points of the baselines; each selects its form for the instance's cost model."""
+
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.solvers.contract import Answer, Run
+from planner.solvers.heterogeneous_training.baselines import profiles as profile_baselines
+from planner.solvers.heterogeneous_training.baselines.layouts import (
+    ClosedForm,
+    Holmes,
+    Uniform,
+)
+from planner.solvers.heterogeneous_training.baselines.profiles import baseline_answer
+from planner.solvers.heterogeneous_training.search.layouts.one_cluster import in_one_cluster
+
+
+def holmes(instance: HeterogeneousTraining, run: Run) -> Answer:
+    """Return the best plan with layers in proportion to the speed of each cluster."""
+    if instance.view.costs.prices_layouts:
+        return baseline_answer(Holmes(instance, run).solve())
+    return profile_baselines.holmes(instance, run)
+
+
+def uniform(instance: HeterogeneousTraining, run: Run) -> Answer:
+    """Return the best plan with equally many layers on every stage."""
+    if instance.view.costs.prices_layouts:
+        return baseline_answer(Uniform(instance, run).solve())
+    return profile_baselines.uniform(instance, run)
+
+
+def closed_form(instance: HeterogeneousTraining, run: Run) -> Answer:
+    """Return the best plan according to the usual closed form of the iteration time."""
+    if instance.view.costs.prices_layouts:
+        return baseline_answer(ClosedForm(instance, run).solve())
+    return profile_baselines.closed_form(instance, run)
+
+
+def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
+    """Return the best plan found that stays inside one cluster."""
+    if instance.view.costs.prices_layouts:
+        return baseline_answer(in_one_cluster(instance, run))
+    return profile_baselines.single_cluster(instance, run)
