@@ -1,0 +1,139 @@
+"""The parallelism configuration of a plan: the degrees that its stages share, and their kind."""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Self
+
+import numpy as np
+
+from planner.models.costs.layout import FSDP, Layout, Recompute, Sharding, Values
+from planner.models.heterogeneous_training.input.fields import Fields, Training
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+
+
+def with_loss_chunks(training: Training, chunks: int | None) -> Training:
+    """Return the recipe of a plan that has chosen the chunks of its loss."""
+    return training if chunks is None else training.model_copy(update={"loss_chunks": chunks})
+
+
+class Degrees(NamedTuple):
+    """The configuration that all stages share; each picks from `tensors` and `recomputes`."""
+
+    tensors: tuple[int, ...]
+    recomputes: tuple[Recompute, ...]
+    data: int
+    context: int
+    expert: int
+    expert_tensor: int
+    sharding: Sharding
+    shard_group: int | None
+    micro_batch: int
+    interleave: int
+    stages: int
+    loss_chunks: int | None = None
+
+    @classmethod
+    def of(cls, plan: PipelinePlan) -> "Degrees":
+        """Return the configuration of a plan; a shard group of all replicas becomes `None`."""
+        is_hybrid = plan.shard_group != plan.data * plan.context
+        return cls(
+            tensors=tuple(sorted({stage.tensor for stage in plan.stages})),
+            recomputes=tuple(dict.fromkeys(stage.recompute for stage in plan.stages)),
+            data=plan.data,
+            context=plan.context,
+            expert=plan.expert,
+            expert_tensor=plan.expert_tensor,
+            sharding=plan.effective_sharding,
+            shard_group=plan.shard_group if is_hybrid else None,
+            micro_batch=plan.micro_batch,
+            interleave=plan.interleave,
+            stages=len(plan.stages),
+            loss_chunks=plan.loss_chunks,
+        )
+
+    def layout(self, training: Training, tensor: int, recompute: Recompute) -> Layout:
+        """Return the layout of one stage."""
+        return Layout(
+            recipe=with_loss_chunks(training, self.loss_chunks),
+            tensor=tensor,
+            pipeline=self.stages,
+            data=self.data,
+            context=self.context,
+            expert=self.expert,
+            expert_tensor=self.expert_tensor,
+            interleave=self.interleave,
+            micro_batch=self.micro_batch,
+            micro_batches=-(-training.global_batch // (self.data * self.micro_batch)),
+            sharding=self.sharding,
+            shard_group=self.shard_group,
+            recompute=recompute,
+        )
+
+    def __str__(self) -> str:
+        """Return the degrees in words, without those that are not in use."""
+        words = [
+            f"TP {'/'.join(map(str, self.tensors))}",
+            f"PP {self.stages}",
+            f"DP {self.data}",
+        ]
+        optional = {
+            "CP": self.context,
+            "EP": self.expert,
+            "expert TP": self.expert_tensor,
+            "shard group": self.shard_group or 1,
+            "loss chunks": self.loss_chunks or 1,
+        }
+        words += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]
+        words += [
+            f"micro-batch {self.micro_batch}",
+            f"interleave {self.interleave}",
+            f"recompute {'/'.join(self.recomputes)}",
+            f"sharding {self.sharding}",
+        ]
+        return ", ".join(words)
+
+
+class Kind(NamedTuple):
+    """The choices that make a plan a different strategy, not a retuning of the same."""
+
+    tensor: int | None
+    """`None` where each stage chooses its own."""
+    stages: int
+    expert: int
+    is_fsdp: bool
+
+    @classmethod
+    def of(cls, given: Fields, degrees: Degrees) -> Self:
+        """Return the kind of a configuration."""
+        tensor = None if "tensor" in given.search.per_stage else degrees.tensors[0]
+        return cls(tensor, degrees.stages, degrees.expert, _adds_fsdp(given, degrees))
+
+    def search_fields(
+        self, training: Training, offered: Sequence[Sharding]
+    ) -> dict[str, tuple[object, ...]]:
+        """Return the fields of `search` that allow this kind alone, of the `offered` shardings."""
+        fields: dict[str, tuple[object, ...]] = {
+            "pipeline": (self.stages,),
+            "expert": (self.expert,),
+        }
+        if self.tensor is not None:
+            fields["tensor"] = (self.tensor,)
+        if training.framework == "torchtitan":
+            return fields
+        if shardings := tuple(x for x in offered if (x in FSDP) == self.is_fsdp):
+            return fields | {"sharding": shardings}
+        return fields | {"data": (1,), "context": (1,)}  # FSDP shards nothing over one replica.
+
+
+def _adds_fsdp(given: Fields, degrees: Degrees) -> bool:
+    """Return whether FSDP is used by choice; TorchTitan has it under every `sharding`."""
+    assert given.training is not None
+    is_sharded = degrees.sharding in FSDP and degrees.data * degrees.context > 1
+    return is_sharded and given.training.framework != "torchtitan"
+
+
+def block_gpus(layout: Layout) -> Values:
+    """Return the size of a block: the fewest GPUs that split no TP, CP, EP or HSDP shard group."""
+    block = np.lcm(layout.tensor * layout.context, layout.expert_gpus)
+    if layout.shard_group is None:
+        return block
+    return np.lcm(block, layout.tensor * layout.shard_group)

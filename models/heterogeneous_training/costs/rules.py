@@ -1,0 +1,64 @@
+"""The rules in which the two cost models of a pipeline differ.
+
+Cost model 2 prices whole layouts of a `model`. The per-layer cost model serves `profiles` and cost
+model 1. Their formulas for a stage are in `simulation/layout_model.py` and `per_layer_model.py`.
+"""
+
+from typing import NamedTuple
+
+from planner.models.heterogeneous_training.input.fields import Fields
+
+
+class CostRules(NamedTuple):
+    """What the cost model of an instance covers, and what it assumes of the framework."""
+
+    prices_layouts: bool
+    """Whether it prices whole layouts, with CP, EP, FSDP and the kernels of a framework."""
+    max_families: int
+    """The most combinations of degrees that are accepted as input."""
+    collectives_label: str
+    """What `StageCosts.collectives` covers."""
+    may_repeat_cluster: bool
+    """Whether a stage may have several ranges of GPUs in one cluster."""
+    limits_reserved_memory: bool
+    """Whether the memory that PyTorch's allocator reserves must fit too."""
+    has_blocking_sends: bool
+    """Whether plain 1F1B waits for each transfer."""
+    needs_full_pipeline: bool
+    """Whether the schedule rejects fewer micro-batches than stages."""
+
+    def least_layers(self, interleave: int) -> int:
+        """Return the fewest layers of the first and the last stage."""
+        if self.prices_layouts:
+            return max(interleave - 1, 1)  # The embedding or the loss may be a chunk alone.
+        return interleave
+
+
+def prices_layouts(given: Fields) -> bool:
+    """Return whether an instance has a `model` under cost model 2."""
+    return given.model is not None and given.cost_model == 2
+
+
+def cost_rules(given: Fields) -> CostRules:
+    """Return the rules of the cost model of a pipeline instance."""
+    assert given.training is not None
+    framework = given.training.framework
+    if prices_layouts(given):
+        return CostRules(
+            prices_layouts=True,
+            max_families=1_000_000,
+            collectives_label="collectives",
+            may_repeat_cluster=False,
+            limits_reserved_memory=bool(given.limits.reserved),
+            has_blocking_sends=True,
+            needs_full_pipeline=framework == "torchtitan",
+        )
+    return CostRules(
+        prices_layouts=False,
+        max_families=100_000,
+        collectives_label="TP collectives",
+        may_repeat_cluster=True,
+        limits_reserved_memory=False,
+        has_blocking_sends=framework == "megatron",
+        needs_full_pipeline=False,
+    )

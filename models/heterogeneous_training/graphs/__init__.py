@@ -1,1 +1,0 @@
-"""Layer graphs in Piper's model: `costs` evaluates a plan, `exhaustion` verifies a bound."""

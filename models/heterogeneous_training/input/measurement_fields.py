@@ -1,0 +1,62 @@
+"""Input schema of a trial run: its plan, its outcome, and what it was measured on."""
+
+from collections.abc import Mapping
+from typing import Annotated
+
+from pydantic import Field
+
+from planner.models.base.former import Correction
+from planner.models.base.quantities import Duration
+from planner.models.base.record import Name, Record, Text
+from planner.models.descriptions.hardware import Factor
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+
+StepTime = Annotated[Duration, Field(ge=1e-6, le=1e6)]
+
+
+class MeasuredOn(Record):
+    """The system and the job of a run, and what was predicted for it there."""
+
+    systems: tuple[Text, ...] = Field(min_length=1)
+    """The framework with a digest of each GPU type and its `calibration`. An instance that lacks
+    one of them does not use the run, and warns of that."""
+    gpus: int
+    """The GPUs of the instance. Runs at the present size take precedence over others."""
+    parameters: int
+    """The size of the model. A run of another model counts only towards the median ratio."""
+    conditions: Text
+    """A digest of the precision, GPUs, NICs, oversubscribed uplinks and use of CP. Only plans under
+    the same conditions get a narrower likely range."""
+    predicted_time: StepTime
+    """The step time without any measurement or margin."""
+    predicted_memory: float = Field(gt=0)
+    """The allocated share of the fullest GPU."""
+    speeds: Mapping[Name, Factor] = {}
+    """Factors on the `speed` of pools, relative to each other, as `planner measured` has fitted
+    them to the runs. Those of the last run across these pools apply to every plan."""
+    unknown: tuple[Name, ...] = ()
+    """The pools for which no run waited. Their `speeds` are as low as the runs allow, down to that
+    of the slowest pool."""
+    fitted_time: StepTime | None = None
+    """`predicted_time` at these `speeds`. The run's ratio then refers to it."""
+    shared_nics: Correction = None
+    """`training.shared_nics` of these predictions. If the instance differs, loading converts them,
+    so that the run's ratio does not count the NICs a second time."""
+    shared_ring_nics: Correction = None
+    """`training.shared_ring_nics` of these predictions, which loading converts likewise."""
+
+
+class Measurement(Record):
+    """A run of one plan, with either `step_time` or `out_of_memory: true`."""
+
+    plan: PipelinePlan
+    """The plan that was started, as in a result. It need not lie within `search`."""
+    step_time: StepTime | None = None
+    """Time of one optimizer step after warm-up. Of several runs of a plan, the median counts."""
+    out_of_memory: bool = False
+    """Whether the run failed for lack of GPU memory. The last run of a plan decides."""
+    real_routing: bool = False
+    """Whether a trained router chose the experts. If not, the likely range allows for imbalance."""
+    measured_on: MeasuredOn | None = None
+    """Leave it out for a run of this very instance: loading fills it in, before any override.
+    After a change of the instance, the run gives its ratio to `predicted_time`, not its time."""

@@ -1,0 +1,1 @@
+"""Bounds for layer graphs in Piper's model, which `exhaustion` verifies."""

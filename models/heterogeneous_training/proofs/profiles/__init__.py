@@ -1,0 +1,4 @@
+"""Lower bounds for per-layer costs: measured `profiles`, and dense models under cost model 1.
+
+From the weakest to the strongest, they are `work_bound`, `pooled` and `contiguous`.
+"""

@@ -1,0 +1,1 @@
+"""What is reported of a plan: `table`, `explain`, `hints`, `timeline` and `measured_on`."""

@@ -1,0 +1,1 @@
+"""Random `samples`, failure `scenarios` and brute-force `enumeration`, for studies and tests."""

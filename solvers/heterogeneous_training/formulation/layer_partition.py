@@ -1,0 +1,144 @@
+"""Integer linear program for the layer partition of a pipeline with fixed degrees and GPUs.
+
+Sets       stages s; chunks c, in the order of the model; cut points i, j between its L layers
+           contents k of stage s with n layers: the layers of each kind in each of its chunks
+Variables  x[s,n]     binary `has_layers`: stage s has n layers
+           y[s,n,k]   binary `content`: it has content k; x[s,n] itself if there is only one
+           r[c,i,j]   `run`, between 0 and 1: chunk c holds the layers from i to j
+
+Minimise the iteration time T subject to
+
+    (1) layer_kinds   sum_k y[s,n,k] = x[s,n]
+    (2) one_choice    sum_n x[s,n] = 1                      for each stage
+    (3) all_layers    sum_{s,n} n x[s,n] = L
+    (4) order         sum_j r[c,i,j] = sum_h r[c-1,h,i]     1 for c = 0 and i = 0
+        order_kinds   sum r[c,i,j] = sum y[s,n,k]           for each mix of kinds, over the runs
+                                                            and contents that give it to chunk c
+
+and `duration`, `precedence` and `finish`, which `schedule` states for the binaries y. The unit flow
+(4) is needed only where layers differ.
+
+The program chooses among contents that `contents` has enumerated and priced before. Memory is no
+constraint, since a content that does not fit has no variable.
+"""
+
+from collections import Counter, defaultdict
+from itertools import chain
+from typing import Any, NamedTuple
+
+import numpy as np
+import pulp
+
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.solvers.heterogeneous_training.formulation.contents import (
+    Contents,
+    content_durations,
+    fitting_contents,
+)
+from planner.solvers.heterogeneous_training.formulation.schedule import (
+    Detail,
+    Schedule,
+    add_schedule,
+)
+
+
+class PartitionIlp(NamedTuple):
+    """The PuLP model for one placed pipeline."""
+
+    problem: pulp.LpProblem
+    has_layers: list[dict[int, pulp.LpVariable]]
+    """For each stage, a binary per number of layers that fits."""
+    schedule: Schedule
+    estimate: str | None
+    """Why the times and memory of the stages are not exact, if they are not."""
+
+
+class _Choice(NamedTuple):
+    """The binaries x and y of one stage, by the number of layers."""
+
+    has_layers: dict[int, pulp.LpVariable]
+    contents: dict[int, list[pulp.LpVariable]]
+
+
+def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
+    """Return the program that divides the layers among the stages of a pipeline."""
+    problem = pulp.LpProblem("stages", pulp.LpMinimize)
+    contents, estimate = fitting_contents(pipeline, detail.contents)
+    choices = [_variables(problem, stage, each) for stage, each in enumerate(contents)]
+    has_layers = [choice.has_layers for choice in choices]
+    binaries = [list(chain.from_iterable(choice.contents.values())) for choice in choices]
+
+    for stage, choice in enumerate(choices):
+        _layer_kinds(problem, stage, choice)
+        _one_choice(problem, stage, choice)
+    _all_layers(problem, has_layers, pipeline.view.layers)
+    if pipeline.view.prices.kinds.any() and not estimate:
+        _order(problem, pipeline, contents, binaries)
+
+    schedule = add_schedule(problem, content_durations(pipeline, contents, binaries), detail)
+    return PartitionIlp(problem, has_layers, schedule, estimate)
+
+
+def _variables(problem: pulp.LpProblem, stage: int, contents: Contents) -> _Choice:
+    """Return the binaries x and y of a stage."""
+    choice = _Choice(has_layers={}, contents={})
+    for layers, ways in sorted(Counter(contents.layers.tolist()).items()):
+        has_layers = problem.add_variable(f"has_layers({stage},{layers})", cat="Binary")
+        choice.has_layers[layers] = has_layers
+        if ways == 1:
+            choice.contents[layers] = [has_layers]
+        else:
+            names = (f"content({stage},{layers},{way})" for way in range(ways))
+            choice.contents[layers] = [problem.add_variable(name, cat="Binary") for name in names]
+    return choice
+
+
+def _layer_kinds(problem: pulp.LpProblem, stage: int, choice: _Choice) -> None:
+    """(1) A stage with n layers has one of the contents with n layers."""
+    for layers, binaries in choice.contents.items():
+        if len(binaries) > 1:
+            has_layers = choice.has_layers[layers]
+            problem += pulp.lpSum(binaries) == has_layers, f"layer_kinds_{stage}_{layers}"
+
+
+def _one_choice(problem: pulp.LpProblem, stage: int, choice: _Choice) -> None:
+    """(2) A stage has one number of layers."""
+    problem += pulp.lpSum(choice.has_layers.values()) == 1, f"one_choice_{stage}"
+
+
+def _all_layers(
+    problem: pulp.LpProblem, has_layers: list[dict[int, pulp.LpVariable]], layers: int
+) -> None:
+    """(3) The stages hold all layers of the model."""
+    total = pulp.lpSum(count * pick for options in has_layers for count, pick in options.items())
+    problem += total == layers, "all_layers"
+
+
+def _order(
+    problem: pulp.LpProblem,
+    pipeline: PlacedPipeline,
+    contents: list[Contents],
+    binaries: list[list[pulp.LpVariable]],
+) -> None:
+    """(4) The chunks hold consecutive layers: a unit flow over the model's cut points."""
+    prefix_sums = pipeline.kind_prefix_sums
+    arriving: dict[int, list[Any]] = {0: [1]}  # By the layer at which the next chunk starts.
+    for chunk, (turn, stage) in enumerate(np.ndindex(pipeline.chunks, pipeline.stages)):
+        balance = defaultdict(list)  # By the mix of kinds: its runs, less its contents.
+        for kinds, binary in zip(contents[stage].kinds[turn], binaries[stage], strict=True):
+            balance[tuple(kinds)].append(-binary)
+
+        leaving = defaultdict(list)
+        for start, inflow in arriving.items():
+            runs = []
+            for end in range(start, len(prefix_sums)):
+                held = tuple(prefix_sums[end] - prefix_sums[start])
+                if held in balance:
+                    runs.append(problem.add_variable(f"run({chunk},{start},{end})", 0, 1))
+                    balance[held].append(runs[-1])
+                    leaving[end].append(runs[-1])
+            problem += pulp.lpSum(runs) == pulp.lpSum(inflow), f"order_{chunk}_{start}"
+
+        for index, terms in enumerate(balance.values()):
+            problem += pulp.lpSum(terms) == 0, f"order_kinds_{chunk}_{index}"
+        arriving = leaving

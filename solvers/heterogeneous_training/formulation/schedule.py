@@ -1,0 +1,121 @@
+"""The iteration time of 1F1B: the objective and the timing constraints of both integer programs.
+
+Sets       stages s; passes and transfers u, v; the alternatives a among which a program chooses
+Data       D[u,a]   seconds of u under alternative a, and C[s,a] those of the gradient
+                    synchronisation and update of stage s
+Variables  y[a]     the binary of alternative a, from `layer_partition` or `stage_assignment`
+           d[u]     duration of u: `forward`, `backward`, `transfer` and `delay`
+           c[s]     `closing`, the time of stage s after its last pass
+           t[u]     `start` of u
+           T        `scaled_time`, the iteration time
+
+Minimise T subject to
+
+    (1) duration     d[u] = sum_a D[u,a] y[a],  c[s] = sum_a C[s,a] y[a]
+    (2) precedence   t[v] >= t[u] + d[u]          if v needs the result of u, or follows it on its
+                                                  stage; a blocking send waits for both stages
+    (3) finish       T >= t[u] + d[u] + c[s]      for the last pass u of each stage s
+
+The order of the passes on each stage is fixed, so T is a longest path. `pass_times` lists the pairs
+of (2); where v waits for one thing only, its start is an expression and needs no variable.
+"""
+
+import math
+from collections.abc import Iterator
+from functools import partial
+from itertools import count
+from typing import Any, NamedTuple
+
+import pulp
+
+from planner.solvers.heterogeneous_training.formulation.durations import (
+    Duration,
+    Durations,
+    time_unit,
+)
+from planner.solvers.heterogeneous_training.formulation.pass_times import (
+    DurationVariables,
+    PassTimes,
+)
+
+
+class Detail(NamedTuple):
+    """The sizes up to which a program is exact."""
+
+    passes: int
+    """Passes with a start time; each further micro-batch adds the period of the pipeline."""
+    contents: int
+    """Ways to fill the stages with unequal layers; with more, every layer counts as the mean."""
+
+
+FULL = Detail(passes=8_000, contents=5_000)
+QUICK = Detail(passes=200, contents=200)
+"""For the method `ilp`, which solves dozens of programs and simulates each plan."""
+
+
+class Schedule(NamedTuple):
+    """The objective of a program: the iteration time, in units of `unit` seconds."""
+
+    time: pulp.LpVariable
+    unit: float
+    estimate: str | None
+    """Why the objective is not exactly the iteration time, if it is not."""
+
+    def limit(self, seconds: float) -> None:
+        """Exclude the solutions that take longer, which a search has no use for.
+
+        An estimate may be too high, so it is not limited.
+        """
+        if math.isfinite(seconds) and not self.estimate:
+            self.time.upBound = seconds / self.unit
+
+
+def add_schedule(problem: pulp.LpProblem, durations: Durations, detail: Detail) -> Schedule:
+    """Add constraints (1) to (3), and make the iteration time the objective."""
+    unit = time_unit(durations)
+    variables = DurationVariables(
+        forward=_duration(problem, "forward", durations.forward, unit),
+        backward=_duration(problem, "backward", durations.backward, unit),
+        busy=_duration(problem, "transfer", durations.busy, unit),
+        delay=_duration(problem, "delay", durations.delay, unit),
+    )
+
+    passes = PassTimes(durations, variables, maximum=partial(_precedence, problem, count()))
+    ends = passes.ends(detail.passes)
+
+    time = problem.add_variable("scaled_time", 0)
+    closing = _duration(problem, "closing", durations.closing, unit)
+    _finish(problem, time, ends, closing)
+
+    problem += time
+    return Schedule(time, unit, passes.estimate)
+
+
+def _duration(
+    problem: pulp.LpProblem, name: str, durations: list[Duration], unit: float
+) -> list[pulp.LpVariable]:
+    """(1) Return a variable for each duration, so that the rows of the passes stay short."""
+    variables = []
+    for index, (seconds, binaries) in enumerate(durations):
+        units = [float(each) / unit for each in seconds]
+        limits = min(units, default=0), max(units, default=0)
+        variable = problem.add_variable(f"{name}({index})", *limits)
+        problem += variable == pulp.lpDot(units, binaries), f"duration_{name}_{index}"
+        variables.append(variable)
+    return variables
+
+
+def _precedence(problem: pulp.LpProblem, numbers: Iterator[int], *times: Any) -> pulp.LpVariable:
+    """(2) Return a new start time that is at least each of some times."""
+    start = problem.add_variable(f"start({next(numbers)})", 0)
+    for index, time in enumerate(times):
+        problem += start >= time, f"precedence_{start.name}_{index}"
+    return start
+
+
+def _finish(
+    problem: pulp.LpProblem, time: pulp.LpVariable, ends: list[Any], closing: list[pulp.LpVariable]
+) -> None:
+    """(3) The iteration lasts until every stage has updated its weights."""
+    for stage, (end, closing_time) in enumerate(zip(ends, closing, strict=True)):
+        problem += time >= end + closing_time, f"finish_{stage}"

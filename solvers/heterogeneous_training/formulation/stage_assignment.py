@@ -1,0 +1,122 @@
+"""Integer linear program for the GPUs and layers of each stage: a unit flow through a stage graph.
+
+Sets       stages s
+           candidates k of stage s: a range of layers on contiguously placed GPUs
+           boundaries b after stage s, each from one node to another; a node v is a placement of a
+           stage with the layer at which that stage ends or begins
+Variables  x[s,k]   binary `stage`: stage s is candidate k
+           z[s,b]   binary `join`: boundary b follows stage s
+
+Minimise the iteration time T subject to
+
+    (1) one_choice     sum_k x[0,k] = 1
+    (2) boundary_out   sum_{k ends at v} x[s,k] = sum_{b leaves v} z[s,b]
+        boundary_in    sum_{k begins at v} x[s+1,k] = sum_{b enters v} z[s,b]
+
+and `duration`, `precedence` and `finish`, which `schedule` states for the binaries x and z. With
+interleaving, (2) also joins the last stage to the first.
+
+The program serves per-layer costs, for one configuration. It chooses among stages that the
+`StageGraph` has enumerated and priced before, and all of them fit into memory.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import pulp
+
+from planner.models.base.arrays import IntArray
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
+    StageGraph,
+    label,
+)
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
+from planner.solvers.heterogeneous_training.formulation.candidates import (
+    candidate_durations,
+    with_warmup,
+    wraparound,
+)
+from planner.solvers.heterogeneous_training.formulation.schedule import (
+    Detail,
+    Schedule,
+    add_schedule,
+)
+
+
+class StageAssignmentIlp(NamedTuple):
+    """The PuLP model for one stage graph."""
+
+    problem: pulp.LpProblem
+    stages: list[Candidates]
+    rows: list[IntArray]
+    """The index of each of these candidates in the stage graph."""
+    picks: list[list[Any]]
+    """For each stage, the binary x of each candidate."""
+    joins: list[list[Any]]
+    """For each stage but the last, the binary z of each boundary."""
+    schedule: Schedule
+
+
+def stage_assignment_ilp(
+    graph: StageGraph, extras: Sequence[int], detail: Detail
+) -> StageAssignmentIlp:
+    """Return the program; `extras` is the extra warm-up, which fixes the order of passes."""
+    problem = pulp.LpProblem("stages", pulp.LpMinimize)
+    rows, stages = with_warmup(graph, extras)
+    last = len(stages) - 1
+    arcs = list(graph.crossings[:last])
+    if graph.config.interleave > 1:
+        arcs.append(wraparound(graph, stages))
+    picks = [_binaries(problem, f"pick_{stage}", len(x)) for stage, x in enumerate(rows)]
+    joins = [_binaries(problem, f"join_{stage}", len(x.busy)) for stage, x in enumerate(arcs)]
+
+    _one_choice(problem, picks[0])
+    for stage, (boundaries, binaries) in enumerate(zip(arcs, joins, strict=True)):
+        following = (stage + 1) % len(stages)
+        ends, starts = _nodes(stages[stage], stages[following], is_wraparound=stage == last)
+        _boundary(problem, f"out_{stage}", ends, picks[stage], boundaries.source, binaries)
+        _boundary(problem, f"in_{stage}", starts, picks[following], boundaries.target, binaries)
+
+    durations = candidate_durations(
+        graph, list(zip(stages, picks, strict=True)), list(zip(arcs, joins, strict=True)), extras
+    )
+    schedule = add_schedule(problem, durations, detail)
+    return StageAssignmentIlp(problem, stages, rows, picks, joins[:last], schedule)
+
+
+def _binaries(problem: pulp.LpProblem, name: str, count: int) -> list[Any]:
+    return [problem.add_variable(f"{name}_{index}", cat="Binary") for index in range(count)]
+
+
+def _nodes(
+    before: Candidates, after: Candidates, *, is_wraparound: bool
+) -> tuple[IntArray, IntArray]:
+    """Return the nodes at which the candidates before a boundary end, and those after it begin."""
+    if is_wraparound:
+        return before.state, after.state
+    return label(before.state, before.end), label(after.state, after.start)
+
+
+def _one_choice(problem: pulp.LpProblem, picks: list[Any]) -> None:
+    """(1) The first stage is one of its candidates; by (2), so is every other."""
+    problem += pulp.lpSum(picks) == 1, "one_choice_0"
+
+
+def _boundary(
+    problem: pulp.LpProblem,
+    side: str,
+    pick_nodes: IntArray,
+    picks: list[Any],
+    join_nodes: IntArray,
+    joins: list[Any],
+) -> None:
+    """(2) Flow is conserved at each node on one side of a boundary."""
+    balance = defaultdict(list)
+    for node, pick in zip(pick_nodes, picks, strict=True):
+        balance[node].append(pick)
+    for node, join in zip(join_nodes, joins, strict=True):
+        balance[node].append(-join)
+
+    for node, terms in balance.items():
+        problem += pulp.lpSum(terms) == 0, f"boundary_{side}_{node}"

@@ -1,0 +1,50 @@
+"""The methods `chain` (the default) and `ilp` for pipelines; each selects one of two searches.
+
+`layouts` serves cost model 2, whose layers have additive costs and equal outputs. `profiles` serves
+measured layers, for which neither holds, and cost model 1.
+"""
+
+from dataclasses import replace
+
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.reporting.hints import hints
+from planner.solvers.contract import Answer, Run
+from planner.solvers.heterogeneous_training.search.layouts import method as layout_method
+from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
+    choose_plan,
+    prefer_measured,
+)
+from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
+from planner.solvers.heterogeneous_training.search.layouts.shrinking import prefer_fewer_gpus
+from planner.solvers.heterogeneous_training.search.profiles import method as profile_method
+
+
+def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
+    """Return the best plan found and its bound, with notes on what the plan leaves unused."""
+    if instance.view.costs.prices_layouts:
+        search = LayoutSearch(instance, run)
+        layout_method.run_phases(search)
+        prefer_fewer_gpus(search)
+        answer = choose_plan(search)
+        if not instance.search.simplest_within:
+            answer = prefer_measured(search, answer)
+    else:
+        answer = profile_method.solve(instance, run)
+    if not isinstance(answer.plan, PipelinePlan):
+        return answer
+    notes = (hint.message for hint in hints(instance, answer.plan))
+    return replace(answer, notes=(*answer.notes, *notes))
+
+
+def ilp(instance: HeterogeneousTraining, run: Run) -> Answer:
+    """Return the best plan that an integer program finds for any configuration."""
+    from planner.solvers.heterogeneous_training.search.layouts.ilp import IlpLayoutSearch
+    from planner.solvers.heterogeneous_training.search.profiles import ilp as profile_ilp
+
+    if instance.view.costs.prices_layouts:
+        search = IlpLayoutSearch(instance, run)
+        answer, version = layout_method.run_phases(search), search.version
+    else:
+        answer, version = profile_ilp.solve(instance, run)
+    return replace(answer, backends={"highs": version} if version else {})
