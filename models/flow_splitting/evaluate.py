@@ -15,12 +15,6 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
-from planner.models.flow_splitting.budgets import overruns
-from planner.models.flow_splitting.caveats import (
-    naming_warnings,
-    omission_warnings,
-    overload_warnings,
-)
 from planner.models.flow_splitting.evaluation.aggregated import evaluate_aggregated
 from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit, evaluate_tiered
 from planner.models.flow_splitting.evaluation.fluid import fluid_metrics
@@ -30,19 +24,21 @@ from planner.models.flow_splitting.evaluation.loads import BusiestLink, busiest_
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext, StepOutcome
 from planner.models.flow_splitting.evaluation.paths import evaluate_arcs, evaluate_paths
 from planner.models.flow_splitting.evaluation.pins import pin_violations
-from planner.models.flow_splitting.evaluation.rules import rule_loads, why_inapplicable
-from planner.models.flow_splitting.evaluation.shape import (
-    rows_by_step,
-    rule_count_violations,
-    shape_violations,
-)
+from planner.models.flow_splitting.evaluation.startup import nic_time, startup_time, weighted_sum
 from planner.models.flow_splitting.evaluation.subflows import (
     UNKNOWN,
     SubflowCounts,
     sum_counts,
     unsplit_counts,
 )
+from planner.models.flow_splitting.evaluation.warnings import (
+    naming_warnings,
+    omission_warnings,
+    overload_warnings,
+)
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import LISTABLE, AllPairs, Flows, Traffic
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
@@ -59,9 +55,13 @@ from planner.models.flow_splitting.plan import (
 from planner.models.flow_splitting.plans.graph_plans import plan_of_step
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import is_mod_k, next_hops
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.timing import nic_time, startup_time, weighted_sum
-from planner.models.flow_splitting.traffic import LISTABLE, AllPairs, Flows, Traffic
+from planner.models.flow_splitting.plans.rules import rule_loads, why_inapplicable
+from planner.models.flow_splitting.plans.shape import (
+    rows_by_step,
+    rule_count_violations,
+    shape_violations,
+)
+from planner.models.flow_splitting.proofs.budget_bound import overruns
 
 VIOLATIONS = {
     "rule-not-applicable": (

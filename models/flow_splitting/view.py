@@ -29,7 +29,7 @@ from planner.models.flow_splitting.input.workload import (
     Limits,
     Workload,
 )
-from planner.models.flow_splitting.traffic import AllPairs, Flows, Pins, Step
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Pins, Step
 from planner.models.topologies.fabrics.arrays import (
     ArcNetwork,
     Fabric,

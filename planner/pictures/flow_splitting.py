@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
-from planner.models.flow_splitting import caveats
+from planner.models.flow_splitting.evaluation import warnings as caveats
 from planner.pictures import charts, network
 from planner.pictures.link_loads import Comparison, Links, compared_loads
 from planner.pictures.picture import Picture, guarded

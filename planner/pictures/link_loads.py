@@ -13,17 +13,17 @@ from planner.models.base.measures import Unit
 from planner.models.base.performance import Practice
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import counted
-from planner.models.flow_splitting.bounds import best_simple_proof
-from planner.models.flow_splitting.certificate import BoundsCertificate
 from planner.models.flow_splitting.evaluate import busiest_in_step, heaviest_step
 from planner.models.flow_splitting.evaluation.loads import Loads
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext
 from planner.models.flow_splitting.evaluation.paths import evaluate_paths
+from planner.models.flow_splitting.evaluation.startup import nic_time, stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import MAX_SUBFLOWS, forwarding
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.timing import nic_time, stated_startup
+from planner.models.flow_splitting.proofs.bounds import best_simple_proof
+from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
 from planner.pictures.comparison import baseline_of
 from planner.pictures.style import SHARE, sentences, text
 from planner.results.instance import instance_of
@@ -34,8 +34,8 @@ from planner.solvers.flow_splitting.baselines.equal_split import best_igp
 from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
 from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
 from planner.solvers.flow_splitting.baselines.wan import single_path_loads
+from planner.solvers.flow_splitting.common.heuristics.construction import random_routes
 from planner.solvers.flow_splitting.methods import METHODS
-from planner.solvers.flow_splitting.routed.construction import random_routes
 from planner.solvers.headline import joined
 
 MOST_SAMPLES = 15

@@ -13,7 +13,7 @@ import planner as pl
 from planner.solvers import isolation
 from planner.solvers.entanglement_scheduling.baselines.tuned import tuned_edf_plan
 from planner.solvers.entanglement_scheduling.search import patience
-from planner.solvers.flow_splitting.equal import equal_search
+from planner.solvers.flow_splitting.search.fabric.equal import equal_search
 
 QUESTIONS = ("flows", "training", "sharding", "experts", "gossip", "quantum")
 REORDERING_TOLERANCE = 0.01

@@ -4,7 +4,7 @@ import pytest
 from repeats import repeated
 
 import planner as pl
-from planner.models.flow_splitting.symmetry import canonical
+from planner.models.flow_splitting.variants.symmetry import canonical
 from planner.solvers.flow_splitting import failover
 from planner.studies.running.offers import Offer
 

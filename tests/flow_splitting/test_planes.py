@@ -9,8 +9,8 @@ from repeats import repeated
 
 import planner as pl
 from benchmarks.subjects.fabrics.planes_and_jobs import ratios
-from planner.models.flow_splitting import scenarios
 from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.variants import scenarios
 
 FABRIC = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 2}
 FABRIC |= {"link_rate": "100 GB/s", "nic_rate": "4 GB/s"}

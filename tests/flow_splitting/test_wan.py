@@ -12,17 +12,17 @@ from scipy.optimize import linprog
 import planner as pl
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import equal_split
-from planner.solvers.flow_splitting.graphs import (
+from planner.solvers.flow_splitting.common.trees import Paths
+from planner.solvers.flow_splitting.search.graph import (
     exact_paths,
     greedy_paths,
     latency,
     min_cost_flow,
     multi_commodity,
 )
-from planner.solvers.flow_splitting.graphs.paths_plan import arc_loads
-from planner.solvers.flow_splitting.graphs.rerouting import SinglePathRouting
-from planner.solvers.flow_splitting.graphs.state import GraphState, route_on_shortest_paths
-from planner.solvers.flow_splitting.graphs.trees import Paths
+from planner.solvers.flow_splitting.search.graph.paths_plan import arc_loads
+from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting
+from planner.solvers.flow_splitting.search.graph.state import GraphState, route_on_shortest_paths
 
 
 def wan(links, demands, splitting="free", **more):

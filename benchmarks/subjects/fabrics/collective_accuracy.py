@@ -26,8 +26,8 @@ import numpy as np
 
 import planner as pl
 from benchmarks.support.driver import table
+from planner.models.flow_splitting.evaluation.startup import nccl_startup
 from planner.models.flow_splitting.input.workload import Startup
-from planner.models.flow_splitting.timing import nccl_startup
 
 TIMES = Path(os.environ.get("PLANNER_DATA", "data"), "collectives", "times.csv")
 SYSTEM = ("gpu", "nodes", "gpus_per_node", "nodes_per_domain", "nics", "nic_gbps", "operation")

@@ -18,7 +18,7 @@ import yaml
 
 import planner as pl
 from benchmarks.support.driver import ROOT, Case, Figure
-from planner.models.flow_splitting.traffic import nic_load
+from planner.models.flow_splitting.network.traffic import nic_load
 
 INSTANCES = ROOT / "instances" / "flow_splitting"
 RATE = "400 Gbit/s"
@@ -160,7 +160,7 @@ def _all_paths(view: Any) -> Figure:
     from scipy.optimize import linprog
     from scipy.sparse import csr_array, hstack
 
-    from planner.models.flow_splitting.routes import Routes
+    from planner.models.flow_splitting.network.routes import Routes
 
     routes = Routes(view.fabric, view.steps[0].flows)
     links = routes.every(routes.routed)

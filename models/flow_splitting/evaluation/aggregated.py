@@ -21,15 +21,15 @@ from planner.models.flow_splitting.evaluation.outcome import (
     rounding_error,
 )
 from planner.models.flow_splitting.evaluation.subflows import EQUAL_SIZE_TOLERANCE, SubflowCounts
-from planner.models.flow_splitting.evaluation.wrap_around import (
+from planner.models.flow_splitting.network.traffic import AllPairs, Traffic, leaf_demand
+from planner.models.flow_splitting.plan import AggregatedPlan
+from planner.models.flow_splitting.plans.wrap_around import (
     Cuts,
     Entries,
     cuts_of,
     flow_intervals,
     with_lanes,
 )
-from planner.models.flow_splitting.plan import AggregatedPlan
-from planner.models.flow_splitting.traffic import AllPairs, Traffic, leaf_demand
 
 VIOLATIONS = {
     "flow-unserved": (

@@ -22,9 +22,9 @@ from planner.models.flow_splitting.evaluation.subflows import (
     repeated_paths,
     unequal_flows,
 )
+from planner.models.flow_splitting.network.routes import NO_PATH, Routed, Routes
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPlan, TieredPlan
-from planner.models.flow_splitting.routes import NO_PATH, Routed, Routes
-from planner.models.flow_splitting.traffic import Flows
 
 VIOLATIONS = {
     "lane-unknown": ("The plan names a parallel link that does not exist.", "`up_lane: 2` of 2"),

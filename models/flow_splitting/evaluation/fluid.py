@@ -15,6 +15,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
 from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     ExplicitPathsPlan,
@@ -24,7 +25,6 @@ from planner.models.flow_splitting.plan import (
 from planner.models.flow_splitting.plans.graph_plans import plan_of_step
 from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import list_subflows
-from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.servers import scale_up_rate
 

@@ -8,8 +8,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import AllPairs, Traffic
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import AllPairs, Traffic
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.planes import leaf_copies
 from planner.models.topologies.naming import Naming

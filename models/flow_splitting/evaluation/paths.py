@@ -19,8 +19,8 @@ from planner.models.flow_splitting.evaluation.outcome import (
     rounding_error,
 )
 from planner.models.flow_splitting.evaluation.subflows import UNKNOWN, count_subflows, unequal_flows
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
-from planner.models.flow_splitting.traffic import Flows
 
 VIOLATIONS = {
     "path-broken": (

@@ -5,13 +5,13 @@ from collections.abc import Sequence
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     ExplicitPathsPlan,
     GraphPlan,
     PathsByStepPlan,
 )
-from planner.models.flow_splitting.traffic import Flows
 
 
 def step_column(plan: GraphPlan) -> IntArray:

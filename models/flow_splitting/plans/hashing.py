@@ -14,11 +14,11 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.traffic import PerFlow, count_of
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, pinned_part
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.models.flow_splitting.plans.next_hops import NextHops, next_hops, targets
-from planner.models.flow_splitting.routes import Routed, Routes
-from planner.models.flow_splitting.traffic import PerFlow, count_of
 from planner.models.flow_splitting.view import View
 
 SAMPLING_WORK, MIN_SAMPLES, MAX_SAMPLES = 2_000_000, 16, 1_000

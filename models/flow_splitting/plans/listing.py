@@ -9,15 +9,14 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.evaluation.rules import rule_spines, why_inapplicable
-from planner.models.flow_splitting.evaluation.shape import shape_violations
-from planner.models.flow_splitting.evaluation.wrap_around import (
-    Entries,
-    cuts_of,
-    flow_intervals,
-    lay_out,
-    locate,
-    with_lanes,
+from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.traffic import (
+    LISTABLE,
+    AllPairs,
+    Flows,
+    Step,
+    Traffic,
+    leaf_demand,
 )
 from planner.models.flow_splitting.plan import (
     AggregatedPlan,
@@ -27,14 +26,15 @@ from planner.models.flow_splitting.plan import (
     TieredPlan,
     uses_ecmp,
 )
-from planner.models.flow_splitting.routes import Routed, Routes
-from planner.models.flow_splitting.traffic import (
-    LISTABLE,
-    AllPairs,
-    Flows,
-    Step,
-    Traffic,
-    leaf_demand,
+from planner.models.flow_splitting.plans.rules import rule_spines, why_inapplicable
+from planner.models.flow_splitting.plans.shape import shape_violations
+from planner.models.flow_splitting.plans.wrap_around import (
+    Entries,
+    cuts_of,
+    flow_intervals,
+    lay_out,
+    locate,
+    with_lanes,
 )
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric

@@ -7,9 +7,9 @@ from numpy.typing import ArrayLike
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.flow_splitting.network.routes import NO_PATH, Routes
 from planner.models.flow_splitting.plan import RulePlan, pinned_part, uses_ecmp
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
-from planner.models.flow_splitting.routes import NO_PATH, Routes
 from planner.models.flow_splitting.view import View
 
 

@@ -16,8 +16,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import order_by
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import AllPairs, Flows, Step
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
 from planner.models.flow_splitting.view import View
 
 SLACK = 1e-12

@@ -7,10 +7,10 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import lower
+from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import Flows, Step, Traffic, leaf_demand
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import Flows, Step, Traffic, leaf_demand
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 

@@ -11,8 +11,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import Flows, Traffic, leaf_demand
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import Flows, Traffic, leaf_demand
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 SLACK = 1e-12

@@ -9,9 +9,9 @@ from numpy.typing import NDArray
 from planner.models.base.evaluation import Reason
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import AllPairs, Step, leaf_demand
 from planner.models.flow_splitting.proofs.metric import distances
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import AllPairs, Step, leaf_demand
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric, compile_fabric
 from planner.models.topologies.fabrics.graph import Graph

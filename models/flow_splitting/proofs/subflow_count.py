@@ -14,6 +14,7 @@ import math
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.counting import SLACK as ROUNDING
 from planner.models.flow_splitting.proofs.counting import (
     FlowGroup,
@@ -22,7 +23,6 @@ from planner.models.flow_splitting.proofs.counting import (
     may_fit,
 )
 from planner.models.flow_splitting.proofs.degree import degree_bound
-from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
 
 SLACK = 1e-9

@@ -15,21 +15,21 @@ from planner.models.base.grouping import sum_by
 from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.flow_splitting.bounds import arc_metric_bound
-from planner.models.flow_splitting.caveats import format_percentage
-from planner.models.flow_splitting.certificate import (
+from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.evaluation.warnings import format_percentage
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import Step, leaf_demand
+from planner.models.flow_splitting.proofs.bounds import arc_metric_bound
+from planner.models.flow_splitting.proofs.certificate import (
     ArcMetricProof,
     BudgetProof,
     MetricProof,
     StepProof,
 )
-from planner.models.flow_splitting.evaluation.labels import Labels
-from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.proofs.counting import end_groups, group_time
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import Step, leaf_demand
+from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import compile_fabric
 from planner.models.topologies.fabrics.graph import Graph

@@ -9,19 +9,22 @@ import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Reason
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.flow_splitting.caveats import scale_up_field
-from planner.models.flow_splitting.certificate import BoundsCertificate, UnreachableCertificate
 from planner.models.flow_splitting.evaluate import evaluate
+from planner.models.flow_splitting.evaluation.startup import host_limit, host_times, nic_time
+from planner.models.flow_splitting.evaluation.warnings import scale_up_field
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import FlowPlan
+from planner.models.flow_splitting.proofs.certificate import (
+    BoundsCertificate,
+    UnreachableCertificate,
+)
 from planner.models.flow_splitting.reporting.bottleneck import (
     TOLERANCE,
     Cause,
     find_cause,
     format_time,
 )
-from planner.models.flow_splitting.timing import host_limit, host_times, nic_time
-from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 

@@ -10,7 +10,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.edited_table import EditedTable, only_a_summary
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.metrics import size_unit
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import (
     HASHED,
     HASHED_NAME,
@@ -23,8 +23,8 @@ from planner.models.flow_splitting.plan import (
     PathsByStepPlan,
     TieredPlan,
 )
+from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.flow_splitting.reporting.table import table as table_of
-from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 _PLANE_AND_POD = re.compile(r"^(plane\d+/)?(pod\d+/)?")

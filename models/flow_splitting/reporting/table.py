@@ -9,9 +9,9 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import IntArray
 from planner.models.base.table import Column, Table, pick
 from planner.models.flow_splitting.evaluation.labels import Labels
-from planner.models.flow_splitting.evaluation.rules import rule_spines
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.metrics import size_unit
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Traffic
 from planner.models.flow_splitting.plan import (
     HASHED,
     HASHED_NAME,
@@ -25,8 +25,8 @@ from planner.models.flow_splitting.plan import (
     TieredPlan,
 )
 from planner.models.flow_splitting.plans.graph_plans import step_column
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import AllPairs, Flows, Traffic
+from planner.models.flow_splitting.plans.rules import rule_spines
+from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 RowBuilder = Callable[[IntArray], list[Column]]

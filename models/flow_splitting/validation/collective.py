@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from planner.models.base.errors import Issue
 from planner.models.flow_splitting.input.collectives import phases
 from planner.models.flow_splitting.input.workload import Collective
-from planner.models.flow_splitting.traffic import LISTABLE
+from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.validation.links import Loc

@@ -6,7 +6,7 @@ import numpy as np
 
 from planner.models.base.errors import Issue
 from planner.models.flow_splitting.input.workload import Limits
-from planner.models.flow_splitting.traffic import LISTABLE
+from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.flow_splitting.view import View
 
 

@@ -26,7 +26,7 @@ from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import shorten
 from planner.models.base.readable import counted
 from planner.models.descriptions.hostlist import hostlist
-from planner.models.flow_splitting.traffic import LISTABLE
+from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.topologies.fabrics.servers import usual_ports
 
 PROBLEMS = ("flow_splitting", "rank_placement")

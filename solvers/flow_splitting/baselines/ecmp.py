@@ -20,19 +20,19 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.evaluation.startup import nic_time, startup_time
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.traffic import PerFlow, Step, count_of
 from planner.models.flow_splitting.plan import MAX_QUEUE_PAIRS, ExplicitPathsPlan, ExplicitPlan
 from planner.models.flow_splitting.plans.graph_plans import join_steps
 from planner.models.flow_splitting.plans.hashing import all_hashed, link_times, sample_count
-from planner.models.flow_splitting.routes import Routed, Routes
-from planner.models.flow_splitting.timing import nic_time, startup_time
-from planner.models.flow_splitting.traffic import PerFlow, Step, count_of
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run, Spread
 from planner.solvers.flow_splitting.baselines.equal_split import best_igp, ecmp_plan
 from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
-from planner.solvers.flow_splitting.core.answer import (
+from planner.solvers.flow_splitting.common.answer import (
     answer_for,
     cannot_list,
     completion_time,
@@ -40,15 +40,15 @@ from planner.solvers.flow_splitting.core.answer import (
     simple_proofs,
     unreachable_answer,
 )
-from planner.solvers.flow_splitting.core.subflows import explicit_plan, max_link_time, on_paths
-from planner.solvers.flow_splitting.routed import construction
-from planner.solvers.flow_splitting.two_tier.leaf_pairs import (
+from planner.solvers.flow_splitting.common.heuristics import construction
+from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_link_time, on_paths
+from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import (
     LeafPairs,
     count_pairs,
     equal_size,
     group_by_pair,
 )
-from planner.solvers.flow_splitting.two_tier.uplinks import Uplinks, find_uplinks
+from planner.solvers.flow_splitting.common.two_tier.uplinks import Uplinks, find_uplinks
 
 DRAWS = 2_000
 """Draws unless the option `draws` says otherwise."""

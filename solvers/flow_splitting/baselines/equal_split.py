@@ -12,9 +12,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import AggregatedArcsPlan
 from planner.models.flow_splitting.proofs.metric import distances
-from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 MAX_OSPF_COST = 65_535

@@ -6,14 +6,14 @@ in the worst case (Ferreira et al., arXiv 2505.03908).
 """
 
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.routes import Routed
-from planner.models.flow_splitting.traffic import Step
+from planner.models.flow_splitting.network.routes import Routed
+from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.core.answer import cannot_list, plan_by_step
-from planner.solvers.flow_splitting.core.subflows import no_subflows
-from planner.solvers.flow_splitting.unsplittable.list_scheduling import list_schedule
+from planner.solvers.flow_splitting.common.answer import cannot_list, plan_by_step
+from planner.solvers.flow_splitting.common.heuristics.list_scheduling import list_schedule
+from planner.solvers.flow_splitting.common.subflows import no_subflows
 
 
 def refuses(instance: FlowSplitting) -> str | None:

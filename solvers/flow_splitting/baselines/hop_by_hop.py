@@ -7,9 +7,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.network.traffic import Flows, PerFlow, count_of
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.proofs.metric import distances
-from planner.models.flow_splitting.traffic import Flows, PerFlow, count_of
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 

@@ -12,15 +12,15 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
-from planner.models.flow_splitting import timing
 from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation import startup as timing
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run, Spread
 from planner.solvers.flow_splitting.baselines import ecmp
-from planner.solvers.flow_splitting.core.answer import is_infeasible
-from planner.solvers.flow_splitting.core.caching import cached_per_view
+from planner.solvers.flow_splitting.common.answer import is_infeasible
+from planner.solvers.flow_splitting.common.caching import cached_per_view
 
 QUEUE_PAIR_COUNTS = (1, 2, 4, 8, 16)
 NEGLIGIBLE_RATIO = 1.05

@@ -5,23 +5,23 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.models.flow_splitting.plans.graph_plans import join_steps
-from planner.models.flow_splitting.routes import Routed, Routes
-from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.models.topologies.fabrics.cabling import Cabling, compile_cabling, table_paths
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.baselines.hop_by_hop import link_time, paths_plan
-from planner.solvers.flow_splitting.core.answer import (
+from planner.solvers.flow_splitting.common.answer import (
     answer_for,
     completion_time,
     is_listable,
     simple_proofs,
     unreachable_answer,
 )
-from planner.solvers.flow_splitting.core.caching import cached_per_view
-from planner.solvers.flow_splitting.core.subflows import explicit_plan
+from planner.solvers.flow_splitting.common.caching import cached_per_view
+from planner.solvers.flow_splitting.common.subflows import explicit_plan
 
 
 def refuses(instance: FlowSplitting) -> str | None:

@@ -1,11 +1,11 @@
 """The baselines of a WAN's headline: shortest-path routing by an IGP, and greedy routing."""
 
 from planner.models.base.arrays import FloatArray
-from planner.models.flow_splitting.traffic import Flows
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.baselines.equal_split import IgpRouting, best_igp
-from planner.solvers.flow_splitting.graphs.demand import demand_of
+from planner.solvers.flow_splitting.search.graph.demand import demand_of
 from planner.solvers.headline import Baseline
 
 MAX_GREEDY_WORK = 500_000

@@ -11,11 +11,6 @@ from planner.api.evaluate import evaluate
 from planner.formats import export_file
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.evaluation import Objective, Reason
-from planner.models.flow_splitting.certificate import (
-    BoundsCertificate,
-    DegreeProof,
-    UnreachableCertificate,
-)
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
@@ -23,6 +18,11 @@ from planner.models.flow_splitting.plan import (
     ExplicitPlan,
     Rule,
     RulePlan,
+)
+from planner.models.flow_splitting.proofs.certificate import (
+    BoundsCertificate,
+    DegreeProof,
+    UnreachableCertificate,
 )
 
 FABRIC = {

@@ -9,7 +9,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.formats.flow_splitting.plans.rows import part_rows
 from planner.models.base.errors import CapabilityError, InputError
-from planner.solvers.flow_splitting import link_failure
+from planner.solvers.flow_splitting.reporting import link_failure
 
 RING = {"operation": "all_gather", "algorithm": "ring", "placement": "striped", "step": 0}
 ADDRESSES = "".join(f"host{n},10.0.0.{n + 1}\n" for n in range(16))

@@ -3,10 +3,10 @@
 import pytest
 
 from planner.models.flow_splitting import evaluate
-from planner.models.flow_splitting.bounds import best_simple_proof, subflow_bound
-from planner.models.flow_splitting.enumeration import optimum
+from planner.models.flow_splitting.network.traffic import leaf_demand
 from planner.models.flow_splitting.plan import AggregatedPlan, ExplicitPlan, Rule, RulePlan
-from planner.models.flow_splitting.traffic import leaf_demand
+from planner.models.flow_splitting.proofs.bounds import best_simple_proof, subflow_bound
+from planner.models.flow_splitting.proofs.enumeration import optimum
 
 
 def explicit(*parts):

@@ -15,12 +15,12 @@ from planner.loading.words import choices
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import uses_ecmp
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.plans.next_hops import NextHops, next_hops
-from planner.models.flow_splitting.routes import Routes
 from planner.results.result import Result
-from planner.solvers.flow_splitting.link_failure import failure_report
+from planner.solvers.flow_splitting.reporting.link_failure import failure_report
 
 NEIGHBOUR = re.compile(r"[A-Za-z][\w.-]{0,14}|\d+(\.\d+){3}|[\dA-Fa-f]+:[\dA-Fa-f:]+", re.ASCII)
 OTHER_HEADINGS = {"neighbour": ("neighbor", "interface"), "as": ("asn",)}

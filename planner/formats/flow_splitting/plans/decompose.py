@@ -12,11 +12,11 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.evaluation.shape import shape_violations
+from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
 from planner.models.flow_splitting.plans.graph_plans import plan_of_step
 from planner.models.flow_splitting.plans.listing import listed_flows
-from planner.models.flow_splitting.traffic import Flows
+from planner.models.flow_splitting.plans.shape import shape_violations
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 

@@ -11,8 +11,8 @@ from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.hashed import expected_loads
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.evaluation.loads import Loads, shared_loads, subflow_loads
-from planner.models.flow_splitting.evaluation.rules import rule_loads, why_inapplicable
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
@@ -22,7 +22,7 @@ from planner.models.flow_splitting.plan import (
 )
 from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows, step_entries
-from planner.models.flow_splitting.routes import Routes
+from planner.models.flow_splitting.plans.rules import rule_loads, why_inapplicable
 from planner.models.flow_splitting.view import View
 
 

@@ -17,8 +17,8 @@ from planner.formats.source import Source, whole_cell
 from planner.loading.words import choices, in_lines
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import Flows
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import Flows
 
 Pair = tuple[int, int]
 PORTS = range(49_152, 65_536)

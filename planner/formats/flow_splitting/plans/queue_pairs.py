@@ -21,7 +21,7 @@ from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.routes import Routes
+from planner.models.flow_splitting.network.routes import Routes
 from planner.results.result import Result
 
 HCCL_PORTS, HCCL_LINES = 32, 131_072

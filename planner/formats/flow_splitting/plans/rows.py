@@ -11,6 +11,7 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import (
     HASHED_NAME,
     AggregatedArcsPlan,
@@ -22,7 +23,6 @@ from planner.models.flow_splitting.plan import (
 )
 from planner.models.flow_splitting.plans.hashing import Forwarding, forwarding
 from planner.models.flow_splitting.plans.listing import ListedSubflows, list_subflows
-from planner.models.flow_splitting.routes import Routes
 
 
 class PartRow(NamedTuple):

@@ -8,7 +8,7 @@ from hypothesis import assume
 from hypothesis import strategies as st
 from scipy.optimize import linprog
 
-from planner.models.flow_splitting.traffic import Flows, Step
+from planner.models.flow_splitting.network.traffic import Flows, Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 

@@ -1,0 +1,69 @@
+"""Reconfiguration cost: the number of subflows that change from one plan to another."""
+
+import numpy as np
+from numpy.typing import NDArray
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import CapabilityError
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import AggregatedPlan, ExplicitPlan, FlowPlan, RulePlan
+from planner.models.flow_splitting.plans.listing import list_subflows
+from planner.models.flow_splitting.plans.shape import shape_violations
+
+SIZE_TOLERANCE = 1e-9
+"""Relative difference of sizes that are the same up to rounding."""
+
+
+def changes(old: FlowPlan, new: FlowPlan) -> int | None:
+    """Return how many subflows of `new` are not in `old`, or `None` if they are incomparable.
+
+    Subflows match if step, flow, path and size do. Only explicit plans on fabrics are comparable:
+    plans on graphs refer to arcs by index, and a failed link shifts the indices.
+    """
+    if not isinstance(old, ExplicitPlan) or not isinstance(new, ExplicitPlan):
+        return None
+    if any(True for plan in (old, new) for _ in shape_violations(plan)):
+        return None
+    keys = np.concatenate([_keys(old), _keys(new)])
+    sizes = np.concatenate([old.size, new.size])
+    is_new = np.repeat([False, True], [len(old.size), len(new.size)])
+    return int((~_has_match(keys, sizes, is_new)[is_new]).sum())
+
+
+def listed(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
+    """Return a rule or aggregated plan as an explicit one, or unchanged if that is impossible."""
+    if not isinstance(plan, AggregatedPlan | RulePlan):
+        return plan
+    try:
+        steps = list_subflows(instance.view, plan)
+    except CapabilityError:
+        return plan
+    names = ("flow", "spine", "size", "up_lane", "down_lane")
+    columns = {
+        name: np.concatenate([getattr(subflows, name) for subflows in steps]) for name in names
+    }
+    step = np.repeat(np.arange(len(steps)), [len(subflows.flow) for subflows in steps])
+    return ExplicitPlan(step=step, **columns)
+
+
+def _keys(plan: ExplicitPlan) -> IntArray:
+    """Return one row per subflow: its step, flow, spine, core and lanes."""
+    zeros = np.zeros(len(plan.step), dtype=np.int64)
+    lanes = [lane if len(lane) else zeros for lane in (plan.up_lane, plan.down_lane)]
+    return np.stack(
+        [plan.step, plan.flow, plan.spine, getattr(plan, "core", zeros), *lanes], axis=1
+    )
+
+
+def _has_match(keys: IntArray, sizes: FloatArray, is_new: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    """Return whether the other plan has a subflow with the same key and size, for each subflow."""
+    order = np.lexsort((is_new, *keys.T[::-1]))
+    first, second = order[:-1], order[1:]
+    pairs = (
+        (keys[first] == keys[second]).all(axis=1)
+        & (is_new[first] != is_new[second])
+        & np.isclose(sizes[first], sizes[second], rtol=SIZE_TOLERANCE, atol=0.0)
+    )
+    is_matched = np.zeros(len(sizes), dtype=bool)
+    is_matched[first[pairs]] = is_matched[second[pairs]] = True
+    return is_matched

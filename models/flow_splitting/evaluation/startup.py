@@ -1,0 +1,171 @@
+"""Routing-independent terms of a step's time: NIC time, and the alpha of the alpha-beta model."""
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.flow_splitting.input.ranks import rank_hosts
+from planner.models.flow_splitting.input.workload import Startup
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.traffic import (
+    AllPairs,
+    Step,
+    Traffic,
+    host_loads,
+    nic_load,
+)
+from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.servers import server_ports
+
+INTER_LEAF_HOPS = 4
+"""Links between two hosts of different leaves: host, leaf, spine, leaf, host."""
+CORE_HOPS = 2
+"""Additional links between two pods: up to a core switch and down again."""
+INTRA_LEAF_HOPS = 2
+"""Links between two hosts of one leaf."""
+STATED_STARTUP = 0.25
+"""Start-up time, as a share of the NICs' time, above which headlines state it.
+
+The NICs' time does not depend on the routing, so all plans of a workload are treated alike."""
+
+
+def nic_time(view: View, step: Step) -> float | None:
+    """Return the time of a step's busiest NIC or intra-server link; `None` without their rates."""
+    if view.hosts is not None:
+        return (
+            max(step.scale_up_time, float(host_times(step.traffic, view.hosts.nic).max())) or None
+        )
+    if view.fabric is None or view.fabric.nic is None:
+        return step.scale_up_time or None
+    if view.fabric.host_rate is not None:
+        return max(step.scale_up_time, float(host_times(step.traffic, view.fabric.host_rate).max()))
+    return max(
+        step.scale_up_time, nic_load(step.traffic, len(view.fabric.host_leaf)) / view.fabric.nic
+    )
+
+
+def host_limit(view: View, steps: Sequence[Step]) -> str:
+    """Return in words what sets the `nic_time` of these steps."""
+    kinds = {
+        "the links within servers" if step.scale_up_time == time else "the NICs"
+        for step in steps
+        if (time := nic_time(view, step))
+    }
+    return " and ".join(sorted(kinds))
+
+
+def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
+    """Return the time[host] to send or receive its traffic at the rate nic[host]."""
+    if isinstance(traffic, AllPairs):
+        load = np.bincount(traffic.host, traffic.nic_loads(), len(nic)).astype(np.float64)
+    else:
+        load = np.maximum(*host_loads(traffic, len(nic)))
+    return load / nic
+
+
+def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
+    """Return the start-up time of a workload whose NICs need `transfer`, in seconds, if known."""
+    workload = instance.workload
+    if workload.startup and workload.collective and not instance.is_normalised:
+        # NCCL's costs include the latency of a usual fabric.
+        return max(nccl_startup(instance, workload.startup, transfer), latency_time(instance) or 0)
+    return latency_time(instance)
+
+
+def job_startups(instance: FlowSplitting) -> FloatArray:
+    """Return NCCL's start-up time[job] in seconds, as each collective has it alone; else 0."""
+    workload = instance.workload
+    times = np.zeros(len(workload.jobs))
+    for at, job in enumerate(workload.jobs):
+        if job.collective and not instance.is_normalised:
+            alone = {"workload": job.alone(workload.gpus_per_nic), "pin": {}}
+            own = instance.model_copy(update=alone)
+            steps = own.view.steps
+            transfer = weighted_sum(steps, [nic_time(own.view, step) for step in steps])
+            times[at] = nccl_startup(own, workload.startup or Startup(), transfer or 0.0)
+    return times
+
+
+def latency_time(instance: FlowSplitting) -> float | None:
+    """Return the seconds of the given link latencies and software overhead, over all steps."""
+    # The latency of a graph depends on the paths, and is not computed.
+    if instance.is_normalised or instance.view.fabric is None:
+        return None
+    return math.fsum(step.repeat * _step_latency(instance, step) for step in instance.view.steps)
+
+
+def stated_startup(instance: FlowSplitting, metrics: Mapping[str, Any]) -> float:
+    """Return the start-up time that answers add to a plan's transfer time, or zero.
+
+    Beside a bus bandwidth it is always added, so that one converts into the other.
+    """
+    time: float = metrics.get("completion_time") or 0.0
+    startup: float = (metrics.get("alpha_beta_time") or time) - time
+    is_notable = startup > STATED_STARTUP * (metrics.get("nic_time") or time)
+    return startup if is_notable or bus_bytes(instance) else 0.0
+
+
+def bus_bytes(instance: FlowSplitting) -> float | None:
+    """Return what nccl-tests divides by the time for `busbw`, if there is one whole collective."""
+    workload = instance.workload
+    collective = workload.collective
+    if collective is None or collective.step is not None or instance.is_normalised:
+        return None
+    ranks = len(rank_hosts(collective, instance.topology)) * workload.ranks_per_host(collective)
+    passes = 2 if collective.operation == "all_reduce" else 1
+    return passes * collective.size * (ranks - 1) / ranks
+
+
+def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> float:
+    """Return what NCCL needs for a collective beyond its transfer time."""
+    collective, topology = instance.workload.collective, instance.topology
+    assert collective is not None
+    hosts = rank_hosts(collective, topology)
+    members = set(hosts.tolist())
+    servers = sum(not members.isdisjoint(x.tolist()) for x in server_ports(topology).values())
+    ranks_per_server = max(1, len(hosts) * instance.workload.ranks_per_host(collective) / servers)
+    steps = sum(step.repeat for step in instance.view.steps)
+    exchange = costs.network_step if servers > 1 else costs.ring_step
+    if collective.algorithm == "direct":
+        return steps * (2 * exchange + servers * costs.ring_step)
+    if collective.algorithm == "halving_doubling":
+        return steps * exchange
+    # A tree goes up and down a chain within each server, and a binary tree between them.
+    tree = 2 * ((ranks_per_server - 1) * costs.ring_step + math.log2(servers) * costs.network_step)
+    if collective.algorithm == "double_binary_tree":
+        return tree
+    ring = steps * costs.ring_step
+    if collective.operation != "all_reduce":
+        return ring
+    # NCCL replaces the ring by a tree where that is faster, despite its lower bandwidth.
+    return min(ring, tree + transfer * (1 / costs.tree_efficiency - 1))
+
+
+def _step_latency(instance: FlowSplitting, step: Step) -> float:
+    """Return alpha of a step in seconds: link latencies along a path plus software overhead."""
+    fabric = instance.view.fabric
+    latency = 0.0 if fabric is None else fabric.latency
+    hops = INTER_LEAF_HOPS if crosses_fabric(step.traffic) else INTRA_LEAF_HOPS
+    if fabric is not None and fabric.core is not None:
+        changes_pod = fabric.pod(step.flows.source) != fabric.pod(step.flows.target)
+        if changes_pod.any():
+            hops += CORE_HOPS
+    return hops * latency + instance.workload.software_overhead
+
+
+def crosses_fabric(traffic: Traffic) -> bool:
+    """Return whether any flow leaves its leaf."""
+    if isinstance(traffic, AllPairs):
+        return bool((traffic.leaf != traffic.leaf[0]).any())
+    return bool(len(traffic.crosses))
+
+
+def weighted_sum(steps: Sequence[Step], values: Sequence[float | None]) -> float | None:
+    """Return the sum of the steps' values weighted by repeats; `None` if one is unknown."""
+    terms = [
+        step.repeat * value for step, value in zip(steps, values, strict=True) if value is not None
+    ]
+    return math.fsum(terms) if len(terms) == len(steps) else None

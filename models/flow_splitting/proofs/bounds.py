@@ -1,0 +1,97 @@
+"""Lower bounds on the time of a step: degree (cut), counting and metric (LP dual) bounds.
+
+`docs/problems/flow_splitting.md` writes them as formulas. All are rounded down.
+"""
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import Flows, Step
+from planner.models.flow_splitting.proofs.certificate import CountingProof, DegreeProof
+from planner.models.flow_splitting.proofs.counting import group_time, groups_by_tier
+from planner.models.flow_splitting.proofs.degree import degree_bound, nic_bound
+from planner.models.flow_splitting.proofs.metric import (
+    arc_metric,
+    fabric_metric,
+    route_metric,
+    widest_time,
+)
+from planner.models.flow_splitting.proofs.pairs import pair_time
+from planner.models.flow_splitting.proofs.subflow_count import subflow_bound
+from planner.models.flow_splitting.view import View
+
+__all__ = [
+    "arc_metric_bound",
+    "best_simple_proof",
+    "counting_bound",
+    "degree_bound",
+    "metric_bound",
+    "subflow_bound",
+]
+
+
+def counting_bound(view: View, step: Step) -> float:
+    """Return the counting bound for unsplittable flows, over all leaves and pairs of leaves.
+
+    On graphs it includes the time of each flow on its widest path. It is at least the degree bound,
+    and equal to it if flows may be split. See `proofs.counting`.
+    """
+    time = degree_bound(view, step)
+    if view.splitting != "whole":
+        return time
+    seen: set[tuple[int, bytes, bytes]] = set()
+    for groups in groups_by_tier(view, step):
+        for group, _ in groups:
+            if (key := group.key) not in seen:
+                seen.add(key)
+                time = group_time(group, time)
+    if view.network is not None and isinstance(step.traffic, Flows):
+        return max(time, widest_time(view.network, step.traffic))
+    return time if view.fabric is None else pair_time(view.fabric, step.traffic, time)
+
+
+def metric_bound(
+    view: View,
+    step: Step,
+    up: FloatArray,
+    down: FloatArray,
+    leaf_class: IntArray,
+    spine_class: IntArray,
+) -> float:
+    """Return the larger of the NIC time and the metric bound; see `fabric_metric`.
+
+    `up` and `down` hold length[leaf class, spine class], not negative. Raises `ValueError` on
+    graphs and where no link that is up has a length.
+    """
+    if view.fabric is None:
+        raise ValueError("a graph has lengths by arc, not by leaf and spine")
+    bound = fabric_metric(view.fabric, step.traffic, (up, down), (leaf_class, spine_class))
+    if bound is None:
+        raise ValueError("no link that is up has a length above zero")
+    return max(bound, nic_bound(view, step))
+
+
+def arc_metric_bound(view: View, step: Step, length: FloatArray) -> float:
+    """Return the larger of the NIC time and the metric bound of length[arc]; see `arc_metric`.
+
+    Raises `ValueError` on two tiers and where every length is zero. The arcs of a fat-tree, of
+    planes or of a fabric with pins are the links of `Routes`.
+    """
+    if view.fabric is not None and view.has_route_lengths:
+        routes, whole = Routes(view.fabric, step.flows, keeps_pins=True), view.splitting == "whole"
+        return max(route_metric(routes, length, whole=whole), nic_bound(view, step))
+    if view.network is None:
+        raise ValueError("a fabric has lengths by leaf and spine, not by arc")
+    bound = arc_metric(view.network, step.between_nodes, length, whole=view.splitting == "whole")
+    if bound is None:
+        raise ValueError("no arc has a length above zero")
+    return max(bound, nic_bound(view, step))
+
+
+def best_simple_proof(view: View, step: Step) -> DegreeProof | CountingProof:
+    """Return the strongest proof that needs neither search nor lengths, the simpler if equal."""
+    degree = degree_bound(view, step)
+    counting = counting_bound(view, step) if view.splitting == "whole" else degree
+    if counting > degree * (1 + COMBINATORIAL):
+        return CountingProof(value=counting)
+    return DegreeProof(value=degree)

@@ -1,0 +1,286 @@
+"""Exact optimum of small steps by breadth-first enumeration of link load vectors.
+
+Flows are unsplittable or split equally, and are routed in order of decreasing size. A state is the
+load[link] of the flows routed so far. After each flow, states that cannot beat the greedy plan are
+pruned, as are duplicates up to a permutation of identical spines. No better plan is lost.
+"""
+
+import functools
+import itertools
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.errors import SpentError
+from planner.models.base.rounding import COMBINATORIAL, lower
+from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.traffic import AllPairs, Pins, Step, leaf_demand
+from planner.models.flow_splitting.proofs.degree import degree_bound
+from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
+from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
+
+MAX_STATE_ENTRIES = 8_000_000
+"""Limit on states times links in memory; larger steps are not enumerated."""
+MAX_WORK = 100_000_000
+"""Limit on states times links, summed over the flows of a step; a few seconds."""
+TIE = 1e-13
+"""Relative improvement on the incumbent below which a state is pruned."""
+MAX_FLOWS = 200
+MAX_PATHS = 64
+MAX_CHOICES = 4_096
+MAX_CHOICE_ENTRIES = 8_000_000
+"""Limit on choices times links, summed over flows; all are in memory at once."""
+
+
+@dataclass(frozen=True, eq=False, slots=True)
+class RoutingChoices:
+    """The possible routings of each flow that uses links, largest flow first."""
+
+    rate: FloatArray
+    """Rate[link], 1 for links that are down and never used.
+
+    The links of a fabric are numbered by spine, side (up, down), leaf and lane.
+    """
+    flows: tuple[FloatArray, ...]
+    """Load[choice, link] of each flow."""
+
+
+def optimum(instance: FlowSplitting) -> float | None:
+    """Return the optimal objective of a small instance, or `None` if it is unknown.
+
+    With free splitting it is known only if unsplit flows, or a split in proportion to the rates of
+    the spines, reach the degree bound.
+    """
+    view = instance.view
+    if view.limits or view.per_target or (view.fabric is not None and view.fabric.is_tiered):
+        return None
+    values = [
+        _free_optimum(view, step) if view.splitting == "free" else step_optimum(view, step)
+        for step in view.steps
+    ]
+    known = [value for value in values if value is not None]
+    if len(known) < len(values):
+        return None
+    return math.fsum(step.repeat * value for step, value in zip(view.steps, known, strict=True))
+
+
+def step_optimum(view: View, step: Step) -> float | None:
+    """Return the minimum time of a step with unsplittable or equally split flows.
+
+    Returns `None` if the step is too large, a flow has no path, or splitting is free.
+    """
+    if view.splitting == "free":
+        return None
+    options = routing_choices(view, step, equal_parts=view.splitting == "equal")
+    return None if options is None else _enumerate_loads(view, options, nic_time(view, step) or 0.0)
+
+
+def step_bound(view: View, step: Step) -> float | None:
+    """Return `step_optimum` as a safe lower bound, allowing for `TIE` and rounding errors."""
+    reached = step_optimum(view, step)
+    return None if reached is None else lower(reached * (1 - TIE), len(step.traffic) + 8)
+
+
+def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float | None:
+    """Return the minimum time, at least the NIC time `nic`, or `None` if a limit is exceeded."""
+    best = max(nic, _greedy_time(options))
+    canonical: Callable[[FloatArray], FloatArray] = np.asarray
+    if view.fabric is not None and view.pins is None:
+        canonical = _spine_sorter(view.fabric, options)
+    states, work = np.zeros((1, len(options.rate))), 0
+    for choices in options.flows:
+        if best <= nic:
+            break
+        entries = len(states) * choices.size
+        work += entries
+        if entries > MAX_STATE_ENTRIES or work > MAX_WORK:
+            return None
+        states = (states[:, None, :] + choices).reshape(-1, states.shape[1])
+        states = states[_times(states, options) < best * (1 - TIE)]
+        states = _distinct(canonical(states))
+    if best > nic and len(states):
+        best = max(nic, float(_times(states, options).min()))
+    return best
+
+
+def _times(states: FloatArray, options: RoutingChoices) -> FloatArray:
+    times: FloatArray = (states / options.rate).max(axis=1, initial=0.0)
+    return times
+
+
+def _greedy_time(options: RoutingChoices) -> float:
+    """Return the time of the greedy plan, in which each flow minimises the busiest link's time."""
+    state = np.zeros(len(options.rate))
+    for choices in options.flows:
+        state = state + choices[int(_times(state + choices, options).argmin())]
+    return float(_times(state[None, :], options)[0])
+
+
+def _spine_sorter(fabric: Fabric, options: RoutingChoices) -> Callable[[FloatArray], FloatArray]:
+    """Return a function that brings the loads of identical spines into one order.
+
+    Which order does not matter; it follows a weighted sum of the loads of a spine.
+    """
+    links = fabric.up[:, 0].size
+    rates = np.concatenate(
+        [
+            side.transpose(1, 0, 2).reshape(fabric.spines, links)
+            for side in (fabric.up, fabric.down)
+        ],
+        axis=1,
+    )
+    _, kind = np.unique(rates, axis=0, return_inverse=True)
+    groups = [np.flatnonzero(kind == number) for number in range(int(kind.max()) + 1)]
+    weight = np.random.default_rng(0).random(2 * links)
+
+    def canonical(states: FloatArray) -> FloatArray:
+        blocks = states.reshape(len(states), fabric.spines, 2 * links)
+        ordered = blocks.copy()
+        for group in groups:
+            ranks = np.argsort(blocks[:, group] @ weight, axis=1, kind="stable")
+            ordered[:, group] = np.take_along_axis(blocks[:, group], ranks[:, :, None], axis=1)
+        return ordered.reshape(states.shape)
+
+    return canonical
+
+
+def _distinct(states: FloatArray) -> FloatArray:
+    """Remove duplicate states by sorting on a random projection; a few may remain."""
+    if len(states) < 2:
+        return states
+    weight = np.random.default_rng(1).random(states.shape[1])
+    ordered: FloatArray = states[np.argsort(states @ weight, kind="stable")]
+    new = np.flatnonzero((ordered[1:] != ordered[:-1]).any(axis=1)) + 1
+    kept: FloatArray = ordered[np.concatenate([[0], new])]
+    return kept
+
+
+def _free_optimum(view: View, step: Step) -> float | None:
+    """Return the optimum of a freely split step where a simple plan reaches the degree bound."""
+    bound = degree_bound(view, step)
+    times = []
+    fabric = view.fabric
+    if (
+        fabric is not None
+        and view.pins is None
+        and fabric.leaves**2 * fabric.spines <= MAX_STATE_ENTRIES
+    ):
+        times.append(_proportional_time(fabric, step))
+    options = routing_choices(view, step, equal_parts=False)
+    unsplit_time = None if options is None else _enumerate_loads(view, options, 0.0)
+    times += [] if unsplit_time is None else [unsplit_time]
+    reached = [max(time, nic_time(view, step) or 0.0) for time in times]
+    return next((time for time in reached if time <= bound * (1 + COMBINATORIAL)), None)
+
+
+def _proportional_time(fabric: Fabric, step: Step) -> float:
+    """Return the time if flows are split in proportion to the bottleneck rate of each path."""
+    demand = leaf_demand(step.traffic, fabric.leaves)
+    path_rate = np.minimum(fabric.up_total[:, None, :], fabric.down_total[None, :, :])
+    total = path_rate.sum(axis=2, keepdims=True)
+    if (total[demand > 0] == 0).any():
+        return math.inf
+    amounts = demand[:, :, None] * path_rate / np.where(total > 0, total, 1.0)
+    times = [
+        np.divide(load, rate, out=np.zeros_like(load), where=rate > 0).max(initial=0.0)
+        for load, rate in (
+            (amounts.sum(axis=1), fabric.up_total),
+            (amounts.sum(axis=0), fabric.down_total),
+        )
+    ]
+    return float(max(times))
+
+
+class _Links:
+    """The links of either kind of network, numbered as `RoutingChoices` says."""
+
+    def __init__(self, view: View) -> None:
+        self._find: Callable[[int, int], Iterator[tuple[int, ...]]]
+        if view.fabric is not None:
+            sides = np.stack([view.fabric.up, view.fabric.down]).transpose(2, 0, 1, 3)
+            rate = sides.ravel()
+            self._find = functools.partial(_fabric_paths, view.fabric)
+        elif view.network is not None:
+            rate = view.network.rate
+            self._find = SimplePaths(view.network).between
+        self.rate = np.where(rate > 0, rate, 1.0)
+
+    def paths(self, source: int, target: int) -> list[tuple[int, ...]]:
+        """Return the links of each path; none where there are too many to list."""
+        try:
+            found = list(itertools.islice(self._find(source, target), MAX_PATHS + 1))
+        except SpentError:
+            return []
+        return found if len(found) <= MAX_PATHS else []
+
+
+def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoices | None:
+    """Return the choices of every flow, or `None` where there are too many or a flow has none.
+
+    `equal_parts` allows a flow to be split equally over any subset of its paths.
+    """
+    if len(step.traffic) > MAX_FLOWS or (view.fabric is not None and view.fabric.is_tiered):
+        return None
+    flows = step.traffic.list_flows() if isinstance(step.traffic, AllPairs) else step.traffic
+    crossing = flows.crosses[np.argsort(-flows.size[flows.crosses], kind="stable")]
+    links = _Links(view)
+    known: dict[tuple[int, int], FloatArray | None] = {}
+    choices: list[FloatArray] = []
+    entries_left = MAX_CHOICE_ENTRIES
+    for flow in crossing:
+        pair = int(flows.source[flow]), int(flows.target[flow])
+        if pair not in known:
+            known[pair] = _choices(links, links.paths(*pair), entries_left, equal_parts=equal_parts)
+        shares = known[pair]
+        if shares is not None and flows.pins is not None and flow in flows.pins.key:
+            shares = shares[~shares[:, _forbidden_links(view, flows.pins, flow, links)].any(axis=1)]
+        if shares is None or not 0 < shares.size <= entries_left:
+            return None
+        entries_left -= shares.size
+        choices.append(shares * flows.size[flow])
+    return RoutingChoices(rate=links.rate, flows=tuple(choices))
+
+
+def _forbidden_links(view: View, pins: Pins, flow: int, links: _Links) -> NDArray[np.bool_]:
+    """Return which links a pinned flow must not use."""
+    link = np.arange(len(links.rate))
+    if view.fabric is None:
+        return ~np.isin(link, list(pins.arcs(flow)))
+    per_spine = len(link) // view.fabric.spines
+    return np.asarray(link // per_spine != pins.spine[flow])
+
+
+def _choices(
+    links: _Links, paths: Sequence[tuple[int, ...]], max_entries: int, *, equal_parts: bool
+) -> FloatArray | None:
+    """Return share[choice, link] of a unit flow, or `None` if it exceeds `max_entries`."""
+    number = 2 ** len(paths) - 1 if equal_parts else len(paths)
+    if not paths or number > MAX_CHOICES or number * len(links.rate) > max_entries:
+        return None
+    incidence = np.zeros((len(paths), len(links.rate)))
+    for row, path in enumerate(paths):
+        incidence[row, list(path)] = 1.0
+    if not equal_parts:
+        return incidence
+    # The bits of 1, 2, 3, ... select the non-empty subsets of the paths.
+    chosen = (np.arange(1, number + 1)[:, None] >> np.arange(len(paths))) & 1
+    shares: FloatArray = chosen @ incidence / chosen.sum(axis=1, keepdims=True)
+    return shares
+
+
+def _fabric_paths(fabric: Fabric, source: int, target: int) -> Iterator[tuple[int, ...]]:
+    per_side = fabric.leaves * fabric.lanes
+    for spine in range(fabric.spines):
+        first = 2 * spine * per_side
+        for up in np.flatnonzero(fabric.up[source, spine]):
+            for down in np.flatnonzero(fabric.down[target, spine]):
+                yield (
+                    first + source * fabric.lanes + int(up),
+                    first + per_side + target * fabric.lanes + int(down),
+                )

@@ -1,0 +1,133 @@
+"""Symmetry reduction: one integer variable per class of identical unsplittable flows.
+
+Flows with the same ends and size are interchangeable, so an integer program only counts how many of
+them take each spine. This module forms the classes, and converts between counts and subflows.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import order_by
+from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.traffic import Flows, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
+from planner.solvers.flow_splitting.common.subflows import on_paths
+from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import count_pairs
+
+
+@dataclass(frozen=True, eq=False)
+class FlowClasses:
+    """Flows of one step that leave their leaf, grouped by leaves and size. One entry per class."""
+
+    source: IntArray
+    target: IntArray
+    size: FloatArray
+    count: IntArray
+    flow: IntArray
+    """The flows, class after class."""
+    pinned: IntArray | None = None
+    """The spine that a class is pinned to, or -1; `None` without pins."""
+
+    def __len__(self) -> int:
+        return len(self.count)
+
+
+@dataclass(frozen=True, eq=False)
+class SpineChoices:
+    """One entry per class and spine whose uplink and downlink both work."""
+
+    flow_class: IntArray
+    spine: IntArray
+
+
+def group_flows(flows: Flows, limit: int | None = None) -> FlowClasses:
+    """Group the flows that leave their leaf, or only the first `limit` of them."""
+    crossing = flows.crosses[:limit]
+    source, target = flows.source[crossing], flows.target[crossing]
+    size = flows.size[crossing]
+    order = order_by(size, target, source)
+    is_pinned = np.isin(crossing[order], [] if flows.pins is None else list(flows.pins.key))
+    source, target, size = source[order], target[order], size[order]
+    if not len(order):
+        return FlowClasses(source, target, size, source, source)
+    change = (np.diff(source) != 0) | (np.diff(target) != 0) | (np.diff(size) != 0)
+    change |= is_pinned[1:] | is_pinned[:-1]  # A pinned flow is a class of its own.
+    first = np.concatenate([[0], np.flatnonzero(change) + 1])
+    count = np.diff(first, append=len(order))
+    flow = crossing[order]
+    pinned = None if flows.pins is None else flows.pins.spine[flow[first]]
+    return FlowClasses(source[first], target[first], size[first], count, flow, pinned)
+
+
+def spine_choices(classes: FlowClasses, fabric: Fabric) -> SpineChoices:
+    """Return the spines each class can use, by class."""
+    usable = np.minimum(fabric.up_total[classes.source], fabric.down_total[classes.target])
+    if classes.pinned is not None:
+        pinned = classes.pinned[:, None]
+        usable *= (pinned < 0) | (pinned == np.arange(fabric.spines))
+    flow_class, spine = np.nonzero(usable)
+    return SpineChoices(flow_class, spine)
+
+
+def count_choices(classes: FlowClasses, fabric: Fabric) -> int:
+    """Return the number of choices of all classes without listing them."""
+    return int(_common_spines(fabric)[classes.source, classes.target].sum(dtype=np.float64))
+
+
+def fewest_choices(traffic: Traffic, fabric: Fabric) -> int:
+    """Return a fast lower bound on the choices, by taking each leaf pair as one class."""
+    pairs = count_pairs(traffic, fabric.leaves)
+    return int(_common_spines(fabric)[pairs.source, pairs.target].sum(dtype=np.float64))
+
+
+def _common_spines(fabric: Fabric) -> NDArray[np.float32]:
+    """Return the number of spines with both links up by [source leaf, target leaf]."""
+    up, down = (
+        np.greater(rate, 0).astype(np.float32) for rate in (fabric.up_total, fabric.down_total)
+    )
+    count: NDArray[np.float32] = up @ down.T
+    return count
+
+
+def interchangeable_spines(fabric: Fabric, pinned: IntArray | None = None) -> list[IntArray]:
+    """Return the groups of two or more spines with identical links, except `pinned` ones."""
+    table = np.concatenate([fabric.up, fabric.down]).swapaxes(0, 1).reshape(fabric.spines, -1)
+    _, kind = np.unique(table, axis=0, return_inverse=True)
+    if pinned is not None:
+        kind[pinned[pinned >= 0]] = -1
+    members = [np.flatnonzero(kind == number) for number in range(int(kind.max()) + 1)]
+    return [spines for spines in members if len(spines) > 1]
+
+
+def subflows_of_counts(
+    fabric: Fabric,
+    classes: FlowClasses,
+    choices: SpineChoices,
+    counts: IntArray,
+    lanes: Sequence[IntArray],
+) -> Routed:
+    """Assign counts[choice] flows to each choice; `lanes` are those of each flow, up and down."""
+    choice = np.repeat(np.arange(len(counts)), counts)
+    if len(choice) != len(classes.flow):
+        raise ValueError("the counts do not sum to the flows")
+    return on_paths(
+        fabric,
+        classes.flow,
+        choices.spine[choice],
+        classes.size[choices.flow_class[choice]],
+        *lanes,
+    )
+
+
+def counts_of_subflows(classes: FlowClasses, fabric: Fabric, subflows: Routed) -> IntArray:
+    """Return how many flows of each class take each spine: count[class, spine]."""
+    class_of = np.empty(int(classes.flow.max()) + 1, dtype=np.int64)
+    class_of[classes.flow] = np.repeat(np.arange(len(classes)), classes.count)
+    _, spine, _, _ = Routes(fabric).choices(subflows.route)
+    cell = class_of[subflows.flow] * fabric.spines + spine
+    taken = np.bincount(cell, minlength=len(classes) * fabric.spines)
+    return taken.reshape(len(classes), fabric.spines)

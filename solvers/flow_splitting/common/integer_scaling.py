@@ -1,0 +1,102 @@
+"""Scaling of sizes and rates to integers for CP-SAT, exact where they have a common unit.
+
+Otherwise they are rounded down, and a correction factor keeps the model's bounds valid.
+"""
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass
+from fractions import Fraction
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.topologies.fabrics.arrays import Fabric
+from planner.solvers.flow_splitting.common.flow_classes import FlowClasses
+
+MAX_SCALED_VALUE = 2**40
+"""Largest integer a size or a rate may become."""
+MAX_LINEAR_SUM = 2**60
+"""CP-SAT computes with 64-bit integers."""
+_MAX_DENOMINATOR = 10**6
+
+
+@dataclass(frozen=True, eq=False)
+class ScaledValues:
+    """`number * unit` is the value: exactly, or to a relative `error` below it."""
+
+    number: IntArray
+    unit: Fraction
+    error: float
+    """How far below its value a `number * unit` may lie, relative to it; 0 if exact."""
+
+
+@dataclass(frozen=True, eq=False)
+class IntegerScale:
+    """An instance in integers, and how they translate to times."""
+
+    size: IntArray
+    """Size of the flows of each class."""
+    up: IntArray
+    """Rate[leaf, spine, lane]; 0 where there is no link."""
+    down: IntArray
+    multiple: int
+    """A common multiple of all rates: `load * multiple / rate` is a time in `unit`."""
+    unit: float
+    """Seconds (or normalised time) per unit of the model's time."""
+    shrink: float
+    """Factor that keeps a bound of the model a bound of the instance; 1 if all is exact."""
+
+
+def to_integers(values: FloatArray) -> ScaledValues:
+    """Return positive values as integer multiples of the largest unit that divides them all.
+
+    Values such as 0.1 are taken as the fraction they stand for. Where there is no common unit, or
+    only one that needs numbers above `MAX_SCALED_VALUE`, the numbers are rounded down.
+    """
+    distinct, inverse = np.unique(values, return_inverse=True)
+    fractions = [_fraction(value) for value in distinct.tolist()]
+    rational = [fraction for fraction in fractions if fraction is not None]
+    if len(rational) == len(distinct):
+        unit = _common_unit(rational)
+        if max(rational, default=Fraction(0)) / unit <= MAX_SCALED_VALUE:
+            number = np.array([int(value / unit) for value in rational], dtype=np.int64)
+            return ScaledValues(number[inverse], unit, 0.0)
+    unit = Fraction(float(distinct[-1])) / MAX_SCALED_VALUE
+    number = np.floor(distinct / float(unit) * (1 - 1e-15)).astype(np.int64)
+    return ScaledValues(number[inverse], unit, 1.0 / max(int(number[0]), 1))
+
+
+def find_scale(classes: FlowClasses, fabric: Fabric) -> IntegerScale | None:
+    """Return the instance in integers, or `None` where they grow too large."""
+    rates = np.concatenate([fabric.up.ravel(), fabric.down.ravel()])
+    present = rates > 0
+    rate, size = to_integers(rates[present]), to_integers(classes.size)
+    if not rate.number.all():
+        return None
+    numbers = np.zeros(len(rates), dtype=np.int64)
+    numbers[present] = rate.number
+    up, down = (side.reshape(fabric.up.shape) for side in np.split(numbers, 2))
+    multiple = math.lcm(*np.unique(rate.number).tolist())
+    total = sum(
+        count * number
+        for count, number in zip(classes.count.tolist(), size.number.tolist(), strict=True)
+    )
+    if total * multiple >= MAX_LINEAR_SUM:
+        return None
+    unit = float(size.unit / (rate.unit * multiple))
+    # Rounding sizes down keeps bounds valid. Rounding rates down does not, hence the factor.
+    return IntegerScale(size.number, up, down, multiple, unit, 1.0 / (1.0 + 2.0 * rate.error))
+
+
+def _fraction(value: float) -> Fraction | None:
+    """Return the simple fraction that a float stands for, if any."""
+    fraction = Fraction(value).limit_denominator(_MAX_DENOMINATOR)
+    return fraction if float(fraction) == value else None
+
+
+def _common_unit(values: Iterable[Fraction]) -> Fraction:
+    listed = list(values)
+    denominator = math.lcm(*(value.denominator for value in listed))
+    numerator = math.gcd(*(int(value * denominator) for value in listed))
+    return Fraction(max(numerator, 1), denominator)

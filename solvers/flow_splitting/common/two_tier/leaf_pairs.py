@@ -1,0 +1,93 @@
+"""The traffic of a step grouped by ordered pair of leaves; flows within a leaf are left out.
+
+If the pairs form a matching, they share no link, and each is an independent scheduling problem on
+parallel links.
+"""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
+from planner.solvers.flow_splitting.common.two_tier.uniform_spines import RATE_TOLERANCE
+
+
+@dataclass(frozen=True, eq=False)
+class LeafPairs:
+    """One entry per ordered pair of leaves with traffic, by source, then by target."""
+
+    source: IntArray
+    target: IntArray
+    count: IntArray
+    """Number of flows."""
+
+    def __len__(self) -> int:
+        return len(self.count)
+
+    @property
+    def first(self) -> IntArray:
+        """The index of each pair's first flow, when the flows are sorted by pair."""
+        return np.cumsum(self.count) - self.count
+
+    def degrees(self, leaves: int) -> tuple[IntArray, IntArray]:
+        """Return the number of flows each leaf sends and receives."""
+        out, into = (np.bincount(end, self.count, leaves) for end in (self.source, self.target))
+        return out.astype(np.int64), into.astype(np.int64)
+
+
+def group_by_pair(flows: Flows, leaves: int) -> tuple[LeafPairs, IntArray]:
+    """Return the pairs, and the flow numbers sorted stably by pair."""
+    key = flows.source[flows.crosses] * leaves + flows.target[flows.crosses]
+    order = np.argsort(key, kind="stable")
+    return _pairs(np.bincount(key), leaves), flows.crosses[order]
+
+
+def count_pairs(traffic: Traffic, leaves: int) -> LeafPairs:
+    """Return the pairs of a step without listing its flows."""
+    if isinstance(traffic, Flows):
+        source, target, _ = traffic.crossing
+        key = source * leaves + target
+        if (key[1:] > key[:-1]).all():  # A matrix has one flow per pair, in order.
+            return LeafPairs(source, target, np.ones_like(key))
+        return _pairs(np.bincount(key), leaves)
+    ranks = traffic.ranks_per_leaf(leaves)
+    counts = np.outer(ranks, ranks)
+    np.fill_diagonal(counts, 0)
+    return _pairs(counts.ravel(), leaves)
+
+
+def _pairs(counts: IntArray, leaves: int) -> LeafPairs:
+    """Return the pairs with flows; `counts` is by source, then by target."""
+    pair = np.flatnonzero(counts)
+    return LeafPairs(*np.divmod(pair, leaves), counts[pair])
+
+
+def equal_size(traffic: Traffic) -> float | None:
+    """Return the size of every flow that leaves its leaf, or `None` where they differ."""
+    return traffic.size if isinstance(traffic, AllPairs) else traffic.equal_size
+
+
+def is_matching(pairs: LeafPairs) -> bool:
+    """Return whether no two pairs of leaves share a sender or a receiver."""
+    return all(len(np.unique(end)) == len(end) for end in (pairs.source, pairs.target))
+
+
+def has_matching_lanes(fabric: Fabric, pairs: LeafPairs) -> bool:
+    """Return whether every pair gets its full rate using the same lane up and down.
+
+    That fails if the parallel links on the two sides of a spine differ in number or rate, as after
+    a failure. A subflow may then have to change lanes at the spine.
+    """
+    if fabric.lanes == 1:
+        return True
+    same_lane_rate = np.minimum(fabric.up[pairs.source], fabric.down[pairs.target]).sum(axis=2)
+    any_lane_rate = np.minimum(fabric.up_total[pairs.source], fabric.down_total[pairs.target])
+    return bool(np.allclose(same_lane_rate, any_lane_rate, rtol=RATE_TOLERANCE, atol=0.0))
+
+
+def pair_rates(fabric: Fabric, pairs: LeafPairs) -> FloatArray:
+    """Return the bottleneck rate[pair, slot], where slot = spine * lanes + lane."""
+    up, down = (rates.reshape(fabric.leaves, -1) for rates in (fabric.up, fabric.down))
+    return np.minimum(up[pairs.source], down[pairs.target])

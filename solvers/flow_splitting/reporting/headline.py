@@ -1,0 +1,254 @@
+"""The decision of a routing, its figures, and the baseline that it is compared with.
+
+On a fabric the baseline is its own forwarding tables, or else ECMP with a tuned number of queue
+pairs. On a graph without hosts it is ECMP or greedy routing.
+"""
+
+from dataclasses import replace
+
+from planner.models.base.performance import Figure
+from planner.models.base.readable import Aside, counted
+from planner.models.flow_splitting.evaluation.startup import (
+    STATED_STARTUP,
+    bus_bytes,
+    host_limit,
+    stated_startup,
+)
+from planner.models.flow_splitting.evaluation.warnings import FULL_UTILISATION
+from planner.models.flow_splitting.input.workload import Limits
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import FlowPlan, GraphPlan, uses_ecmp
+from planner.models.flow_splitting.reporting.question import counted_flows
+from planner.solvers.flow_splitting.baselines import tables
+from planner.solvers.flow_splitting.baselines.ecmp import is_hashed
+from planner.solvers.flow_splitting.baselines.queue_pairs import format_time
+from planner.solvers.flow_splitting.baselines.wan import wan_baselines
+from planner.solvers.flow_splitting.reporting.advice import (
+    MAX_TRACED_FLOWS,
+    SPRAYING,
+    against_ecmp,
+    flow_count,
+    on_infiniband,
+    pinned_flows,
+)
+from planner.solvers.flow_splitting.reporting.job_times import job_rows
+from planner.solvers.flow_splitting.reporting.upgrades import with_upgrades
+from planner.solvers.formulation import EXTENDED
+from planner.solvers.headline import LOWER, Baseline, Figures, Headline, Outcome, joined
+
+
+def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
+    """Return the routing, and say so if it overloads the network."""
+    if not is_hashed(instance.view):
+        return _on_graph(instance, plan, outcome)
+
+    is_tuned = outcome.options.get("method") == "ecmp_tuned"
+    summary = Headline(
+        decision=_decision(instance, plan, outcome),
+        plan_note=_plan_note(instance, plan, outcome),
+        bound_note=_bound_note(instance, plan),
+        details=_time_rows(instance, plan, outcome),
+        overview=_overview(instance, plan, outcome),
+        exports=["nccl-env" if uses_ecmp(plan) or is_tuned else "plan-csv"],
+        needed_exports=["nccl-env"] if uses_ecmp(plan) else [],
+    )
+    uncompared = replace(summary, details=[*summary.details, *job_rows(instance, outcome)])
+    if getattr(instance.topology, "spines", None) == 0:
+        decision = "No flow leaves its leaf, so there are no paths to choose"
+        return replace(uncompared, decision=decision)
+
+    # A failure outdates the fabric's own tables, and then they refuse.
+    can_trace = outcome.method != "tables" and flow_count(instance) <= MAX_TRACED_FLOWS
+    if can_trace and tables.refuses(instance) is None:
+        static = Baseline(name="the fabric's forwarding tables", short="tables", method="tables")
+        compared = replace(uncompared, baselines=[static])
+        return on_infiniband(compared, outcome) if instance.topology.protocol == "ib" else compared
+    if outcome.method == "ecmp":
+        return uncompared
+    if outcome.options.get(EXTENDED):  # Only exports that pin the paths keep added constraints.
+        return replace(summary, exports=["frr-policy", "plan-csv"])
+    return replace(uncompared, refined=lambda: against_ecmp(instance, plan, summary, outcome))
+
+
+def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figures:
+    """Return the bus bandwidth of a collective with its start-up, or else the objective."""
+    startup = stated_startup(instance, outcome.metrics)
+    time = _mean_transfer(plan, outcome) + startup
+    total = Figure(name="alpha_beta_time", label="total time", value=time, unit="s")
+    times = Figures(
+        plan=_short_plan(instance, plan, outcome),
+        figures=[total] if startup else [],
+        convert=lambda transfer: transfer + startup,
+    )
+    if not (size := bus_bytes(instance)):
+        return replace(times, is_share=instance.workload.is_steady)
+
+    value = size / time
+    bus = Figure(name="bus_bandwidth", label="bus bandwidth", value=value, unit="B/s", sense="max")
+    second: str | None = total.name if startup else outcome.objective
+    if not startup and _is_one_sample(plan, outcome):
+        second = None  # The objective is that of the sample, and the bandwidth is the mean.
+    return replace(
+        times,
+        figures=[bus, *times.figures],
+        convert=lambda transfer: size / (transfer + startup),
+        second=second,
+        convert_second=times.convert,
+    )
+
+
+def _is_one_sample(plan: FlowPlan, outcome: Outcome) -> bool:
+    """Return whether the plan is one random sample of ECMP, whose mean the result has too."""
+    return outcome.method == "ecmp" and not uses_ecmp(plan) and bool(outcome.baselines.get("ecmp"))
+
+
+def _mean_transfer(plan: FlowPlan, outcome: Outcome) -> float:
+    mean = outcome.baselines["ecmp"] if _is_one_sample(plan, outcome) else None
+    return mean or outcome.value
+
+
+def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
+    if uses_ecmp(plan):
+        pinned = pinned_flows(instance, plan)
+        hashed = counted(plan.queue_pairs or 1, "queue pair")
+        return f"{pinned:,} pinned, ECMP for the rest" if pinned else f"ECMP, {hashed}"
+    if outcome.options.get("method") in SPRAYING:
+        return "packet spraying"
+    by_split = {None: "multipath", 0: "one path per flow"}
+    split = outcome.metrics["split_flows"]
+    routing = by_split.get(split) or f"{counted(round(split), 'flow')} split"
+    return {"ecmp": "ECMP", "tables": "forwarding tables"}.get(outcome.method, routing)
+
+
+def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
+    split = outcome.metrics["split_flows"]
+    all_flows = counted_flows(instance)
+    if uses_ecmp(plan):
+        to_ecmp = f"to ECMP with `NCCL_IB_QPS_PER_CONNECTION={plan.queue_pairs}`"
+        if not (pinned := pinned_flows(instance, plan)):
+            return f"Leave all flows {to_ecmp}"
+        share = f"{pinned:,} of the {len(plan.flow):,} flows between leaves"
+        return f"Pin {share}, and leave the rest {to_ecmp}"
+    if outcome.method == "ecmp" and instance.is_infiniband:
+        return f"Leave {all_flows} to random static routes"
+    if outcome.method == "ecmp":
+        count = outcome.options.get("queue_pairs")
+        setting = f" and `NCCL_IB_QPS_PER_CONNECTION={count}`" if count else ""
+        scheme = "bandwidth-weighted ECMP" if outcome.options.get("weighted") else "ECMP"
+        return f"Hash {all_flows} with {scheme}{setting}"
+    if outcome.method == "tables":
+        return f"Route {all_flows} by the forwarding tables"
+    if outcome.options.get("method") in SPRAYING:
+        return f"Spray the packets of {all_flows} over all paths"
+    if split is None:
+        return f"Spread {all_flows} over {'many paths' if instance.view.network else 'the spines'}"
+    if split:
+        most = outcome.metrics["max_parts"]
+        return f"Pin {all_flows} to paths, splitting {split:,.0f} into up to {most:.0f} subflows"
+    return f"Pin {all_flows} to {_one_path(instance)}"
+
+
+def _one_path(instance: FlowSplitting) -> str:
+    return "one path each" if flow_count(instance) > 1 else "one path"
+
+
+def _plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
+    """Return what the plan's figures are, unless they are those of the whole workload."""
+    notes = []
+    if _is_one_sample(plan, outcome) and not figures(instance, plan, outcome).figures:
+        mean = format_time(instance, _mean_transfer(plan, outcome))
+        notes.append(f"one random sample; {mean} on average")
+    elif _is_one_sample(plan, outcome) or uses_ecmp(plan):
+        notes.append("on average")
+    elif outcome.options.get("method") in SPRAYING:
+        notes.append("if spraying is ideal")
+
+    steps = sorted({each.step for each in instance.workload.collectives if each.step is not None})
+    if steps:
+        notes.append(f"for step {joined(list(map(str, steps)))} of the collective alone")
+    if len(instance.workload.jobs) > 1:
+        notes.append("for all jobs")
+    return "; ".join(notes)
+
+
+def _bound_note(instance: FlowSplitting, plan: FlowPlan) -> str:
+    """Return the restrictions on the bound's plans, which a baseline need not keep."""
+    view = instance.view
+    if uses_ecmp(plan):
+        return "with perfect splitting"
+
+    restrictions = []
+    if view.splitting == "whole":
+        restrictions.append("one next hop per target" if view.per_target else "one path per flow")
+    if instance.pin:
+        restrictions.append("`pin`")
+    if instance.limits != Limits():
+        restrictions.append("`limits`")
+    return f"with {joined(restrictions)}" if restrictions else ""
+
+
+def _time_rows(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[tuple[str, str]]:
+    """Return the start-up in a total time, and the time of a sample whose mean the table has."""
+    rows = []
+    if startup := stated_startup(instance, outcome.metrics):
+        text = f"{format_time(instance, startup)} of the total time, under any routing"
+        is_notable = startup > STATED_STARTUP * outcome.value
+        rows.append(("start-up", text if is_notable else Aside(text)))
+
+    if _is_one_sample(plan, outcome) and figures(instance, plan, outcome).figures:
+        sample = format_time(instance, outcome.value + startup)
+        rows.append(("sample", Aside(f"The stored paths are a random sample, and take {sample}.")))
+    return rows
+
+
+def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[tuple[str, str]]:
+    """Return the count of subflows, and whether the links or the servers limit the time."""
+    view, metrics = instance.view, outcome.metrics
+    rows = []
+    if metrics["split_flows"] and metrics["parts"] is not None and not uses_ecmp(plan):
+        rows.append(("subflows", f"{metrics['parts']:,.0f} in all"))
+
+    limit = f"the links, such as {metrics['busiest_link']}"
+    if (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value:
+        remedy = "more spines" if view.fabric else "faster links between switches"
+        limit = f"{host_limit(view, view.steps)}; {remedy} would not help"
+    rows.append(("limit", limit))
+
+    if view.per_target and outcome.method != "ecmp":
+        rows.append(("spraying", "switches that spray packets gain nothing from routes"))
+    if view.fabric is not None:
+        rows.append(("flows", Aside("Exports list only the flows that leave their leaf.")))
+    return rows
+
+
+def _on_graph(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
+    is_steady = instance.workload.is_steady
+    demands = counted_flows(instance)
+    if outcome.method == "ecmp":
+        decision = f"Route {demands} with ECMP"
+    elif outcome.metrics["split_flows"] == 0:
+        decision = f"Route {demands} on {_one_path(instance)}"
+    else:
+        decision = f"Route {demands} with multipath splitting"
+
+    details = []
+    if (latency := outcome.metrics.get("mean_latency")) is not None:
+        mean = format_time(instance, latency)
+        details.append(("latency", f"{mean} one way, averaged over the traffic"))
+
+    summary = Headline(
+        decision=decision,
+        details=details,
+        is_share=is_steady,
+        comparative=LOWER,
+        gain="the peak link load is {difference} than with {baseline}",
+        bound_note=_bound_note(instance, plan),
+        overview=_overview(instance, plan, outcome),
+        exports=["plan-csv"],
+    )
+    if is_steady and outcome.value > FULL_UTILISATION:
+        assert isinstance(plan, GraphPlan)
+        summary = with_upgrades(instance, plan, summary, outcome.bound)
+    return replace(
+        summary, refined=lambda: replace(summary, baselines=wan_baselines(instance.view))
+    )

@@ -1,0 +1,57 @@
+"""The links that a plan for steady demands overloads, and the capacity that each one lacks."""
+
+from dataclasses import replace
+
+from planner.models.base.quantities import LINK_RATE
+from planner.models.base.readable import Aside, counted, readable
+from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.evaluation.warnings import (
+    FULL_UTILISATION,
+    Overload,
+    overloads,
+    sufficient_rate,
+)
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import GraphPlan
+from planner.solvers.flow_splitting.search.graph.paths_plan import arc_loads
+from planner.solvers.headline import Headline, joined
+
+MAX_NAMED_LINKS = 2
+"""Overloaded links that the sentence names."""
+
+
+def with_upgrades(
+    instance: FlowSplitting, plan: GraphPlan, summary: Headline, bound: float | None
+) -> Headline:
+    """Say which links are overloaded; the warning and rows for `explain` give their new rates."""
+    network = instance.view.network
+    assert network is not None
+    links = overloads(instance, arc_loads(network, plan))
+    nodes = Labels(instance).ends
+
+    def ends(link: Overload) -> tuple[str, str]:
+        return nodes[int(network.tail[link.arc])], nodes[int(network.head[link.arc])]
+
+    def rate(value: float) -> str:
+        return f"{value:.3g}" if instance.is_normalised else readable(value, LINK_RATE)
+
+    named = ["`{}`-`{}`".format(*ends(link)) for link in links[:MAX_NAMED_LINKS]]
+    if (others := len(links) - len(named)) > 0:
+        named.append(counted(others, "other link"))
+
+    decision = "This routing overloads the network"
+    if (bound or 0.0) > FULL_UTILISATION:
+        unsplit = " on one path each" if instance.view.splitting == "whole" else ""
+        decision = f"The demands do not fit{unsplit}"
+    reason = f"the plan needs more capacity on {joined(named)}"
+
+    rows: list[tuple[str, str]] = []
+    for link in links:
+        missing = rate(link.load - link.rate)
+        change = f"{sufficient_rate(instance, link)}, for {missing} more traffic"
+        rows.append((f"upgrade {' - '.join(ends(link))}", Aside(change)))
+    if instance.view.splitting != "free":
+        # These rates have no margin, and a search that cannot split freely may miss this routing.
+        reuse = "Keep this routing by solving with `--previous` and this result."
+        rows.append(("after upgrading", Aside(reuse)))
+    return replace(summary, decision=decision, reason=reason, details=[*summary.details, *rows])

@@ -1,0 +1,228 @@
+"""The symmetry-reduced flow LP of one step: its least time, a dual proof, and the traffic shares.
+
+The solvers range from free to exact: assume the closed-form bound, split by link rates, run
+iterative scaling, or call HiGHS. Each returns a `FractionalSolution` for rounding to aim at. Dual
+values become link lengths, whose metric bound can be verified without a solver.
+"""
+
+import functools
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.network.traffic import Step, leaf_demand
+from planner.models.flow_splitting.proofs.bounds import best_simple_proof, metric_bound
+from planner.models.flow_splitting.proofs.certificate import MetricProof, StepProof
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.common.fabric_state import FabricState
+from planner.solvers.flow_splitting.search.by_pair.first_order import (
+    share_by_rate,
+    solve_by_scaling,
+)
+from planner.solvers.flow_splitting.search.by_pair.items import Items
+from planner.solvers.flow_splitting.search.by_pair.load_lp import (
+    LoadProblem,
+    LoadSolution,
+    solve_load_lp,
+)
+from planner.solvers.flow_splitting.search.by_pair.orbits import (
+    SymmetryClasses,
+    find_classes,
+    reduce,
+)
+
+MAX_DIRECT_COLUMNS = 20_000
+"""Variables up to which the LP is solved exactly without trying an approximation first."""
+MAX_QUICK_COLUMNS = 100_000
+"""Up to this many variables the LP takes seconds."""
+MAX_COLUMNS = 1_200_000
+"""Variables above which the LP is only approximated."""
+_SOLVER_TOLERANCE = 1e-9
+"""Relative distance between the LP and a simple bound that is rounding error of the solver."""
+LP_TOLERANCE = 1e-6
+"""Relative distance within which the exact closed-form bound replaces the LP's value."""
+_COARSE_GAP, _COARSE_ROUNDS = 1e-3, 200
+"""Stopping rule of iterative scaling as a first attempt."""
+_FINE_GAP, _FINE_ROUNDS = 1e-5, 2_000
+"""Stopping rule of iterative scaling in place of the exact solver."""
+
+
+@dataclass(frozen=True, eq=False)
+class SpineShares:
+    """A fractional solution by symmetry class."""
+
+    classes: SymmetryClasses
+    row: IntArray
+    """Row[source class, target class] of `share`."""
+    find_share: Callable[[], FloatArray]
+    """Computes `share` on demand, since it is large if there is little symmetry."""
+
+    @functools.cached_property
+    def share(self) -> FloatArray:
+        """Share[row, spine class] of the traffic between two classes; each row sums to one."""
+        return self.find_share()
+
+    def rows(self, items: Items) -> IntArray:
+        """Return the row of `share` that holds for each item."""
+        leaf = self.classes.leaf
+        return np.asarray(self.row[leaf[items.source], leaf[items.target]])
+
+    def by_spine(self) -> FloatArray:
+        """Return share[row, spine]: the spines of a class take equal shares."""
+        classes = self.classes
+        return np.asarray((self.share / classes.spines)[:, classes.spine])
+
+
+@dataclass(frozen=True, eq=False)
+class FractionalSolution:
+    """A target time for a step, a lower-bound proof, and the traffic shares of the spines."""
+
+    time: float
+    """The target, which is at least the NIC time."""
+    proof: StepProof
+    guide: SpineShares
+    is_reached: bool
+    """Whether the shares of `guide` finish within `time`, which is then known to be feasible."""
+    backends: Mapping[str, str] = field(default_factory=dict)
+
+
+class FlowLP:
+    """The flow LP of a step, reduced by its symmetries; the fabric has a path for every flow."""
+
+    def __init__(self, view: View, step: Step) -> None:
+        if view.fabric is None:
+            raise ValueError("the flow LP of leaves and spines needs a fabric")
+        fabric = view.fabric
+        self.view, self.step = view, step
+        demand = leaf_demand(step.traffic, fabric.leaves)
+        self.classes: SymmetryClasses = find_classes(demand, fabric.up_total, fabric.down_total)
+        self.problem: LoadProblem = reduce(demand, fabric.up_total, fabric.down_total, self.classes)
+        self.simple_proof = best_simple_proof(view, step)
+        self.lower_bound = max(self.simple_proof.value, nic_time(view, step) or 0.0)
+        # The proof is rounded down; this is what it would be in exact arithmetic.
+        degree = self.problem.degree() if len(self.problem.amount) else 0.0
+        if self.lower_bound < degree <= self.lower_bound * (1 + LP_TOLERANCE):
+            self.lower_bound = degree
+
+    @property
+    def columns(self) -> int:
+        """Number of variables of the reduced LP."""
+        return self.problem.columns
+
+    @property
+    def is_large(self) -> bool:
+        """Whether solving the LP takes so long that other ways are tried first."""
+        return self.columns > MAX_DIRECT_COLUMNS
+
+    @property
+    def is_huge(self) -> bool:
+        """Whether solving the LP takes more than a few seconds."""
+        return self.columns > MAX_QUICK_COLUMNS
+
+    def at_lower_bound(self, run: Run) -> FractionalSolution:
+        """Return the closed-form bound as the target, whether or not it is feasible."""
+        return FractionalSolution(
+            self.lower_bound, self.simple_proof, self._guide(None), is_reached=False
+        )
+
+    def shared_by_rate(self, run: Run) -> FractionalSolution:
+        """Share by link rates, without any search: the first incumbent."""
+        return self.at_lower_bound(run) if self.is_huge else self._with_proof(None)
+
+    def solve_or_approximate(self, run: Run) -> FractionalSolution:
+        """Return the optimum of a small LP, or a time that is worth trying for a large one."""
+        return self.solve(run) if self.columns <= MAX_DIRECT_COLUMNS else self.approximate(run)
+
+    def approximate(self, run: Run, *, thorough: bool = False) -> FractionalSolution:
+        """Return a proven bound, and shares that nearly meet it, by iterative scaling."""
+        gap, rounds = (_FINE_GAP, _FINE_ROUNDS) if thorough else (_COARSE_GAP, _COARSE_ROUNDS)
+        solution = solve_by_scaling(
+            self.problem, run, lower_bound=self.lower_bound, tolerance=gap, rounds=rounds
+        )
+        return self._with_proof(solution, aim_at_bound=not thorough)
+
+    def solve(self, run: Run) -> FractionalSolution:
+        """Return the optimum, or an approximation if the LP is too large or was stopped."""
+        if self.columns > MAX_COLUMNS:
+            return self.approximate(run, thorough=True)
+        solution = solve_load_lp(
+            self.problem,
+            run,
+            lower_bound=self.lower_bound,
+            vertex=self.columns <= MAX_DIRECT_COLUMNS,
+        )
+        return (
+            self.approximate(run, thorough=True) if solution is None else self._with_proof(solution)
+        )
+
+    def _with_proof(
+        self, solution: LoadSolution | None, *, aim_at_bound: bool = False
+    ) -> FractionalSolution:
+        """Add the proof and the target: the solution's own time, unless `aim_at_bound`."""
+        proof: StepProof = self.simple_proof
+        if solution is None:
+            return FractionalSolution(
+                self._time_by_rate(), proof, self._guide(None), is_reached=True
+            )
+        if solution.value > self.lower_bound * (1 + _SOLVER_TOLERANCE):
+            metric = self._prove(solution)
+            proof = metric if metric is not None and metric.value > proof.value else proof
+        proven = max(self.lower_bound, proof.value)
+        time = max(solution.value, proven)
+        if aim_at_bound or time <= self.lower_bound * (1 + LP_TOLERANCE):
+            time = proven
+        guide = self._guide(solution)
+        reached = solution.value <= time * (1 + LP_TOLERANCE)
+        return FractionalSolution(
+            time, proof, guide, is_reached=reached, backends=solution.backends
+        )
+
+    def _prove(self, solution: LoadSolution) -> MetricProof | None:
+        """Return the metric bound that the duals of the links give, if they give one."""
+        up, down = solution.up_length, solution.down_length
+        scale = max(float(up.max(initial=0.0)), float(down.max(initial=0.0)))
+        if scale <= 0:
+            return None
+        up, down = up / scale, down / scale
+        leaf, spine = self.classes.leaf, self.classes.spine
+        value = metric_bound(self.view, self.step, up, down, leaf, spine)
+        return MetricProof(value=value, leaf_class=leaf, spine_class=spine, up=up, down=down)
+
+    def _guide(self, solution: LoadSolution | None) -> SpineShares:
+        problem = self.problem
+        row = np.zeros((len(problem.up), len(problem.up)), dtype=np.int64)
+        row[problem.source, problem.target] = np.arange(len(problem.amount))
+        if solution is None:
+            return SpineShares(self.classes, row, lambda: share_by_rate(problem))
+        share = np.zeros((len(problem.amount), problem.up.shape[1]))
+        amounts = solution.amounts
+        share[row[amounts.source, amounts.target], amounts.spine] = amounts.size
+        total = share.sum(axis=1, keepdims=True)
+        # A demand below the solver's tolerance may have no share in the solution.
+        normalised = np.divide(share, total, out=np.zeros_like(share), where=total > 0)
+        share = np.where(total > 0, normalised, share_by_rate(problem))
+        return SpineShares(self.classes, row, lambda: share)
+
+    def _time_by_rate(self) -> float:
+        """Return the time of sharing by link rates."""
+        problem = self.problem
+        if not len(problem.amount):
+            return self.lower_bound
+        amount = share_by_rate(problem) * problem.amount[:, None]
+        times: list[float] = [self.lower_bound]
+        for end, rate in ((problem.source, problem.up), (problem.target, problem.down)):
+            load: FloatArray = np.zeros(rate.shape)
+            np.add.at(load, end, amount)
+            used = load > 0
+            times.append(float((load[used] / rate[used]).max(initial=0.0)))
+        return max(times)
+
+
+def bound_by_flow_lp(state: FabricState) -> None:
+    """Bound a step by its LP relaxation, unless it has pins, which this LP does not model."""
+    if state.view.pins is None:
+        state.submit_proof(FlowLP(state.view, state.step).solve_or_approximate(state.run).proof)

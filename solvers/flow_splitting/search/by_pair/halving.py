@@ -1,0 +1,84 @@
+"""Very many flows on any two-tier fabric, routed by recursive bisection of the spines.
+
+Flows are counted per pair of leaves, and the counts are divided among ever smaller sets of spines
+(see `bisection`). The effort thus grows with the pairs, not with the flows. The first target is the
+lower bound. With failed links it is not guaranteed, but with few failures it is nearly always met,
+which proves the plan optimal.
+"""
+
+from dataclasses import replace
+
+from planner.models.flow_splitting.evaluation.startup import crosses_fabric
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.proofs.bounds import best_simple_proof
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import is_infeasible, precheck
+from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import equal_size
+from planner.solvers.flow_splitting.search.by_pair.items import TIME_TOLERANCE
+from planner.solvers.flow_splitting.search.by_pair.splittable_lp import search_by_lp
+from planner.solvers.flow_splitting.search.by_pair.state import LinearState, is_aggregated
+
+MAX_LEAF_PAIRS = 4_000_000
+"""Most pairs of leaves, summed over the steps."""
+MIN_FLOWS = 20_000
+"""Flows from which the plan is as good as any that a search finds."""
+MAX_RETRIES = 4
+"""Targets that are tried after the bound."""
+FIRST_INCREASE = 1e-9
+"""First relative increase of a target that is infeasible for some leaf, as through rounding."""
+
+
+def refuses(instance: FlowSplitting) -> str | None:
+    """Return why flows cannot be counted per pair of leaves, or `None`."""
+    view = instance.view
+    if view.fabric is None:
+        return "it assigns flows to the spines of a leaf-spine fabric, and this topology is a graph"
+    if is_infeasible(instance) or view.splitting == "free":
+        return None
+    for step in view.steps:
+        if crosses_fabric(step.traffic) and equal_size(step.traffic) is None:
+            return f"the flows differ in size (step `{step.label}`); `routing` handles any sizes"
+    if view.fabric.lanes > 1 and is_aggregated(view):
+        return "there are too many flows to list them on parallel links"
+    pairs = len(view.steps) * view.fabric.leaves**2
+    return f"there are {pairs} pairs of leaves" if pairs > MAX_LEAF_PAIRS else None
+
+
+def suits(instance: FlowSplitting) -> bool:
+    """Return whether there are enough flows for bisection to be preferable to a search."""
+    return sum(len(step.traffic) for step in instance.view.steps) >= MIN_FLOWS
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return a plan by bisection; only freely splittable flows are split."""
+    if (infeasible := precheck(instance, refuses(instance))) is not None:
+        return infeasible
+    if instance.view.splitting == "free":
+        return search_by_lp(instance.view, run).answer()
+    search = LinearState.start_search(instance.view, run)
+    targets = [_bisect_without_lp(state) for state in search.states]
+    search.report()
+    for state, target in zip(search.states, targets, strict=True):
+        bisect_at_rising_targets(state, target)
+    return search.answer()
+
+
+def _bisect_without_lp(state: LinearState) -> float:
+    """Submit a first plan; return the first time found in which every leaf can carry its flows."""
+    target = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
+    increase = FIRST_INCREASE
+    while not state.submit_subflows(
+        state.rounder.unsplit_by_bisection(target, state.run, skip_lp=True)
+    ):
+        target *= 1 + increase
+        increase *= 2
+    return target
+
+
+def bisect_at_rising_targets(state: LinearState, target: float) -> None:
+    """Aim at `target`, and allow one more flow per link after each failure."""
+    for _ in range(1 + MAX_RETRIES):
+        if state.objective <= target * (1 + TIME_TOLERANCE) or state.run.stopping() is not None:
+            return
+        state.submit_subflows(state.rounder.unsplit_by_bisection(target, state.run))
+        target += state.rounder.flow_time()

@@ -1,0 +1,137 @@
+"""Rounding of a fractional routing on two tiers to few subflows per flow.
+
+There are two ways to choose spines: bisect them recursively, or copy the fractional shares, which
+splits more flows. Parallel links are assigned afterwards, by `assign_lanes`.
+"""
+
+import functools
+
+import numpy as np
+
+from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.network.routes import Routed
+from planner.models.flow_splitting.network.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
+from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.common.subflows import max_link_time
+from planner.solvers.flow_splitting.search.by_pair.bisection import route_by_bisection
+from planner.solvers.flow_splitting.search.by_pair.flow_lp import FractionalSolution
+from planner.solvers.flow_splitting.search.by_pair.items import (
+    TIME_TOLERANCE,
+    Items,
+    LinkCapacity,
+    SpineAmounts,
+    disaggregate,
+    path_widths,
+)
+from planner.solvers.flow_splitting.search.by_pair.lanes import assign_lanes
+
+MAX_INITIAL_SHARES, MAX_FINAL_SHARES = 500_000, 5_000_000
+"""Leaf pairs times spines up to which shares are copied: at the start, and as a last resort."""
+
+
+class FlowRounder:
+    """Rounds the flows of one step; if `is_aggregated`, each is the sum of a leaf pair's flows."""
+
+    def __init__(
+        self, fabric: Fabric, flows: Flows, unit: float | None, *, is_aggregated: bool = False
+    ) -> None:
+        self.fabric, self.flows = fabric, flows
+        self.items = Items(*flows.crossing)
+        self.unit = unit if len(self.items) else 1.0
+        """Size of every flow that leaves its leaf, or `None` where they differ."""
+        self._is_aggregated = is_aggregated
+
+    @property
+    def columns(self) -> int:
+        """The number of variables of the flow LP without symmetry reduction."""
+        return len(self._pairs) * self.fabric.spines
+
+    @functools.cached_property
+    def _pairs(self) -> Items:
+        """The total demand of each pair of leaves, sorted by pair."""
+        leaves = self.fabric.leaves
+        pair, inverse = np.unique(self.items.pairs(leaves), return_inverse=True)
+        amount = sum_by(inverse, self.items.size, len(pair))
+        return Items(pair // leaves, pair % leaves, amount)
+
+    def by_bisection(self, time: float, run: Run) -> Routed:
+        """Meet `time`, or nearly, by recursive bisection; unsplit if flows of one size allow it."""
+        fabric, pairs = self.fabric, self._pairs
+        unsplit = None if self.unit is None else self.unsplit_by_bisection(time, run)
+        if unsplit is not None:
+            is_in_time = max_link_time(fabric, self.flows, unsplit) <= time * (1 + TIME_TOLERANCE)
+            if is_in_time or run.stopping() is not None:
+                return unsplit
+        capacity = LinkCapacity(fabric.up_total * time, fabric.down_total * time)
+        amounts = route_by_bisection(pairs, capacity, run)
+        return self._on_lanes(disaggregate(self.items, amounts, fabric.leaves), time)
+
+    def flow_time(self) -> float:
+        """Return how long a flow takes on the fastest link; all flows are of one size."""
+        return (self.unit or 0.0) / float(max(self.fabric.up.max(), self.fabric.down.max()))
+
+    def unsplit_by_bisection(
+        self, time: float, run: Run, *, skip_lp: bool = False
+    ) -> Routed | None:
+        """Route flows of one size unsplit within `time`, or nearly, by bisecting their counts.
+
+        Returns `None` if some leaf or pair cannot carry its flows in that time. With `skip_lp` the
+        result is immediate, but may miss the time by far.
+        """
+        fabric, pairs, unit = self.fabric, self._pairs, self.unit
+        if unit is None:
+            raise ValueError("the flows differ in size")
+        count = np.rint(pairs.size / unit)
+        capacity = LinkCapacity(
+            *(
+                np.floor(rate * (time / unit) * (1 + TIME_TOLERANCE)).sum(axis=2)
+                for rate in (fabric.up, fabric.down)
+            )
+        )
+        counted = Items(pairs.source, pairs.target, count)
+        if not _may_fit(counted, capacity):
+            return None
+        amounts = route_by_bisection(counted, capacity, run, integral=True, skip_lp=skip_lp)
+        if self._is_aggregated:
+            pair = np.searchsorted(pairs.pairs(fabric.leaves), amounts.pairs(fabric.leaves))
+            return self._on_lanes(Routed(pair, amounts.spine, amounts.size * unit))
+        flow = np.argsort(self.items.pairs(fabric.leaves), kind="stable")
+        spine = np.repeat(amounts.spine, amounts.size.astype(np.int64))
+        return self._on_lanes(Routed(flow, spine, self.items.size[flow]))
+
+    def initial_subflows(self, fractional: FractionalSolution, run: Run) -> Routed:
+        """Route without search: by the fractional shares, or by bisection if they are too many."""
+        if self.columns <= MAX_INITIAL_SHARES:
+            return self.by_shares(fractional)
+        return self.by_bisection_without_lp(fractional.time, run)
+
+    def by_bisection_without_lp(self, time: float, run: Run) -> Routed:
+        """Bisect without LPs; `time` decides which pairs are large enough to be split."""
+        capacity = LinkCapacity(self.fabric.up_total * time, self.fabric.down_total * time)
+        amounts = route_by_bisection(self._pairs, capacity, run, skip_lp=True)
+        return self._on_lanes(disaggregate(self.items, amounts, self.fabric.leaves), time)
+
+    def by_shares(self, fractional: FractionalSolution) -> Routed:
+        """Copy the fractional shares, however many subflows that takes."""
+        pairs, shares = self._pairs, fractional.guide.by_spine()
+        size = shares[fractional.guide.rows(pairs)] * pairs.size[:, None]
+        pair, spine = np.nonzero(size)
+        amounts = SpineAmounts(pairs.source[pair], pairs.target[pair], spine, size[pair, spine])
+        return self._on_lanes(
+            disaggregate(self.items, amounts, self.fabric.leaves), fractional.time
+        )
+
+    def _on_lanes(self, subflows: Routed, time: float | None = None) -> Routed:
+        """Assign parallel links, with further splits only if a target `time` is given."""
+        flow = self.flows.crosses[subflows.flow]
+        return assign_lanes(self.fabric, self.flows, flow, subflows.route, subflows.size, time=time)
+
+
+def _may_fit(pairs: Items, capacity: LinkCapacity) -> bool:
+    """Return whether every leaf and every pair, taken alone, has enough capacity."""
+    for end, side in ((pairs.source, capacity.up), (pairs.target, capacity.down)):
+        if (np.bincount(end, pairs.size, len(side)) > side.sum(axis=1)).any():
+            return False
+    width = path_widths(pairs.source, pairs.target, capacity.up, capacity.down)
+    return bool((width >= pairs.size).all())

@@ -1,0 +1,55 @@
+"""Splittable flows on two tiers: the min-max-load flow LP, rounded to few subflows.
+
+The LP, reduced by symmetry, gives the least time of a step, and its duals prove it. Recursive
+bisection then looks for an equally fast routing that splits few flows.
+"""
+
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import unreachable_answer
+from planner.solvers.flow_splitting.common.search_state import StagedSearch
+from planner.solvers.flow_splitting.search.by_pair.flow_lp import LP_TOLERANCE
+from planner.solvers.flow_splitting.search.by_pair.rounding import MAX_FINAL_SHARES
+from planner.solvers.flow_splitting.search.by_pair.state import LinearState
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return a plan with the least completion time of all plans, and the proof."""
+    return unreachable_answer(instance) or search_by_lp(instance.view, run).answer()
+
+
+def search_by_lp(view: View, run: Run) -> StagedSearch[LinearState]:
+    """Start from a split in proportion to link rates, and run `LP_STAGES`."""
+    start = run.elapsed()
+    search = LinearState.start_search(view, run)
+    for state in search.states:
+        state.gap = LP_TOLERANCE
+        state.submit_bound(state.lp.lower_bound)
+        state.submit_subflows(state.rounder.initial_subflows(state.lp.shared_by_rate(run), run))
+    if any(state.lp.is_large for state in search.states):
+        # A stopped bisection finishes without LPs, which may take as long as this first plan did.
+        run.reserve += run.elapsed() - start
+    search.report()
+    search.run_stages(LP_STAGES, where=lambda state: len(state.best.flow) > 0)
+    return search
+
+
+def bisect_spines(state: LinearState) -> None:
+    """Route a step by recursive bisection, aiming at costlier bounds until one is met."""
+    for solver in (state.lp.at_lower_bound, state.lp.approximate, state.lp.solve):
+        state.submit_subflows(state.rounder.by_bisection(state.relax(solver).time, state.run))
+        if state.is_closed or state.run.stopping() is not None:
+            return
+
+
+def split_by_lp_shares(state: LinearState) -> None:
+    """Use the fractional solution as it is, if no rounding has reached its time."""
+    fractional = state.fractional
+    if fractional is None or not fractional.is_reached or state.rounder.columns > MAX_FINAL_SHARES:
+        return
+    if state.objective > fractional.time * (1 + LP_TOLERANCE):
+        state.submit_subflows(state.rounder.by_shares(fractional))
+
+
+LP_STAGES = (bisect_spines, split_by_lp_shares)

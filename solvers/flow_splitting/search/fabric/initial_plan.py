@@ -1,0 +1,104 @@
+"""The initial solution on two tiers: round-robin, refined for a few tenths of a second.
+
+It is reported before a method starts, so that any time limit leaves a plan. Unsplittable flows are
+refined by a short local search, and freely splittable ones by recursive bisection of the spines.
+"""
+
+from dataclasses import replace
+
+import numpy as np
+
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import (
+    cannot_list,
+    certificate_for,
+    is_infeasible,
+    simple_proofs,
+)
+from planner.solvers.flow_splitting.common.effort import count_path_choices
+from planner.solvers.flow_splitting.common.fabric_state import FabricState
+from planner.solvers.flow_splitting.common.heuristics.construction import (
+    colour_routes,
+    rehash_broken,
+)
+from planner.solvers.flow_splitting.common.heuristics.list_scheduling import longest_first
+from planner.solvers.flow_splitting.search.by_pair.rounding import FlowRounder
+from planner.solvers.flow_splitting.search.fabric import routing
+from planner.solvers.flow_splitting.search.fabric.round_robin import (
+    route_round_robin,
+    split_round_robin,
+)
+from planner.solvers.flow_splitting.search.fabric.tabu import minimise_time
+
+MAX_BISECTED_FLOWS = 100_000
+"""Flows of a step up to which bisection is tried."""
+MIN_BISECTION_GAP = 1e-3
+"""Relative gap above which bisection is tried."""
+MAX_LOCAL_SEARCH_CHOICES = 500_000
+"""Flows times paths up to which local search is tried."""
+MAX_LPT_FLOWS_PER_LEAF = 2_000
+"""The LPT rule routes the flows of one leaf sequentially, so it is slow beyond this."""
+TABU_SECONDS, TABU_TIME_SHARE = 0.2, 0.1
+"""Limits of tabu search on all steps together: seconds, and share of the remaining time."""
+
+
+def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
+    """Report the initial solution, and return it if it is optimal in time and in subflows.
+
+    If the flows are too many to list, only the bound is reported.
+    """
+    view = instance.view
+    if view.has_route_lengths or view.per_target or view.limits is not None:
+        routing.report_initial_plan(instance, run)
+        return None
+    if cannot_list(instance) is not None or is_infeasible(instance):
+        report_bound(instance, run)
+        return None
+    search = FabricState.start_search(view, run)
+    for state in search.states:
+        if view.splitting == "whole":
+            state.submit_subflows(route_round_robin(state.fabric, state.flows))
+        else:
+            state.submit_subflows(split_round_robin(state.fabric, state.flows, state.proof.value))
+    waiting = search.open_steps()
+    for state in waiting:
+        if view.splitting == "free":
+            _bisect_without_lp(state)
+        elif view.splitting == "whole" and count_path_choices(view) <= MAX_LOCAL_SEARCH_CHOICES:
+            _search_briefly(state, 1 / len(waiting))
+    note = "This is the initial plan: flows are assigned round-robin with little or no search."
+    answer = replace(search.answer(is_final=False), notes=(note,))
+    run.report("first plan", answer=answer, bound=certificate_for(view, simple_proofs(view)).value)
+    is_unsplit = all(len(state.best.flow) == len(state.flows.crosses) for state in search.states)
+    return answer if is_unsplit and not search.open_steps() else None
+
+
+def _bisect_without_lp(state: FabricState) -> None:
+    if (
+        state.objective > state.bound * (1 + MIN_BISECTION_GAP)
+        and len(state.flows) <= MAX_BISECTED_FLOWS
+    ):
+        rounder = FlowRounder(state.fabric, state.flows, state.flows.equal_size)
+        state.submit_subflows(rounder.by_bisection_without_lp(state.proof.value, state.run))
+
+
+def _search_briefly(state: FabricState, time_share: float) -> None:
+    run, flows = state.run, state.flows
+    seconds = time_share * (run.part(TABU_TIME_SHARE, TABU_SECONDS).remaining() or 0.0)
+    coloured = colour_routes(state.routes, np.ones(len(flows), dtype=np.int64))
+    state.submit_subflows(rehash_broken(state.routes, coloured, run.rng("haste")))
+    source, target, _ = flows.crossing
+    if max(np.bincount(source).max(), np.bincount(target).max()) <= MAX_LPT_FLOWS_PER_LEAF:
+        # In random order, consecutive flows seldom share a leaf, so many are routed at once.
+        order = run.rng("haste").permutation(flows.crosses)
+        state.submit_subflows(longest_first(state.fabric, flows, order))
+    for subflows in minimise_time(state.routes, state.best, state.bound, run.part(seconds=seconds)):
+        state.submit_subflows(subflows)
+
+
+def report_bound(instance: FlowSplitting, run: Run) -> None:
+    """Report the closed-form bound without a plan, since a baseline may only return its own."""
+    if not is_infeasible(instance):
+        certificate = certificate_for(instance.view, simple_proofs(instance.view))
+        run.report("bound", answer=Answer(certificate=certificate), bound=certificate.value)

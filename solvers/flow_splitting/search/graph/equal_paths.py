@@ -1,0 +1,160 @@
+"""Equal splits on a graph: insertion and local search over candidate paths, and a MILP if small.
+
+A flow may be split into k equal subflows on k different paths. The candidates are the paths of the
+multi-commodity flow LP, which also gives the bound. On small graphs they are all simple paths, so
+that the MILP finds the optimum. Every unsplit routing is an equal split, so the search starts with
+the heuristics of `exact_paths`. The other stages modify one working solution, `state.equal_splits`.
+"""
+
+import math
+
+import numpy as np
+
+from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import precheck
+from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
+from planner.solvers.flow_splitting.search.graph import equal_heuristics, exact_paths
+from planner.solvers.flow_splitting.search.graph.equal_milp import MAX_VARIABLES, EqualSplitMilp
+from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplitRouting
+from planner.solvers.flow_splitting.search.graph.exact_paths import MAX_FLOWS
+from planner.solvers.flow_splitting.search.graph.flow_lp import bound_by_column_generation
+from planner.solvers.flow_splitting.search.graph.latency import minimise_latency
+from planner.solvers.flow_splitting.search.graph.multi_commodity import (
+    MAX_TABLE_ENTRIES,
+    split_on_clos,
+)
+from planner.solvers.flow_splitting.search.graph.path_set import PathSet
+from planner.solvers.flow_splitting.search.graph.rerouting import PATIENCE
+from planner.solvers.flow_splitting.search.graph.state import GraphState, in_any_step, solve_steps
+
+LP_TIME_SHARE = 0.4
+"""Share of the remaining time for the flow LP."""
+RECREATE_TIME_SHARE = 0.9
+"""Share of the remaining time for ruin and recreate; the rest is for reducing the subflows."""
+
+
+@in_any_step
+def refuses(view: View) -> str | None:
+    """Return why the method does not support a step, or `None`."""
+    network = view.network
+    if network is None:
+        return "it plans general graphs; use `equal_search` for leaf-spine fabrics"
+    if view.splitting != "equal":
+        return "it splits flows equally; use `multi_commodity` or `exact_paths`"
+    flows = view.steps[0].flows
+    if len(flows) > MAX_FLOWS:
+        return f"it splits flows one by one, and {len(flows)} flows exceed its limit of {MAX_FLOWS}"
+    entries = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
+    if entries > MAX_TABLE_ENTRIES:
+        return f"it would need tables of {entries} entries, more than {MAX_TABLE_ENTRIES}"
+    return None
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return the best equal splits found, with their bounds."""
+    if (infeasible := precheck(instance, refuses(instance))) is not None:
+        return infeasible
+    return solve_steps(instance.view, run, lambda _: EQUAL_PATH_STAGES, SUBFLOW_STAGES)
+
+
+def bound_by_lp(state: GraphState) -> None:
+    """Solve the flow LP for its bound and its paths."""
+    bound_by_column_generation(state, LP_TIME_SHARE)
+
+
+def split_over_lp_paths(state: GraphState) -> None:
+    """Split the flows greedily over the paths of the LP."""
+    paths = PathSet(state.network, state.flows)
+    paths.complete()
+    if not paths.is_complete:
+        assert state.master is not None
+        paths.add_master(state.master)
+    state.equal_splits = EqualSplitRouting(state.flows, paths)
+    equal_heuristics.split_greedily(state.equal_splits, state.run)
+    state.submit_plan(state.equal_splits.plan())
+
+
+def bisect_by_insertion(state: GraphState) -> None:
+    """Insert all flows within lower utilisations, relieving the busiest arc before and after."""
+    routing, target = state.equal_splits, state.bound * (1 + COMBINATORIAL)
+    assert routing is not None
+    routing.relieve(target, state.run)
+    equal_heuristics.bisect_on_utilisation(routing, state.bound, state.run)
+    routing.relieve(target, state.run)
+    state.submit_plan(routing.plan())
+
+
+def split_single_paths(state: GraphState) -> None:
+    """Continue from the unsplit routing if it is the better one, splitting its busiest flows."""
+    unsplit, routing = state.single_paths, state.equal_splits
+    assert routing is not None
+    if unsplit.utilisation() >= routing.utilisation():
+        return
+
+    chosen = routing.chosen.copy()
+    for flow in state.flows.largest_first:
+        chosen[flow] = (routing.paths.include(flow, unsplit.paths[flow]),)
+
+    # The old routing has cached the candidate paths, to which these were added.
+    state.equal_splits = EqualSplitRouting(state.flows, routing.paths)
+    state.equal_splits.restore(chosen)
+    state.equal_splits.relieve(state.bound * (1 + COMBINATORIAL), state.run)
+    state.submit_plan(state.equal_splits.plan())
+
+
+def solve_milp_if_small(state: GraphState) -> None:
+    """Find the best splits over the candidate paths; over all paths, that is also a bound."""
+    routing = state.equal_splits
+    assert routing is not None
+    program = EqualSplitMilp(routing, state.bound)
+    if program.columns > MAX_VARIABLES:
+        return
+    outcome = program.solve(state.run)
+    state.record(outcome)
+    if outcome.values is not None:
+        old_utilisation, old_splits = routing.utilisation(), routing.chosen
+        routing.restore(program.splits(outcome.values))
+        if routing.utilisation() > old_utilisation:
+            routing.restore(old_splits)
+        state.submit_plan(routing.plan())
+    if routing.paths.is_complete and (bound := program.bound(outcome)) is not None:
+        state.submit_solver_bound(bound, "HiGHS")
+
+
+def ruin_and_recreate(state: GraphState) -> None:
+    """Remove and reinsert random sets of flows: for most of the time limit, or until it stalls."""
+    routing, target = state.equal_splits, state.bound * (1 + COMBINATORIAL)
+    assert routing is not None
+    tries = PATIENCE if state.run.budget.time_limit is None else math.inf
+    run = state.run.part(RECREATE_TIME_SHARE)
+    for _ in equal_heuristics.recreate(routing, target, run, run.rng("equal paths"), tries):
+        state.submit_plan(routing.plan())
+    state.stopped_by = state.stopped_by or run.stopping()
+
+
+def merge_subflows(state: GraphState) -> None:
+    """Give each split flow the fewest subflows that keep the utilisation."""
+    if state.equal_splits is not None:
+        equal_heuristics.reduce_subflows(state.equal_splits, state.run)
+        state.submit_plan(state.equal_splits.plan())
+
+
+EQUAL_PATH_STAGES = (
+    split_on_clos,
+    exact_paths.route_initially,
+    exact_paths.reroute_bottleneck,
+    bound_by_lp,
+    exact_paths.reroute_clos_at_bound,
+    exact_paths.round_flow_lp,
+    exact_paths.ruin_and_recreate,
+    split_over_lp_paths,
+    bisect_by_insertion,
+    bound_by_enumeration,
+    split_single_paths,
+    solve_milp_if_small,
+    ruin_and_recreate,
+)
+SUBFLOW_STAGES = (merge_subflows, minimise_latency)

@@ -1,0 +1,189 @@
+"""Unsplittable flows on a graph: local search, LP rounding, and a MILP on small instances.
+
+The objective is the maximum arc utilisation, and the multi-commodity flow LP bounds it. Each
+heuristic builds one path per flow, which is improved by rerouting the flows of the busiest arc.
+The best routing is kept in `state.single_paths`, where ruin and recreate and the MILP start.
+"""
+
+import math
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import precheck
+from planner.solvers.flow_splitting.common.flow_classes import group_flows
+from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
+from planner.solvers.flow_splitting.common.trees import Paths
+from planner.solvers.flow_splitting.formulation.graph_ilp import SinglePathMilp
+from planner.solvers.flow_splitting.search.graph.flow_lp import bound_by_column_generation
+from planner.solvers.flow_splitting.search.graph.latency import minimise_latency
+from planner.solvers.flow_splitting.search.graph.paths_plan import dominant_paths
+from planner.solvers.flow_splitting.search.graph.rerouting import (
+    PATIENCE,
+    SinglePathRouting,
+    recreate,
+)
+from planner.solvers.flow_splitting.search.graph.state import (
+    GraphStages,
+    GraphState,
+    clos_of,
+    in_any_step,
+    solve_steps,
+)
+
+MAX_MILP_VARIABLES = 20_000
+"""Flow classes times arcs up to which the MILP is solved."""
+MAX_FLOWS = 50_000
+"""Most flows that are routed one by one."""
+WIDE_GAP = 0.02
+"""Gap from which ruin and recreate also tries convex costs."""
+CONVEX_PATIENCE = 800
+"""Failed attempts in a row after which that search ends."""
+DENSE_FLOWS_PER_PAIR = 50
+"""Flows per pair of switches from which rounding the flow LP beats moving flows one by one."""
+
+
+@in_any_step
+def refuses(view: View) -> str | None:
+    """Return why the method does not support a step, or `None`."""
+    network = view.network
+    if network is None:
+        return "it plans general graphs; use `exact` for leaf-spine fabrics"
+    if view.splitting != "whole":
+        return "it gives every flow one path; use `multi_commodity`, or set `splitting` to `whole`"
+    flows = len(view.steps[0].traffic)
+    if flows > MAX_FLOWS:
+        return f"it routes flow by flow, and {flows} flows are more than {MAX_FLOWS}"
+    return None
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return the best single-path routing found, with its bounds."""
+    if (infeasible := precheck(instance, refuses(instance))) is not None:
+        return infeasible
+    return solve_steps(instance.view, run, _stages_for, [minimise_latency])
+
+
+def _stages_for(state: GraphState) -> GraphStages:
+    return (route_initially, *(DENSE_STAGES if _is_dense(state) else SPARSE_STAGES), *FINAL_STAGES)
+
+
+def _is_dense(state: GraphState) -> bool:
+    clos = clos_of(state.view)
+    return clos is not None and len(clos.pair) >= DENSE_FLOWS_PER_PAIR * len(clos.start)
+
+
+def route_initially(state: GraphState) -> None:
+    """Route a Clos network on shortest paths, and any other graph greedily."""
+    routing = _route_clos(state, by_pair=_is_dense(state))
+    if routing is None:
+        routing = SinglePathRouting(state.network, state.flows)
+        routing.place_longest_first(state.run)
+    state.single_paths = routing
+    state.submit_plan(routing.plan())
+
+
+def reroute_bottleneck(state: GraphState) -> None:
+    """Move flows off the busiest arc until that no longer helps."""
+    _improve_and_submit(state, state.single_paths)
+
+
+def reroute_clos_at_bound(state: GraphState) -> None:
+    """Route a Clos network again, now aiming at the bound of the LP."""
+    if (routing := _route_clos(state)) is not None:
+        _improve_and_submit(state, routing)
+
+
+def round_flow_lp(state: GraphState) -> None:
+    """Give each flow the path of its largest subflow in the solution of the LP."""
+    if state.master is not None:
+        _improve_and_submit(state, _routing_of(state, *dominant_paths(state.master)))
+
+
+def ruin_and_recreate(state: GraphState) -> None:
+    """Remove and reinsert random sets of flows until that stalls."""
+    _recreate(state, PATIENCE, state.run.seed)
+    if _has_wide_gap(state) and not _is_small(state):
+        _recreate(state, CONVEX_PATIENCE, state.run.seed, is_convex=True)
+        _improve_and_submit(state, state.single_paths.copy())
+
+
+def _has_wide_gap(state: GraphState) -> bool:
+    return state.objective > state.bound * (1 + WIDE_GAP)
+
+
+def _is_small(state: GraphState) -> bool:
+    return len(group_flows(state.flows)) * len(state.network.rate) <= MAX_MILP_VARIABLES
+
+
+def solve_milp_if_small(state: GraphState) -> None:
+    """Solve the MILP of a small step; on a larger one, ruin and recreate until the time limit."""
+    from planner.solvers.engines.pulp_engine import solve_pulp
+
+    run = state.run
+    if _is_small(state):
+        classes = group_flows(state.flows)
+        backend = str(run.options.get("backend", "highs"))
+        program = SinglePathMilp(state.network, classes, state.bound, state.flows.pins)
+        hint = program.hint(state.single_paths)
+        outcome = solve_pulp(program.problem, run=run, backend=backend, hint=hint)
+        state.record(outcome)
+        if outcome.values is not None:
+            routing = SinglePathRouting(state.network, state.flows)
+            program.put_into(routing)
+            _improve_and_submit(state, routing)
+        if outcome.bound is not None:
+            state.submit_milp_bound(outcome.bound * program.reference, backend)
+        if outcome.stopped_by is None:
+            return
+    if run.budget.time_limit is not None:
+        _recreate(state, math.inf, run.seed + 1, is_convex=_has_wide_gap(state))
+
+
+SPARSE_STAGES = (
+    reroute_bottleneck,
+    bound_by_column_generation,
+    reroute_clos_at_bound,
+    round_flow_lp,
+)
+DENSE_STAGES = (
+    bound_by_column_generation,
+    round_flow_lp,
+    reroute_clos_at_bound,
+    reroute_bottleneck,
+)
+FINAL_STAGES = (bound_by_enumeration, ruin_and_recreate, solve_milp_if_small)
+
+
+def _route_clos(state: GraphState, *, by_pair: bool = False) -> SinglePathRouting | None:
+    if (clos_routing := state.route_as_clos(state.run, by_pair=by_pair)) is None:
+        return None
+    plan = clos_routing.unsplit_plan()
+    return _routing_of(state, plan.flow, Paths(plan.path_start, plan.arcs))
+
+
+def _routing_of(state: GraphState, flow: IntArray, paths: Paths) -> SinglePathRouting:
+    # On a Clos network, no flow takes a detour to avoid links that are within the bound anyway.
+    routing = SinglePathRouting(
+        state.network, state.flows, state.bound if state.clos_routing else 0.0
+    )
+    for number, path in zip(flow.tolist(), paths.lists(), strict=True):
+        routing.put(number, path)
+    return routing
+
+
+def _improve_and_submit(state: GraphState, routing: SinglePathRouting) -> None:
+    routing.relieve(state.bound, state.run)
+    state.single_paths = min(state.single_paths, routing, key=SinglePathRouting.utilisation)
+    state.submit_plan(state.single_paths.plan())
+
+
+def _recreate(state: GraphState, tries: float, seed: int, *, is_convex: bool = False) -> None:
+    target = state.bound * (1 + COMBINATORIAL)
+    for routing in recreate(
+        state.single_paths, target, state.run, seed=seed, tries=tries, is_convex=is_convex
+    ):
+        state.single_paths = routing
+        state.submit_plan(routing.plan())

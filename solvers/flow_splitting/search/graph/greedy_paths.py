@@ -1,0 +1,104 @@
+"""Greedy routing on a graph: largest flow first, each on its least utilised path.
+
+This is the baseline `greedy_paths` and, with a short local search, the initial solution of the
+other graph methods. Plain shortest paths come first, as greedy routing is slow on large graphs.
+"""
+
+from dataclasses import replace
+
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import is_infeasible, precheck
+from planner.solvers.flow_splitting.search.graph.exact_paths import MAX_FLOWS
+from planner.solvers.flow_splitting.search.graph.latency import has_path_costs, minimise_latency
+from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting
+from planner.solvers.flow_splitting.search.graph.state import (
+    GraphState,
+    clos_of,
+    in_any_step,
+    route_on_shortest_paths,
+    solve_steps,
+    start_search,
+)
+
+MAX_QUICK_WORK = 200_000
+"""Flows times arcs that greedy routing handles in about a tenth of a second."""
+FLOW_OVERHEAD_ARCS = 40
+"""The fixed cost of routing one flow, as a number of arcs."""
+REROUTING_SECONDS = 0.2
+"""Time for improving the initial solution."""
+
+
+@in_any_step
+def refuses(view: View) -> str | None:
+    """Return why the method does not support a step, or `None`."""
+    if view.network is None:
+        return "it plans general graphs; use `lpt` for leaf-spine fabrics"
+    if view.plan_form == "amounts":
+        return "it routes flow by flow; set `splitting` to `whole` to list those of an all-to-all"
+    flows = len(view.steps[0].traffic)
+    if flows > MAX_FLOWS:
+        return f"it routes flow by flow, and {flows} flows are more than {MAX_FLOWS}"
+    return None
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return the better of shortest-path routing and greedy routing in each step."""
+    if (infeasible := precheck(instance, refuses(instance))) is not None:
+        return infeasible
+    run = _without_limit_if_small(instance.view, run)
+    return solve_steps(instance.view, run, lambda _: (route_on_shortest_paths, route_greedily))
+
+
+def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
+    """Report an initial plan of unsplit flows, and return it if it meets the bound."""
+    if is_infeasible(instance) or instance.view.network is None:
+        return None
+    search = start_search(instance.view, _without_limit_if_small(instance.view, run))
+    search.run_stages([route_quickly])
+    search.report()
+    # The LP for the least excess traffic and latency needs the method's worker.
+    needs_lp = instance.view.splitting == "free" and any(map(has_path_costs, search.states))
+    if search.open_steps() or needs_lp:
+        return None
+    search.run_stages([minimise_latency], where=has_path_costs)
+    return search.answer()
+
+
+def route_greedily(state: GraphState) -> None:
+    """Route the largest flow first, each on the path whose bottleneck it loads least."""
+    routing = SinglePathRouting(state.network, state.flows)
+    routing.place_longest_first(state.run)
+    state.submit_plan(routing.plan())
+
+
+def route_quickly(state: GraphState) -> None:
+    """Submit the best unsplit routing that takes only a few tenths of a second."""
+    if clos_of(state.view) is not None:
+        start = state.clos_routing or state.route_as_clos(state.run.part(seconds=REROUTING_SECONDS))
+        assert start is not None
+        state.submit_plan(start.unsplit_plan())
+        return
+    route_on_shortest_paths(state)
+    if not state.is_closed and len(state.flows) * len(state.network.rate) <= MAX_QUICK_WORK:
+        routing = SinglePathRouting(state.network, state.flows)
+        routing.place_longest_first(state.run)
+        routing.relieve(state.bound, state.run.part(seconds=REROUTING_SECONDS))
+        state.submit_plan(routing.plan())
+
+
+def _without_limit_if_small(view: View, run: Run) -> Run:
+    """Return the run, without its time limit if greedy routing takes negligible time.
+
+    Loading may use up a short limit, and plain shortest paths can have twice the utilisation.
+    """
+    if view.network is None or run.remaining() is None:
+        return run
+    flows = sum(len(step.traffic) for step in view.steps)
+    if flows * (len(view.network.rate) + FLOW_OVERHEAD_ARCS) > MAX_QUICK_WORK:
+        return run
+    budget = replace(run.budget, time_limit=None)
+    return Run(
+        budget, seed=run.seed, listener=run.relay, elapsed=run.elapsed(), stop=run.stop_event
+    )

@@ -1,0 +1,82 @@
+"""Splittable flows on a graph: minimum-congestion multi-commodity flow, with few subflows.
+
+On a Clos network, shortest paths with a few greedy splits usually meet a cut bound without any LP.
+Otherwise column generation solves the path LP. On small instances a MILP then minimises the number
+of subflows at the optimal utilisation. On a WAN that is overloaded or has latencies, a second LP
+minimises the excess traffic and the mean latency instead.
+"""
+
+import numpy as np
+
+from planner.models.base.rounding import CONTINUOUS
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.models.flow_splitting.proofs.bounds import subflow_bound
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import precheck
+from planner.solvers.flow_splitting.search.graph.flow_lp import route_by_column_generation
+from planner.solvers.flow_splitting.search.graph.latency import has_path_costs, minimise_latency
+from planner.solvers.flow_splitting.search.graph.min_subflows_milp import (
+    MAX_PATH_CHOICES,
+    with_fewer_subflows,
+)
+from planner.solvers.flow_splitting.search.graph.state import GraphState, in_any_step, solve_steps
+
+MAX_TABLE_ENTRIES = 30_000_000
+"""Most entries of the tables by source and node, or by source and arc."""
+MAX_CLOS_MILP_SUBFLOWS = 50
+"""Subflows up to which the MILP runs on a Clos network, where it takes far longer than the rest."""
+
+
+@in_any_step
+def refuses(view: View) -> str | None:
+    """Return why the method does not support a step, or `None`."""
+    network = view.network
+    if network is None:
+        return "it plans general graphs; use `routing` for leaf-spine fabrics"
+    if view.splitting != "free":
+        return "it splits flows freely; use `exact_paths` for unsplittable flows"
+    flows = view.steps[0].flows
+    pairs = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
+    pairs += 0 if flows.pins is None else len(flows.pins.hops) * network.nodes
+    if pairs > MAX_TABLE_ENTRIES:
+        fix = "use `ecmp`" if view.hosts is None else "use fewer hosts"
+        return f"it would need tables of {pairs} entries, more than {MAX_TABLE_ENTRIES}; {fix}"
+    return None
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return a plan with the least maximum utilisation of all plans, and the proof."""
+    if (infeasible := precheck(instance, refuses(instance))) is not None:
+        return infeasible
+    gap = max(CONTINUOUS, run.budget.gap)
+    return solve_steps(instance.view, run, lambda _: FLOW_STAGES, SUBFLOW_STAGES, gap)
+
+
+def split_on_clos(state: GraphState) -> None:
+    """Route a Clos network on shortest paths, splitting only the flows on overloaded arcs."""
+    if (routing := state.route_as_clos(state.run)) is not None:
+        state.submit_plan(routing.split(is_equal=state.view.splitting == "equal"))
+
+
+def minimise_subflows_by_milp(state: GraphState) -> None:
+    """Reduce the subflows of a small optimal solution of the LP."""
+    view, flows, plan = state.view, state.flows, state.best
+    if state.master is None or not state.is_closed or not isinstance(plan, ExplicitPathsPlan):
+        return
+    # A WAN has no queue pairs, so its default search spends no time on saving a few subflows.
+    is_skipped = view.hosts is None and state.run.budget.is_default_effort
+    if is_skipped or has_path_costs(state):
+        return
+    limit = MAX_PATH_CHOICES if state.clos_routing is None else MAX_CLOS_MILP_SUBFLOWS
+    if len(plan.flow) > limit or view.plan_form == "amounts" or view.pins is not None:
+        return
+    local_flows = len(flows) - len(flows.crosses)
+    min_subflows = subflow_bound(view, state.objective) - local_flows
+    if len(plan.flow) > min_subflows:
+        state.submit_plan(with_fewer_subflows(plan, state.master, flows, min_subflows, state.run))
+
+
+FLOW_STAGES = (split_on_clos, route_by_column_generation)
+SUBFLOW_STAGES = (minimise_subflows_by_milp, minimise_latency)

@@ -1,0 +1,100 @@
+"""Flows of one size on uniform spines, routed optimally by edge colouring (de Werra 1971).
+
+As many flows as fit stay unsplit. The others form matchings, whose flows are all split alike by
+McNaughton's wrap-around rule (1959).
+"""
+
+import numpy as np
+
+from planner.models.flow_splitting.evaluation.startup import crosses_fabric, nic_time
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routed
+from planner.models.flow_splitting.network.traffic import Step
+from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import cannot_list, is_infeasible, plan_by_step
+from planner.solvers.flow_splitting.common.caching import cached_per_view
+from planner.solvers.flow_splitting.common.heuristics.mcnaughton import split_unit_flows
+from planner.solvers.flow_splitting.common.subflows import (
+    concatenate_by_flow,
+    no_subflows,
+    on_slots,
+)
+from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import count_pairs, group_by_pair
+from planner.solvers.flow_splitting.search.symmetric.identical_flows import (
+    FIT_FACTOR,
+    IdenticalFlows,
+    as_identical_flows,
+    decompose,
+)
+
+
+@cached_per_view
+def refuses(instance: FlowSplitting) -> str | None:
+    """Return why the construction is not known to be optimal here, or `None`."""
+    view = instance.view
+    reason = cannot_list(instance)
+    if reason is not None or view.fabric is None or is_infeasible(instance):
+        return reason
+
+    for step in view.steps:
+        if reason := why_unsupported(view, view.fabric, step):
+            return f"{reason} (step `{step.label}`); use `routing`"
+    return None
+
+
+def why_unsupported(view: View, fabric: Fabric, step: Step) -> str | None:
+    """Return why a step has no closed form, or `None`."""
+    if not crosses_fabric(step.traffic):
+        return None
+
+    flows = as_identical_flows(fabric, step.traffic, count_pairs(step.traffic, fabric.leaves))
+    if isinstance(flows, str):
+        return flows
+    if not flows.uniform.has_equal_leaves:
+        return "the leaves differ in speed"
+
+    needs_splits = flows.least_time() > _least_time(view, step, flows) * FIT_FACTOR
+    if needs_splits and view.splitting == "equal":
+        return "some flows need equal splits"
+    return None
+
+
+def _least_time(view: View, step: Step, flows: IdenticalFlows) -> float:
+    """Return the optimal time of a step; nothing is gained by finishing before the NICs."""
+    if view.splitting == "whole":
+        time = flows.least_time()
+    else:
+        time = flows.degree * flows.size / float(flows.uniform.rate.sum())
+    return max(time, nic_time(view, step) or 0.0)
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return a plan of proved optimal time, with the fewest split flows."""
+    return plan_by_step(instance, run, plan_step, refuses(instance))
+
+
+def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
+    """Return subflows that finish a supported step in the least possible time."""
+    if not crosses_fabric(step.traffic):
+        return no_subflows()
+
+    pairs, flow = group_by_pair(step.flows, fabric.leaves)
+    flows = as_identical_flows(fabric, step.flows, pairs)
+    assert isinstance(flows, IdenticalFlows)
+    matchings = decompose(flows, _least_time(view, step, flows))
+
+    slot = flows.uniform.slot
+    sizes = np.full(len(matchings.unsplit), flows.size)
+    unsplit = on_slots(fabric, flow[matchings.unsplit], slot[matchings.slot], sizes)
+    if not matchings.colours:
+        return concatenate_by_flow([unsplit])
+
+    # Each matching is split like one flow, and all its flows copy the pieces.
+    matching, link, share = split_unit_flows(matchings.colours, matchings.capacity)
+    row, piece = np.nonzero(matchings.colour[:, None] == matching)
+    split = on_slots(
+        fabric, flow[matchings.split[row]], slot[link[piece]], share[piece] * flows.size
+    )
+    return concatenate_by_flow([unsplit, split])

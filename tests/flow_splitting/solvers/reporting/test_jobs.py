@@ -1,0 +1,203 @@
+"""Concurrent jobs: the time of each beside tuned ECMP, and the advice that follows."""
+
+import numpy as np
+import pytest
+from answer_text import said
+from repeats import repeated
+
+import planner as pl
+from benchmarks.support.hashing import seeded_planes
+from planner.api.answer import answer_of
+from planner.models.flow_splitting.evaluate import evaluate
+from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.plans.hashing import all_hashed
+from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
+from planner.solvers.flow_splitting.search.routes import partial_pinning
+from planner.solvers.flow_splitting.search.routes.job_balance import balance_jobs
+from planner.solvers.flow_splitting.search.routes.per_target import DestinationRoutingSearch
+
+FABRIC = {"kind": "leaf_spine", "leaves": 4, "spines": 4, "hosts_per_leaf": 8}
+FABRIC |= {"link_rate": "1 GB/s", "nic_rate": "1 GB/s"}
+
+
+def job(name, gigabytes, *pairs):
+    flows = [{"from": f"host{a}", "to": f"host{b}", "size": f"{gigabytes} GB"} for a, b in pairs]
+    return {"name": name, "flows": flows}
+
+
+def load(*jobs, topology=None, **workload):
+    workload = {"routes": "per_target_or_ecmp", "jobs": list(jobs)} | workload
+    fabric = FABRIC | (topology or {})
+    return pl.load({"problem": "flow_splitting", "topology": fabric, "workload": workload})
+
+
+LONG = job("long", 100, (16, 24))
+# Destination-mod-k puts these on two of the four spines.
+SHORT = job("short", 1, (0, 8), (1, 12), (2, 9), (3, 13))
+
+
+@pytest.mark.parametrize("routes", ["per_target_or_ecmp", "per_target"])
+def test_a_short_job_decides_the_routes_the_queue_pairs_and_the_advice(routes):
+    instance = load(LONG, SHORT, routes=routes)
+    result = pl.solve(instance)
+    assert result.metrics["job_times"] == pytest.approx([100, 1])
+    tuning = tune_queue_pairs(instance)
+    assert tuning.count == 16
+    fullest_bin = np.random.default_rng(0).multinomial(64, [0.25] * 4, 10_000).max(axis=1).mean()
+    assert tuning.job_times == pytest.approx([100, fullest_bin / 16], rel=0.06)
+    assert not result.performance.baseline.is_advised
+    assert "the job `short` is 1.3x faster than with tuned ECMP" in result.headline
+    assert f"{tuning.job_times[1]:.2f} s with" in dict(answer_of(result).metrics)["job short"]
+
+
+def test_jobs_that_never_collide_keep_one_queue_pair():
+    assert tune_queue_pairs(load(LONG, job("short", 1, (0, 8)))).count == 1
+
+
+def test_a_job_that_is_all_start_up_gains_nothing():
+    ranks = [f"host{k + 8 * side}" for k in range(4) for side in range(2)]
+    ring = {"operation": "all_gather", "size": "80 B", "ranks": ranks}
+    instance = load(LONG, {"name": "tiny", "collective": ring})
+    result = pl.solve(instance)
+    assert tune_queue_pairs(instance).count == 1
+    assert result.performance.baseline.is_advised
+    assert dict(answer_of(result).metrics)["job tiny"].startswith("23.9 us")  # 7 x 3.4 us + 70 ns
+
+
+def test_a_job_that_loses_is_named():
+    five_on_four_links = job("short", 1, *((k, 8 + k) for k in range(5)))
+    result = pl.solve(load(LONG, five_on_four_links, routes="per_target"))
+    assert "the job `short` takes 1.3x as long as with tuned ECMP" in said(result)
+    assert result.performance.baseline.is_advised
+
+
+def test_a_plan_for_several_jobs_keeps_the_most_queue_pairs():
+    """A few queue pairs would do to spread the long job over links that are slightly too slow."""
+    topology = {"link_rate": "0.8 GB/s"}
+    assert pl.solve(load(LONG, topology=topology)).plan.queue_pairs < 16
+    assert pl.solve(load(LONG, SHORT, topology=topology)).plan.queue_pairs == 16
+
+
+def test_no_gain_of_a_short_job_outweighs_a_slower_end():
+    five_on_four_links = job("long", 100, *((16 + k, 24 + k) for k in range(5)))
+    result = pl.solve(load(five_on_four_links, SHORT, routes="per_target"))
+    assert result.performance.baseline.is_advised
+
+
+@pytest.mark.parametrize(
+    ("workload", "seconds"),
+    [({}, 3), ({"routes": "per_flow"}, 3), ({"counts_connections": False}, 2)],
+)
+def test_each_queue_pair_has_its_own_share(workload, seconds):
+    """On a single link, a ring's two connections leave a third to one other flow."""
+    ring = {"operation": "all_gather", "size": "100 GB", "ranks": ["host1", "host9"]}
+    jobs = {"name": "ring", "collective": ring}, job("short", 1, (0, 8))
+    instance = load(*jobs, topology={"spines": 1}, **workload)
+    result = pl.solve(instance, "ecmp", options={"queue_pairs": 2})
+    assert result.metrics["job_times"][1] == pytest.approx(seconds)
+
+
+def crowded(seed):
+    """Four jobs of different sizes between random hosts, with the routes before the tie-break."""
+    rng = np.random.default_rng(seed)
+    jobs = [
+        job(
+            f"job{size}", size, *zip(rng.integers(16, size=6), rng.integers(16, 32, 6), strict=True)
+        )
+        for size in (1, 2, 5, 10)
+    ]
+    instance = load(*jobs, topology={"spines": 3, "nic_rate": "2 GB/s"}, routes="per_target")
+    search = DestinationRoutingSearch(instance.view, Run())
+    search.rounds = 10
+    return instance, search, search.improve()
+
+
+@repeated("seed", range(60), quick=3, in_ci=20)
+def test_the_tie_break_is_kept_only_if_the_simulated_jobs_gain(seed, monkeypatch):
+    instance, search, before = crowded(seed)
+    proposed = balance_jobs(search, before.plan)
+    monkeypatch.setattr(partial_pinning, "balance_jobs", lambda *_: proposed)
+    kept = partial_pinning.with_balanced_jobs(instance, search, before).plan
+
+    old, new = (evaluate(instance, x).metrics["job_times"] for x in (before.plan, proposed))
+    is_gain = np.prod(new) < np.prod(old) and max(new) <= 1.005 * max(old)
+    assert kept is (proposed if is_gain else before.plan)
+
+
+@pytest.mark.parametrize(("last", "is_kept"), [(10, True), (11, False)])
+def test_no_gain_of_the_tie_break_outweighs_a_later_end(last, is_kept, monkeypatch):
+    instance, search, before = crowded(0)
+    times = iter(np.array([[4.0, 4, 5, 10], [1, 2, 5, last]]))
+    monkeypatch.setattr(fluid, "job_times", lambda *_: next(times))
+    after = partial_pinning.with_balanced_jobs(instance, search, before)
+    assert (after is not before) == is_kept
+
+
+def test_a_tie_break_that_cannot_be_simulated_is_dropped(monkeypatch):
+    instance, search, before = crowded(0)
+    monkeypatch.setattr(fluid, "MAX_SIMULATED_FLOWS", 10)
+    assert partial_pinning.with_balanced_jobs(instance, search, before) is before
+
+
+@repeated("seed", range(60), quick=2, in_ci=10)
+def test_balanced_routes_are_valid_and_no_slower(seed):
+    rng = np.random.default_rng(seed)
+    jobs = [
+        job(f"job{size}", size, *zip(rng.integers(8, 32, 8), rng.integers(4, size=8), strict=True))
+        for size in (1, 3, 10)
+    ]
+    instance = load(*jobs, topology={"spines": 2, "parallel_links": 2, "nic_rate": "9 GB/s"})
+    search = DestinationRoutingSearch(instance.view, Run())
+    search.rounds = 10
+    before = search.improve()
+    after = evaluate(instance, balance_jobs(search, before.plan))
+    assert not after.violations
+    assert after.objective.value <= before.objective * (1 + 1e-8)
+
+
+@repeated("seed", [3, 6, 7, 9, 10], quick=0, in_ci=1)
+def test_coarse_batches_err_less_than_the_samples_of_a_hash_differ(seed):
+    instance = seeded_planes(seed)
+    plan = all_hashed(instance.view, 4)
+    owner = instance.view.steps[0].flows.job
+    fine = []
+    for sample in fluid.simulated_samples(instance, plan):
+        (simulation,) = fluid.step_simulations(instance, plan, sample)
+        simulation.precision = fluid.FINE
+        ends = simulation.ends(np.arange(len(simulation.flow)))
+        fine.append([ends[owner == each].max() for each in np.unique(owner)])
+    error = abs(fluid.job_times(instance, plan) - np.mean(fine, axis=0))
+    assert (error <= np.std(fine, axis=0) + 1e-9).all()
+
+
+@pytest.mark.parametrize("is_job", [False, True])
+def test_a_listed_ring_has_the_two_connections_of_any_ring(is_job):
+    def hashed(training, **fields):
+        training = {"training": training | {"nodes": 32}}
+        if is_job:
+            return load({"name": "a"} | training, **fields).view.steps[0].connections
+        return load(**training, **fields).view.steps[0].connections
+
+    ring = [{"source": k, "target": (k + 1) % 32, "size": "1 GB"} for k in range(32)]
+    assert hashed({"flows": {"shards": ring}}) == hashed({"data_size": "1 GB"}) == 2
+    assert hashed({"flows": {"context": ring}}) == 1
+    assert hashed({"flows": {"shards": ring}}, counts_connections=False) == 1
+
+
+def test_three_tiers_say_what_stock_nccl_can_do():
+    tree = {"kind": "fat_tree", "pods": 2, "cores_per_spine": 1, "core_rate": "0.5 GB/s"}
+    result = pl.solve(load(SHORT, topology=tree, routes="per_flow", splitting="whole"))
+    assert result.headline.startswith("If you can choose paths, pin")
+    assert "cannot follow the plan, set `NCCL_IB_QPS_PER_CONNECTION=16`." in said(result)
+    network = dict(answer_of(result).question)["network"]
+    assert network.endswith("leaves oversubscribed 2:1, core oversubscribed 4:1")
+
+
+def test_a_slowdown_is_relative_to_the_job_alone():
+    """Both jobs send from one NIC: the short one gets half of it until it ends."""
+    result = pl.solve(load(job("long", 4, (0, 8)), job("short", 1, (0, 9))))
+    assert dict(pl.explain(result).details)["sharing"] == (
+        "Compared with its transfer alone on the same paths, `long` takes 1.25x as long and "
+        "`short` takes 2.00x as long."
+    )
