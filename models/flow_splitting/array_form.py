@@ -15,16 +15,16 @@ from scipy.sparse import csr_array
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.evaluation.budgets import budgets
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.evaluation.outcome import DEMAND_TOLERANCE
-from planner.models.flow_splitting.evaluation.startup import nic_time
 from planner.models.flow_splitting.evaluation.subflows import unequal_flows
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import NO_PATH, Routes
 from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan, TieredPlan
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import link_tails, targets
-from planner.models.flow_splitting.proofs.budget_bound import budgets
 
 MAX_PATHS = 5_000_000
 

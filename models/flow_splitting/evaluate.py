@@ -15,7 +15,9 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
+from planner.models.flow_splitting.costs.nic_time import nic_time, weighted_sum
 from planner.models.flow_splitting.evaluation.aggregated import evaluate_aggregated
+from planner.models.flow_splitting.evaluation.budgets import overruns
 from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit, evaluate_tiered
 from planner.models.flow_splitting.evaluation.fluid import fluid_metrics
 from planner.models.flow_splitting.evaluation.hashed import evaluate_hashed, hashed_violations
@@ -24,7 +26,8 @@ from planner.models.flow_splitting.evaluation.loads import BusiestLink, busiest_
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext, StepOutcome
 from planner.models.flow_splitting.evaluation.paths import evaluate_arcs, evaluate_paths
 from planner.models.flow_splitting.evaluation.pins import pin_violations
-from planner.models.flow_splitting.evaluation.startup import nic_time, startup_time, weighted_sum
+from planner.models.flow_splitting.evaluation.startup import startup_time
+from planner.models.flow_splitting.evaluation.steps import rows_by_step, rule_count_violations
 from planner.models.flow_splitting.evaluation.subflows import (
     UNKNOWN,
     SubflowCounts,
@@ -56,12 +59,7 @@ from planner.models.flow_splitting.plans.graph_plans import plan_of_step
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import is_mod_k, next_hops
 from planner.models.flow_splitting.plans.rules import rule_loads, why_inapplicable
-from planner.models.flow_splitting.plans.shape import (
-    rows_by_step,
-    rule_count_violations,
-    shape_violations,
-)
-from planner.models.flow_splitting.proofs.budget_bound import overruns
+from planner.models.flow_splitting.plans.shape import shape_violations
 
 VIOLATIONS = {
     "rule-not-applicable": (

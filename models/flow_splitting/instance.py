@@ -14,6 +14,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.readable import counted
 from planner.models.base.record import Name
 from planner.models.flow_splitting.input import former
+from planner.models.flow_splitting.input.network_size import network_size
 from planner.models.flow_splitting.input.ranks import traffic_notes, with_nccl_traffic
 from planner.models.flow_splitting.input.workload import (
     Job,
@@ -22,13 +23,11 @@ from planner.models.flow_splitting.input.workload import (
     Workload,
     nccl_algorithm,
 )
-from planner.models.flow_splitting.network.striping import with_stripes
 from planner.models.flow_splitting.network.traffic import LISTABLE
-from planner.models.flow_splitting.reporting.question import network_size, question_rows
 from planner.models.flow_splitting.validation import BUNDLES_NEED_STRIPES, find_issues, has_bundles
 from planner.models.flow_splitting.validation.limits import check_limits
 from planner.models.flow_splitting.validation.pins import PinError, Via, pin_error, with_pins
-from planner.models.flow_splitting.view import View, compile_view
+from planner.models.flow_splitting.view import View, compile_view, with_stripes
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine, Planes
 from planner.models.topologies.fabrics.servers import job_notes, server_ports
@@ -193,9 +192,6 @@ class FlowSplitting(Instance):
         flows = sum(step.repeat * len(step.traffic) for step in steps)
         times = counted(sum(step.repeat for step in steps), "step")
         return f"{network_size(self.topology)}; {counted(flows, 'flow')} in {times}"
-
-    def _question(self) -> Iterator[tuple[str, str]]:
-        return question_rows(self)
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         workload = self.workload

@@ -29,6 +29,7 @@ from planner.models.flow_splitting.input.workload import (
     Limits,
     Workload,
 )
+from planner.models.flow_splitting.network.striping import Striping
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Pins, Step
 from planner.models.topologies.fabrics.arrays import (
     ArcNetwork,
@@ -168,6 +169,17 @@ def compile_view(
         is_steady=workload.is_steady,
         per_target=per_target,
     )
+
+
+def with_stripes(view: View, topology: LeafSpine) -> View:
+    """Return the view with striped flows; unchanged if a flow has no path, which it then proves."""
+    striping = Striping(topology)
+    steps = []
+    for step in view.steps:
+        if (striped := striping.of(step)) is None:
+            return view
+        steps.append(striped)
+    return replace(view, fabric=striping.fabric, steps=tuple(steps), is_striped=True)
 
 
 def _map_to_host_graph(step: Step, hosts: HostNetwork, *, is_listed: bool) -> Step:

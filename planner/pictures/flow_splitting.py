@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
-from planner.models.flow_splitting.evaluation import warnings as caveats
+from planner.models.flow_splitting.evaluation import warnings
 from planner.pictures import charts, network
 from planner.pictures.link_loads import Comparison, Links, compared_loads
 from planner.pictures.picture import Picture, guarded
@@ -175,7 +175,7 @@ def _curves(compared: Comparison) -> str:
 
 
 def _busiest(links: Links) -> str:
-    busiest = (links.time * caveats.FULL_UTILISATION >= links.most).sum()
+    busiest = (links.time * warnings.FULL_UTILISATION >= links.most).sum()
     working = counted(int(np.isfinite(links.rate).sum()), "directed link")
     return f"The plan has its highest {links.scale[0]} on {busiest:,} of {working}."
 
@@ -196,7 +196,7 @@ def _map(compared: Comparison) -> Picture:
     scale = (f"{links.scale[0]}, busier direction", links.unit)
     network.links(axes, place[ends], time, load, scale)
     if links.unit == SHARE:
-        overloaded = place[ends[time > caveats.FULL_UTILISATION]]
+        overloaded = place[ends[time > warnings.FULL_UTILISATION]]
         network.mark(axes, overloaded, color=SKY, linestyle=":", linewidth=2, label="above 100 %")
     network.nodes(axes, place, names, weight)
     caption = sentences(_busiest(links), replace(compared, baseline=None).scope)

@@ -13,11 +13,12 @@ from planner.models.base.measures import Unit
 from planner.models.base.performance import Practice
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import counted
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.evaluate import busiest_in_step, heaviest_step
 from planner.models.flow_splitting.evaluation.loads import Loads
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext
 from planner.models.flow_splitting.evaluation.paths import evaluate_paths
-from planner.models.flow_splitting.evaluation.startup import nic_time, stated_startup
+from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp

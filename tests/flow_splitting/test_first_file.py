@@ -7,6 +7,7 @@ from answer_text import said
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.models.flow_splitting.reporting.question import question_rows
 from planner.results.performance import headline_parts
 from planner.results.run_warnings import input_warnings
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
@@ -131,18 +132,18 @@ def test_a_list_of_counts_is_not_silently_a_list_of_names(version):
 def test_an_answer_for_one_step_says_so(spines):
     instance = changed({f"{COLLECTIVE}.step": 0, f"{FABRIC}.spines": spines})
     assert "for step 0 of the collective alone" in said(pl.solve(instance))
-    assert dict(instance._question())["traffic"].endswith("step 0 only")
+    assert dict(question_rows(instance))["traffic"].endswith("step 0 only")
 
 
 def test_the_question_names_the_traffic_and_its_default():
-    rows = dict(changed({f"{POOL}.nics[0].count": 4})._question())
+    rows = dict(question_rows(changed({f"{POOL}.nics[0].count": 4})))
     rings = "4 rings over 16 servers, one per NIC"
     assert rows["traffic"] == "all-reduce of 1 GB on 128 ranks"
     assert rings in rows["assumed"]
     assert rows["per leaf"] == "up to 8 NICs, and uplinks of 3.2 Tbit/s in all"
 
     rows = dict(
-        changed({f"{POOL}.nics[0].count": 4, f"{COLLECTIVE}.algorithm": "ring"})._question()
+        question_rows(changed({f"{POOL}.nics[0].count": 4, f"{COLLECTIVE}.algorithm": "ring"}))
     )
     assert rows["traffic"] == f"all-reduce of 1 GB on 128 ranks: {rings}"
     assert rings not in rows["assumed"]
@@ -158,7 +159,7 @@ def test_the_question_names_the_traffic_and_its_default():
 )
 def test_the_question_has_the_rate_that_the_user_wrote(changes, rate, assumed):
     instance = changed(changes)
-    rows = dict(instance._question())
+    rows = dict(question_rows(instance))
     assert f"128 NICs of {rate} Gbit/s" in rows["network"]
     assert assumed in rows["assumed"]
     assert not any("line rate" in note for note in instance.origin.notes)

@@ -10,6 +10,7 @@ from repeats import repeated
 import planner as pl
 from benchmarks.subjects.fabrics.planes_and_jobs import ratios
 from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.reporting.question import question_rows
 from planner.models.flow_splitting.variants import scenarios
 
 FABRIC = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 2}
@@ -121,11 +122,11 @@ def test_running_routes_survive_the_failure_of_a_port(routes):
 
 
 def test_the_answer_says_how_ports_are_used():
-    assert "NCCL stripes" in dict(load()._question())["ports"]
+    assert "NCCL stripes" in dict(question_rows(load()))["ports"]
     assert "4 NICs, 1 failed port" in load(failed_ports=ports((0, 0))).summary()
-    assert "a bond hashes" in dict(load(striped=False)._question())["ports"]
-    assert "4 NICs with ports of 16 Gbit/s" in dict(load()._question())["network"]
-    assert "2 NIC ports" in dict(load()._question())["per leaf"]
+    assert "a bond hashes" in dict(question_rows(load(striped=False)))["ports"]
+    assert "4 NICs with ports of 16 Gbit/s" in dict(question_rows(load()))["network"]
+    assert "2 NIC ports" in dict(question_rows(load()))["per leaf"]
 
 
 def test_parallel_links_need_stripes_and_the_suggested_fix_works():

@@ -15,8 +15,8 @@ from planner.models import flow_splitting as package
 from planner.models.flow_splitting.variants import scenarios
 from planner.models.flow_splitting.variants.symmetry import canonical
 from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.methods import solve_from_scratch, solve_with_fewest_changes
 from planner.solvers.flow_splitting.search.by_pair import round_robin_repair
-from planner.solvers.flow_splitting.search.failures import replan
 
 HEAD = {"problem": "flow_splitting", "schema_version": 1, "name": "x", "units": "normalised"}
 TWO = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "hosts_per_leaf": 2, "link_rate": 1}
@@ -35,7 +35,9 @@ def listed(flows, splitting="free"):
 def solved(instance, previous=None):
     """Return plan, time and proven bound; both are infinite where there is no plan."""
     run = Run(previous=previous)
-    answer = replan.solve(instance, run) if previous else replan.solve_from_scratch(instance, run)
+    answer = (
+        solve_with_fewest_changes(instance, run) if previous else solve_from_scratch(instance, run)
+    )
     checked = package.check_certificate(instance, answer.certificate)
     assert not checked.violations
     if checked.infeasible:
@@ -202,7 +204,7 @@ def test_a_lost_flow_is_spread_over_the_links_that_are_left_and_that_is_proved()
     topology, workload = TWO | {"spines": 8}, listed([(0, 2, 1), (2, 0, 1)] * 8)
     old = package.listed(intact := load(topology, workload), solved(intact)[0])
     topology["failed_links"] = [{"leaf": "leaf0", "spine": "spine0"}]
-    new = replan.solve(load(topology, workload), Run(previous=old))
+    new = solve_with_fewest_changes(load(topology, workload), Run(previous=old))
     assert (new.objective, package.changes(old, new.plan)) == pytest.approx((8 / 7, 14))
     assert "at least 14 subflows (by counting)" in new.notes[0]
 
@@ -284,7 +286,7 @@ def test_broken_plans_and_proofs_are_named():
     ]:
         assert package.evaluate(other, plan.model_copy(update=update)).violations[0].code == code
     tight, loose = (load(topology, workload, limits={"parts_per_flow": most}) for most in (2, 3))
-    proof = replan.solve_from_scratch(tight, Run()).certificate
+    proof = solve_from_scratch(tight, Run()).certificate
     assert package.check_certificate(loose, proof).violations[0].code == "certificate-value"
     assert package.check_certificate(instance, proof).violations[0].code == "certificate-kind"
 

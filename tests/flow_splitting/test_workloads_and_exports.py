@@ -18,7 +18,7 @@ from planner.models.flow_splitting.input.collectives import tree_messages
 from planner.pictures.flow_splitting import pictures
 from planner.solvers.flow_splitting.baselines.wcmp import apportion
 
-SHIPPED = Path(__file__).parents[3] / "instances" / "flow_splitting"
+SHIPPED = Path(__file__).parents[2] / "instances" / "flow_splitting"
 TWO = {"kind": "leaf_spine", "leaves": 4, "spines": 3, "hosts_per_leaf": 2, "link_rate": "1 MB/s"}
 DOWN = {"failed_links": [{"leaf": "leaf0", "spine": "spine1"}]}
 RING = {"operation": "all_gather", "algorithm": "ring", "size": "24 MB"}

@@ -1,5 +1,6 @@
-"""Evaluation of one step: link loads, subflow counts and violations.
+"""The parts of the evaluator: link loads, subflow counts, violations and warnings.
 
-Start with `outcome.py`. `explicit.py`, `aggregated.py`, `rules.py` and `paths.py` each handle one
-family of plans. `fluid.py` simulates flow completion times.
+Start with `outcome.py`. `explicit.py`, `aggregated.py`, `hashed.py` and `paths.py` each evaluate a
+step of one family of plans. `fluid.py` simulates flow completion times, `startup.py` adds
+latencies, and `changes.py` compares two plans.
 """

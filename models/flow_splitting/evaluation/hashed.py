@@ -6,16 +6,16 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.evaluation import Violation
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit
 from planner.models.flow_splitting.evaluation.loads import Loads, busiest_link
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext, StepOutcome
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.evaluation.steps import rows_by_step
 from planner.models.flow_splitting.evaluation.subflows import count_subflows
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan
 from planner.models.flow_splitting.plans.hashing import Forwarding, forwarding, sample_count
 from planner.models.flow_splitting.plans.next_hops import targets
-from planner.models.flow_splitting.plans.shape import rows_by_step
 
 
 def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Violation]:

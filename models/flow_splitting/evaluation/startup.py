@@ -1,23 +1,23 @@
-"""Routing-independent terms of a step's time: NIC time, and the alpha of the alpha-beta model."""
+"""Start-up time and bus bandwidth: the alpha of the alpha-beta model, from latencies or NCCL."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.flow_splitting.costs.nic_time import (
+    nic_time,
+    weighted_sum,
+)
 from planner.models.flow_splitting.input.ranks import rank_hosts
 from planner.models.flow_splitting.input.workload import Startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import (
-    AllPairs,
     Step,
-    Traffic,
-    host_loads,
-    nic_load,
+    crosses_fabric,
 )
-from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.servers import server_ports
 
 INTER_LEAF_HOPS = 4
@@ -30,40 +30,6 @@ STATED_STARTUP = 0.25
 """Start-up time, as a share of the NICs' time, above which headlines state it.
 
 The NICs' time does not depend on the routing, so all plans of a workload are treated alike."""
-
-
-def nic_time(view: View, step: Step) -> float | None:
-    """Return the time of a step's busiest NIC or intra-server link; `None` without their rates."""
-    if view.hosts is not None:
-        return (
-            max(step.scale_up_time, float(host_times(step.traffic, view.hosts.nic).max())) or None
-        )
-    if view.fabric is None or view.fabric.nic is None:
-        return step.scale_up_time or None
-    if view.fabric.host_rate is not None:
-        return max(step.scale_up_time, float(host_times(step.traffic, view.fabric.host_rate).max()))
-    return max(
-        step.scale_up_time, nic_load(step.traffic, len(view.fabric.host_leaf)) / view.fabric.nic
-    )
-
-
-def host_limit(view: View, steps: Sequence[Step]) -> str:
-    """Return in words what sets the `nic_time` of these steps."""
-    kinds = {
-        "the links within servers" if step.scale_up_time == time else "the NICs"
-        for step in steps
-        if (time := nic_time(view, step))
-    }
-    return " and ".join(sorted(kinds))
-
-
-def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
-    """Return the time[host] to send or receive its traffic at the rate nic[host]."""
-    if isinstance(traffic, AllPairs):
-        load = np.bincount(traffic.host, traffic.nic_loads(), len(nic)).astype(np.float64)
-    else:
-        load = np.maximum(*host_loads(traffic, len(nic)))
-    return load / nic
 
 
 def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
@@ -154,18 +120,3 @@ def _step_latency(instance: FlowSplitting, step: Step) -> float:
         if changes_pod.any():
             hops += CORE_HOPS
     return hops * latency + instance.workload.software_overhead
-
-
-def crosses_fabric(traffic: Traffic) -> bool:
-    """Return whether any flow leaves its leaf."""
-    if isinstance(traffic, AllPairs):
-        return bool((traffic.leaf != traffic.leaf[0]).any())
-    return bool(len(traffic.crosses))
-
-
-def weighted_sum(steps: Sequence[Step], values: Sequence[float | None]) -> float | None:
-    """Return the sum of the steps' values weighted by repeats; `None` if one is unknown."""
-    terms = [
-        step.repeat * value for step, value in zip(steps, values, strict=True) if value is not None
-    ]
-    return math.fsum(terms) if len(terms) == len(steps) else None

@@ -12,24 +12,12 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Pins, Step, count_of
-from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import compile_fabric
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.planes import leaf_copies, unfold_planes
 
 
-def with_stripes(view: View, topology: LeafSpine) -> View:
-    """Return the view with striped flows; unchanged if a flow has no path, which it then proves."""
-    striping = _Striping(topology)
-    steps = []
-    for step in view.steps:
-        if (striped := striping.of(step)) is None:
-            return view
-        steps.append(striped)
-    return replace(view, fabric=striping.fabric, steps=tuple(steps), is_striped=True)
-
-
-class _Striping:
+class Striping:
     """Divides flows between NICs into stripes, which are flows on the unfolded `fabric`."""
 
     def __init__(self, topology: LeafSpine) -> None:

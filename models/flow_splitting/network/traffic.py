@@ -232,3 +232,10 @@ def host_loads(flows: Flows, hosts: int) -> tuple[FloatArray, FloatArray]:
         for end in flows.nics
     )
     return sent, received
+
+
+def crosses_fabric(traffic: Traffic) -> bool:
+    """Return whether any flow leaves its leaf."""
+    if isinstance(traffic, AllPairs):
+        return bool((traffic.leaf != traffic.leaf[0]).any())
+    return bool(len(traffic.crosses))

@@ -1,1 +1,1 @@
-"""Conversions between kinds of plan, and what is derived from them: subflows, routes, changes."""
+"""Conversions between kinds of plan, and what a plan implies: subflows, next hops and hashing."""

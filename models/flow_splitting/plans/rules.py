@@ -10,8 +10,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
-from planner.models.flow_splitting.evaluation.startup import crosses_fabric
-from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Traffic
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Traffic, crosses_fabric
 from planner.models.flow_splitting.plan import Rule
 from planner.models.topologies.fabrics.arrays import Fabric
 

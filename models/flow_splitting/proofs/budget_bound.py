@@ -1,51 +1,19 @@
-"""Subflow (queue pair) budgets: their violations, and the lower bound on time that they imply.
-
-A budget limits the subflows of an owner, which is a flow, a sending host or the step. Every flow
-needs one subflow, so only the extra subflows beyond that are counted.
-"""
-
-from collections.abc import Iterator
+"""Lower bound on the time of a step that the subflow (queue pair) budgets imply."""
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.input.workload import Limits
+from planner.models.flow_splitting.evaluation.budgets import budgets
 from planner.models.flow_splitting.network.routes import Routes
-from planner.models.flow_splitting.network.traffic import Flows, Step
+from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.counting import FlowGroup, groups_by_tier
 from planner.models.flow_splitting.proofs.degree import degree_bound
 from planner.models.flow_splitting.proofs.subflow_count import MAX_EXACT_GROUPS, extra_subflows
 from planner.models.flow_splitting.view import View
 
-UNLIMITED = 2**31
 MIN_GAIN = 1e-10
 """Relative improvement of the bound below which no bisection is started."""
 BISECTIONS = 40
-
-
-def budgets(limits: Limits | None, flows: Flows) -> Iterator[tuple[str, IntArray, IntArray]]:
-    """Yield the field, owner[flow] and allowed extra subflows[owner] of each budget that is set."""
-    all_flows = np.arange(len(flows))
-    for field, owner in (
-        ("parts_per_flow", all_flows),
-        ("parts_per_host", flows.source_host + 1),
-        ("parts_per_step", np.zeros_like(all_flows)),
-    ):
-        if (limit := getattr(limits, field, None)) is not None:
-            spare = limit - np.bincount(owner)
-            if field == "parts_per_host":
-                spare[0] = UNLIMITED  # Flows that start at no host.
-            yield field, owner, spare
-
-
-def overruns(limits: Limits | None, flows: Flows, flow: IntArray) -> Iterator[tuple[str, int, int]]:
-    """Yield the field, an offending flow and the excess of each budget broken by flow[subflow]."""
-    extra = np.maximum(np.bincount(flow, minlength=len(flows)) - 1, 0)
-    for field, owner, spare in budgets(limits, flows):
-        excess = (np.bincount(owner, extra) - spare)[owner] * (extra > 0)
-        if excess.max() > 0:
-            yield field, int(excess.argmax()), int(excess.max())
 
 
 def budget_bound(view: View, step: Step) -> float:

@@ -7,7 +7,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Step, Traffic, leaf_demand
 from planner.models.flow_splitting.proofs.pairs import pair_cuts

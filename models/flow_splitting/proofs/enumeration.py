@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import SpentError
 from planner.models.base.rounding import COMBINATORIAL, lower
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Pins, Step, leaf_demand
 from planner.models.flow_splitting.proofs.degree import degree_bound

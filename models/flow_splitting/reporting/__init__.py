@@ -1,1 +1,1 @@
-"""Plans as users see them: tables in both directions, and the explanation of the bottleneck."""
+"""What users see: the question, the metrics, the plan as a table, and its bottleneck."""

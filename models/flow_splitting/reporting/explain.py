@@ -9,8 +9,8 @@ import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Reason
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.costs.nic_time import host_limit, host_times, nic_time
 from planner.models.flow_splitting.evaluate import evaluate
-from planner.models.flow_splitting.evaluation.startup import host_limit, host_times, nic_time
 from planner.models.flow_splitting.evaluation.warnings import scale_up_field
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step

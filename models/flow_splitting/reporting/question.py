@@ -1,7 +1,6 @@
 """Restates the network, the traffic and the routing of an instance in words."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -9,6 +8,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.quantities import LINK_RATE, SIZE, Dimension
 from planner.models.base.readable import Aside, counted, readable
+from planner.models.flow_splitting.input.network_size import network_size
 from planner.models.flow_splitting.input.ranks import (
     ONCE_PER_NIC,
     channel_ports,
@@ -16,13 +16,11 @@ from planner.models.flow_splitting.input.ranks import (
     rank_ports,
 )
 from planner.models.flow_splitting.input.workload import Collective, Workload
+from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.models.topologies.fabrics.graph import Graph
-from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.servers import server_ports
-
-if TYPE_CHECKING:
-    from planner.models.flow_splitting.instance import FlowSplitting
 
 MAX_DESCRIBED_JOBS = 3
 _PAYLOAD_RATES = ("topology.nic_rate", "topology.link_rate", "topology.spine_groups")
@@ -35,8 +33,8 @@ SPLITTING = {
 }
 
 
-def question_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
-    """Yield the rows of `Instance._question`."""
+def question_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
+    """Yield the rows of `ProblemModel.question`."""
     assumed: list[str] = []
     share = _payload_share(instance)
     yield from _network_rows(instance, share or 1.0, assumed)
@@ -57,7 +55,7 @@ def question_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
         yield "assumed", "; ".join(assumed)
 
 
-def _payload_share(instance: "FlowSplitting") -> float | None:
+def _payload_share(instance: FlowSplitting) -> float | None:
     """Return the factor on the line rates of a `cluster`; `None` if the user gave payload rates."""
     written = (instance._written or {}).get("cluster")
     if written is None or any(map(instance._is_written, _PAYLOAD_RATES)):
@@ -74,12 +72,12 @@ def _payload_share(instance: "FlowSplitting") -> float | None:
         return None
 
 
-def _amount(instance: "FlowSplitting", value: float, dimension: Dimension) -> str:
+def _amount(instance: FlowSplitting, value: float, dimension: Dimension) -> str:
     return readable(value, dimension) if instance.view.unit == "s" else f"{value:g}"
 
 
 def _network_rows(
-    instance: "FlowSplitting", share: float, assumed: list[str]
+    instance: FlowSplitting, share: float, assumed: list[str]
 ) -> Iterator[tuple[str, str]]:
     """Yield the size and the wiring, with the rates that the user wrote; add to `assumed`."""
     topology, fabric = instance.topology, instance.view.fabric
@@ -102,7 +100,7 @@ def _network_rows(
     yield "per leaf", Aside(f"up to {nics}, and uplinks of {uplinks} in all")
 
 
-def _traffic(instance: "FlowSplitting", assumed: list[str]) -> str:
+def _traffic(instance: FlowSplitting, assumed: list[str]) -> str:
     """Return the workload in words, and add the default algorithm of a collective to `assumed`."""
     topology, workload, steps = instance.topology, instance.workload, instance.view.steps
 
@@ -134,14 +132,14 @@ def _traffic(instance: "FlowSplitting", assumed: list[str]) -> str:
     return "; ".join(parts)
 
 
-def counted_flows(instance: "FlowSplitting") -> str:
+def counted_flows(instance: FlowSplitting) -> str:
     """Return `128 flows` or `66 demands`, counting each distinct step once."""
     workload = instance.workload
     count = sum(len(step.traffic) for step in instance.view.steps)
     return counted(count, "demand" if workload.demands or workload.is_steady else "flow")
 
 
-def _port_rows(instance: "FlowSplitting") -> Iterator[tuple[str, str]]:
+def _port_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
     """Yield how a flow is divided among the ports of its NIC, if there are planes."""
     if instance.planes is None:
         return
@@ -205,35 +203,7 @@ def _ranks_and_algorithm(
     return ranks, f"{copies} over {len(servers):,} {members}, one per NIC"
 
 
-def network_size(topology: LeafSpine | Graph, nic_rate: str = "") -> str:
-    """Return for example `16 leaves, 16 spines, 256 NICs`; `nic_rate` follows the NICs."""
-    if isinstance(topology, LeafSpine):
-        sizes = [
-            counted(len(topology.leaf_names()), "leaf", "leaves"),
-            counted(len(topology.spine_names()), "spine"),
-        ]
-        if isinstance(topology, FatTree):
-            sizes[-1] += f" in each of {counted(topology.pods, 'pod')}"
-        for word, copies in (("plane", topology.planes), ("rail", topology.rails)):
-            sizes += [counted(copies.count, word)] if copies else []
-        # Without hosts the workload is between leaves as a whole.
-        if len(topology.host_names()):
-            sizes.append(counted(len(topology.host_names()), "NIC") + nic_rate)
-    else:
-        sizes = [counted(len(topology.node_names()), "node")]
-        sizes += [counted(len(topology.links), "link")] if topology.links else []
-        sizes += [counted(len(topology.arcs), "arc")] if topology.arcs else []
-        sizes += [counted(len(topology.hosts), "NIC")] if topology.hosts else []
-    if topology.domains:
-        sizes.append(counted(len(topology.domains), "NVLink domain"))
-    if topology.failed_links:
-        sizes.append(counted(len(topology.failed_links), "failed link"))
-    if isinstance(topology, LeafSpine) and topology.planes and topology.planes.failed_ports:
-        sizes.append(counted(len(topology.planes.failed_ports), "failed port"))
-    return ", ".join(sizes)
-
-
-def _routing(instance: "FlowSplitting") -> str:
+def _routing(instance: FlowSplitting) -> str:
     """Return how flows may be spread over paths."""
     view = instance.view
     routing = SPLITTING[view.splitting]

@@ -1,4 +1,4 @@
-"""Resolves routing constraints (`pin`) into the spine or arcs that each pinned flow must use."""
+"""Checks each `pin` against flows and topology, and resolves it into a spine or arcs."""
 
 import fnmatch
 import itertools

@@ -2,4 +2,6 @@
 
 `ecmp.py` samples hashed routing, on graphs with `hop_by_hop.py`, and `queue_pairs.py` tunes it.
 `wcmp.py`, `tables.py`, `ethereal.py`, `lpt.py` and `greedy_online.py` implement one scheme each.
+`contenders.py` defines the schemes that users compare. The baseline `greedy_paths` is in
+`search/graph/`, since it is also the initial plan of the searches there.
 """

@@ -20,16 +20,15 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.grouping import sum_by
-from planner.models.flow_splitting.evaluation.startup import nic_time, startup_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import PerFlow, Step, count_of
 from planner.models.flow_splitting.plan import MAX_QUEUE_PAIRS, ExplicitPathsPlan, ExplicitPlan
 from planner.models.flow_splitting.plans.graph_plans import join_steps
-from planner.models.flow_splitting.plans.hashing import all_hashed, link_times, sample_count
+from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
-from planner.solvers.contract import Answer, Run, Spread
+from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.baselines.equal_split import best_igp, ecmp_plan
 from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
 from planner.solvers.flow_splitting.common.answer import (
@@ -40,6 +39,7 @@ from planner.solvers.flow_splitting.common.answer import (
     simple_proofs,
     unreachable_answer,
 )
+from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer, statistics
 from planner.solvers.flow_splitting.common.heuristics import construction
 from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_link_time, on_paths
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import (
@@ -347,13 +347,6 @@ def as_plan(instance: FlowSplitting, options: Mapping[str, Any]) -> ExplicitPlan
     return plan if sample_count(instance.view, plan) else None
 
 
-def hashed_answer(instance: FlowSplitting, plan: ExplicitPlan) -> Answer:
-    """Return a plan that leaves flows to ECMP, with its mean time and the spread of the samples."""
-    spread = statistics(instance, link_times(instance.view, plan), seed=0)["completion_time"]
-    proofs, spreads = simple_proofs(instance.view), {"completion_time": spread}
-    return answer_for(instance, plan, proofs, objective=spread.mean, statistics=spreads)
-
-
 def _unused_limit(instance: FlowSplitting, pieces: int) -> tuple[PlanWarning, ...]:
     """Return a warning if the instance allows more queue pairs than plain ECMP opens."""
     if pieces > 1 or instance.limits.parts_per_flow in (None, 1):
@@ -432,33 +425,3 @@ def sample_plan(
     if not merge and any(np.max(subflows) > 1 for _, subflows in steps):
         drawn = drawn.model_copy(update={"hashed": True})
     return drawn, times
-
-
-def statistics(
-    instance: FlowSplitting, thetas: FloatArray, seed: int, *, with_startup: bool = False
-) -> dict[str, Spread]:
-    """Summarise completion time and, with NIC rates, load ratio from thetas[sample, step]."""
-    view = instance.view
-    repeat = np.array([step.repeat for step in view.steps], dtype=np.float64)
-    nic = np.array([nic_time(view, step) or 0.0 for step in view.steps])
-    times = np.maximum(thetas, nic) @ repeat
-    spreads = {"completion_time": _spread(times, seed)}
-    # Without this, a study would set one sample with start-up beside the mean without it.
-    if with_startup and (startup := startup_time(instance, float(nic @ repeat))) is not None:
-        spreads["alpha_beta_time"] = _spread(times + startup, seed)
-    if (nic @ repeat) > 0:
-        spreads["load_ratio"] = _spread(thetas @ repeat / (nic @ repeat), seed)
-    return spreads
-
-
-def _spread(values: FloatArray, seed: int) -> Spread:
-    low, high = np.quantile(values, [0.05, 0.95])
-    deviation = float(values.std(ddof=1)) if len(values) > 1 else 0.0
-    return Spread(
-        mean=float(values.mean()),
-        p5=float(low),
-        p95=float(high),
-        stderr=deviation / len(values) ** 0.5,
-        draws=len(values),
-        seed=seed,
-    )

@@ -13,7 +13,6 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.flow_splitting.evaluation import fluid
-from planner.models.flow_splitting.evaluation import startup as timing
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
@@ -21,12 +20,14 @@ from planner.solvers.contract import Run, Spread
 from planner.solvers.flow_splitting.baselines import ecmp
 from planner.solvers.flow_splitting.common.answer import is_infeasible
 from planner.solvers.flow_splitting.common.caching import cached_per_view
+from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer, statistics
+from planner.solvers.flow_splitting.common.queue_pairs import (
+    job_startups,
+    usable_counts,
+)
 
-QUEUE_PAIR_COUNTS = (1, 2, 4, 8, 16)
 NEGLIGIBLE_RATIO = 1.05
 """Ratio of two times up to which the simpler setting is preferred."""
-PACKET_BYTES = 4096
-"""RoCE's largest payload in bytes. Smaller subflows would add packets and latency."""
 USUAL_WORK, MAX_WORK = 600_000, 25_000_000
 """Sampling work (`Sampler.work`) for one count, and the limit for all counts together."""
 EXTENDED_WORK = 3 * USUAL_WORK
@@ -38,8 +39,6 @@ MAX_SIMULATED_SUBFLOWS = 1_000_000
 """Queue pairs up to which the times of jobs under ECMP are simulated."""
 MAX_NEXT_HOPS = 50_000_000
 """Nodes times arcs of a graph, over all steps, up to which its next hops are listed."""
-
-job_startups = cached_per_view(timing.job_startups)  # Each call compiles a view for every job.
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,14 +136,14 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
         options = {"queue_pairs": count, "weighted": is_weighted}
         plan = ecmp.as_plan(instance, options) if has_few_flows else None
         if plan is not None and sample_count(view, plan) > MIN_SAMPLES:
-            times[count] = ecmp.hashed_answer(instance, plan).statistics["completion_time"]
+            times[count] = hashed_answer(instance, plan).statistics["completion_time"]
             continue
         rng = run.rng("ecmp")
         thetas = [sampler.times(count * per_flow, draws, rng) for sampler, per_flow in steps]
-        times[count] = ecmp.statistics(instance, np.transpose(thetas), run.seed)["completion_time"]
+        times[count] = statistics(instance, np.transpose(thetas), run.seed)["completion_time"]
         is_noisy = times[count].stderr > MAX_ERROR * times[count].mean
         if plan is not None and is_noisy and draws < MIN_SAMPLES:
-            times[count] = ecmp.hashed_answer(instance, plan).statistics["completion_time"]
+            times[count] = hashed_answer(instance, plan).statistics["completion_time"]
     return times, limit
 
 
@@ -176,21 +175,6 @@ def _job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatA
     rng = Run().rng("ecmp")
     samples = (ecmp.sample_plan(instance, steps, rng)[0] for _ in fluid.samples_for(subflows))
     return np.asarray(np.mean([fluid.job_times(instance, each) for each in samples], axis=0))
-
-
-def usable_counts(instance: FlowSplitting) -> tuple[tuple[int, ...], str]:
-    """Return the counts of queue pairs worth trying, and why there are no larger ones."""
-    if instance.is_infiniband:
-        return QUEUE_PAIR_COUNTS[:1], ""
-    steps = instance.view.steps
-    largest_flow = max(np.max(step.traffic.size, initial=0.0) for step in steps)
-    message = largest_flow / max(np.max(step.connections) for step in steps)
-    for at, count in enumerate(QUEUE_PAIR_COUNTS):
-        if count > (instance.limits.parts_per_flow or count):
-            return QUEUE_PAIR_COUNTS[:at], "`limits.parts_per_flow` allows no more"
-        if count > 1 and not instance.is_normalised and message / count < PACKET_BYTES:
-            return QUEUE_PAIR_COUNTS[:at], "more would split messages into less than a packet"
-    return QUEUE_PAIR_COUNTS, ""
 
 
 def format_time(instance: FlowSplitting, time: float) -> str:

@@ -12,7 +12,7 @@ from typing import Any
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import agrees, lower
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed
 from planner.models.flow_splitting.network.traffic import LISTABLE, AllPairs, Step

@@ -15,7 +15,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Plan
 from planner.models.base.rounding import COMBINATORIAL, lower
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.certificate import EnumerationProof, StepProof
 from planner.models.flow_splitting.proofs.enumeration import step_bound

@@ -15,8 +15,8 @@ import numpy as np
 from planner.models.base.artefacts import Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.rounding import agrees
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.evaluation.labels import Labels
-from planner.models.flow_splitting.evaluation.startup import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows

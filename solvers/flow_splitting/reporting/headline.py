@@ -8,10 +8,10 @@ from dataclasses import replace
 
 from planner.models.base.performance import Figure
 from planner.models.base.readable import Aside, counted
+from planner.models.flow_splitting.costs.nic_time import host_limit
 from planner.models.flow_splitting.evaluation.startup import (
     STATED_STARTUP,
     bus_bytes,
-    host_limit,
     stated_startup,
 )
 from planner.models.flow_splitting.evaluation.warnings import FULL_UTILISATION

@@ -4,7 +4,8 @@ from typing import NamedTuple
 
 from planner.models.base.readable import Aside
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, format_time, job_startups
+from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, format_time
+from planner.solvers.flow_splitting.common.queue_pairs import job_startups
 from planner.solvers.headline import Outcome, joined
 
 MAX_JOB_ROWS = 8

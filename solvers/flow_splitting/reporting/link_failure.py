@@ -9,42 +9,22 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.flow_splitting.evaluate import evaluate
-from planner.models.flow_splitting.evaluation.changes import listed
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import PerFlow
-from planner.models.flow_splitting.plan import HASHED, FlowPlan, pinned_part, uses_ecmp
+from planner.models.flow_splitting.plan import pinned_part, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import Forwarding
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import next_hops
 from planner.models.flow_splitting.view import View
 from planner.solvers.flow_splitting.baselines.ecmp import Sampler, nccl_connections
-from planner.solvers.flow_splitting.baselines.queue_pairs import (
-    format_time,
-    tune_queue_pairs,
-    usable_counts,
-)
+from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
 
 MIN_SAMPLES, MAX_SAMPLES = 50, 2_000
 """Samples per failed link."""
 MAX_WORK = 20_000_000
 """Links and subflows that all samples may visit; in a large fabric this limits the links tried."""
-
-
-def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
-    """Return earlier routes as switches follow them now: pins on failed links fall back to ECMP."""
-    if not instance.view.may_hash or (uses_ecmp(plan) and (plan.spine == HASHED).any()):
-        return plan
-    if uses_ecmp(plan):  # Its links may have been repaired.
-        plan = plan.model_copy(update={"queue_pairs": 0})
-    if {each.code for each in evaluate(instance, plan).violations} != {"link-absent"}:
-        return plan
-    routes, (counts, _) = listed(instance, plan), usable_counts(instance)
-    return (
-        routes.model_copy(update={"queue_pairs": counts[-1]}) if routes.kind == "explicit" else plan
-    )
 
 
 def failure_report(

@@ -17,8 +17,8 @@ from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.flow_splitting import METHODS
 from planner.solvers.flow_splitting.common.flow_classes import group_flows
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
+from planner.solvers.flow_splitting.methods import solve_with_fewest_changes
 from planner.solvers.flow_splitting.search.fabric.unsplittable import by_cpsat
-from planner.solvers.flow_splitting.search.failures import replan
 
 FABRIC = {"kind": "leaf_spine", "leaves": 3, "spines": 3, "link_rate": 1}
 PAIR = [("leaf0", "leaf1", 3), ("leaf0", "leaf1", 2), ("leaf0", "leaf1", 1)]
@@ -236,7 +236,7 @@ def test_replanning_moves_a_flow_to_its_new_pin(judge):
     """The old plan is the fastest possible, and only the flow of 3 breaks a pin."""
     old = solved(load(FABRIC, PAIR, {f"flow{n}": f"spine{n}" for n in range(3)}, "whole")).plan
     instance = load(FABRIC, PAIR, {"flow0": "spine2"}, "whole")
-    answer = replan.solve(instance, Run(previous=old))
+    answer = solve_with_fewest_changes(instance, Run(previous=old))
     assert judge(instance, answer)[0].objective.value == pytest.approx(3)
     assert answer.plan.spine.tolist() == [2, 1, 0]
 

@@ -6,9 +6,8 @@ import planner as pl
 from planner.models.flow_splitting import check_certificate
 from planner.solvers.contract import Run, first_fit
 from planner.solvers.flow_splitting import METHODS as AUTO
-from planner.solvers.flow_splitting.baselines import ecmp, greedy_online, lpt
+from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt
 from planner.solvers.flow_splitting.common.answer import unreachable_answer
-from planner.solvers.flow_splitting.common.heuristics import ethereal_rule as ethereal
 from planner.solvers.flow_splitting.search.by_pair import halving
 from planner.solvers.flow_splitting.search.symmetric import equal_parts, matchings, rules
 

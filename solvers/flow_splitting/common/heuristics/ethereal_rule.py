@@ -14,8 +14,7 @@ from planner.models.flow_splitting.network.routes import Routed
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
-from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.common.answer import cannot_list, plan_by_step
+from planner.solvers.flow_splitting.common.answer import cannot_list
 from planner.solvers.flow_splitting.common.subflows import no_subflows, on_slots
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import LeafPairs, pair_rates
 
@@ -38,11 +37,6 @@ def refuses(instance: FlowSplitting) -> str | None:
     return None
 
 
-def solve(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the plan of the published rule."""
-    return plan_by_step(instance, run, _plan_step, refuses(instance))
-
-
 def _groups(fabric: Fabric, flows: Flows) -> tuple[IntArray, FloatArray, IntArray, IntArray]:
     """Sort flows by (sender, target leaf); return flows, sizes, group starts and group lengths."""
     hosts = len(fabric.host_leaf)
@@ -55,7 +49,8 @@ def _groups(fabric: Fabric, flows: Flows) -> tuple[IntArray, FloatArray, IntArra
     return flow, flows.size[flow], first, count
 
 
-def _plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
+def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
+    """Return the subflows that the rule gives a step."""
     flows = step.flows
     if not len(flows.crosses):
         return no_subflows()

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.network.traffic import Step, leaf_demand
 from planner.models.flow_splitting.proofs.bounds import best_simple_proof, metric_bound
 from planner.models.flow_splitting.proofs.certificate import MetricProof, StepProof

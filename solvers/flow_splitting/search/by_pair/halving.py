@@ -8,8 +8,8 @@ which proves the plan optimal.
 
 from dataclasses import replace
 
-from planner.models.flow_splitting.evaluation.startup import crosses_fabric
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.traffic import crosses_fabric
 from planner.models.flow_splitting.proofs.bounds import best_simple_proof
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import is_infeasible, precheck

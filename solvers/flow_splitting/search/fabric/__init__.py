@@ -1,6 +1,6 @@
-"""Routing over numbered paths (`Routes`), for any number of tiers and with side constraints.
+"""Routing on any fabric whose flows can be listed, with any tiers and side constraints.
 
-`search` lists the stages, which use `construction`, `tabu`, `repair`, `overflow` and `programs`.
-`per_target` (destination-based routing), `replan` and `round_robin_repair` are further methods
-built from them.
+`routing` lists the stages, which use `tabu`, `overflow`, `path_programs` and `common/heuristics/`.
+`unsplittable/` and `equal/` continue that search on two tiers. `initial_plan` reports a first plan,
+by `round_robin`.
 """

@@ -12,8 +12,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
+from planner.models.flow_splitting.evaluation.budgets import budgets
 from planner.models.flow_splitting.network.routes import Routed, Routes
-from planner.models.flow_splitting.proofs.budget_bound import budgets
 from planner.models.flow_splitting.proofs.metric import route_metric
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run

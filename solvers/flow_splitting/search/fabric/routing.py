@@ -13,6 +13,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.base.rounding import CONTINUOUS
+from planner.models.flow_splitting.evaluation.budgets import budgets, overruns
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed
 from planner.models.flow_splitting.network.traffic import Step
@@ -22,7 +23,7 @@ from planner.models.flow_splitting.proofs.bounds import (
     metric_bound,
     subflow_bound,
 )
-from planner.models.flow_splitting.proofs.budget_bound import budget_bound, budgets, overruns
+from planner.models.flow_splitting.proofs.budget_bound import budget_bound
 from planner.models.flow_splitting.proofs.certificate import (
     ArcMetricProof,
     BudgetProof,

@@ -1,1 +1,5 @@
-"""TODO."""
+"""Routing after links fail.
+
+`fallback` gives what a deployed plan does by itself. `replan` finds a plan that is as fast as a new
+one and changes few subflows.
+"""

@@ -11,6 +11,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.readable import counted
+from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation.changes import listed
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
@@ -20,15 +21,31 @@ from planner.models.flow_splitting.plan import (
     ExplicitPlan,
     FlowPlan,
     pinned_part,
+    uses_ecmp,
 )
 from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.models.flow_splitting.plans.next_hops import targets
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.graph import Graph
 from planner.solvers.failover import Failover
+from planner.solvers.flow_splitting.common.queue_pairs import usable_counts
 from planner.solvers.flow_splitting.common.trees import Paths, concatenate_paths, shortest_trees
 
 RESCALING = "a demand keeps its surviving paths, or else takes a shortest path by OSPF's costs"
+
+
+def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
+    """Return earlier routes as switches follow them now: pins on failed links fall back to ECMP."""
+    if not instance.view.may_hash or (uses_ecmp(plan) and (plan.spine == HASHED).any()):
+        return plan
+    if uses_ecmp(plan):  # Its links may have been repaired.
+        plan = plan.model_copy(update={"queue_pairs": 0})
+    if {each.code for each in evaluate(instance, plan).violations} != {"link-absent"}:
+        return plan
+    routes, (counts, _) = listed(instance, plan), usable_counts(instance)
+    return (
+        routes.model_copy(update={"queue_pairs": counts[-1]}) if routes.kind == "explicit" else plan
+    )
 
 
 def failover(instance: FlowSplitting, plan: FlowPlan) -> Failover | None:

@@ -5,8 +5,7 @@ greedy splitting, the flow LP) are then applied to the previous plan, and a MILP
 of them. A counting argument bounds the number of changed subflows from below.
 """
 
-import pkgutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 import numpy as np
@@ -15,12 +14,12 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import CONTINUOUS
+from planner.models.flow_splitting.evaluation.budgets import overruns
 from planner.models.flow_splitting.evaluation.changes import SIZE_TOLERANCE
 from planner.models.flow_splitting.evaluation.subflows import unequal_flows
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
-from planner.models.flow_splitting.proofs.budget_bound import overruns
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
@@ -33,7 +32,6 @@ from planner.solvers.flow_splitting.common.heuristics.construction import (
 )
 from planner.solvers.flow_splitting.common.heuristics.repair import repair_overloads
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
-from planner.solvers.flow_splitting.methods import METHODS, choose
 from planner.solvers.flow_splitting.search.fabric.path_programs import (
     generate_columns,
     solve_path_milp,
@@ -55,8 +53,10 @@ CHANGED_PRIORITY = 10
 """Ranks changed flows above all others, which score one per end shared with a changed flow."""
 
 
-def solve(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the plan closest to the previous one among those as fast as that of `auto`.
+def solve(
+    instance: FlowSplitting, run: Run, solve_from_scratch: Callable[[FlowSplitting, Run], Answer]
+) -> Answer:
+    """Return the plan closest to the previous one among those as fast as one from scratch.
 
     If the run's gap allows a slower plan, that slack is used to change fewer subflows.
     """
@@ -107,14 +107,6 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         notes=(f"{note} ({'says HiGHS' if solver_bound > lower_bound else 'by counting'}).",),
         deterministic=bool(fresh.deterministic and count <= solver_bound),
     )
-
-
-def solve_from_scratch(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the answer of the method that `auto` starts with."""
-    name = choose(instance).method
-    entry = next(method.entry for method in METHODS if method.name == name)
-    answer: Answer = pkgutil.resolve_name(entry)(instance, run)
-    return answer
 
 
 def least_changes(routes: Routes, old: Routed, time: float) -> int:

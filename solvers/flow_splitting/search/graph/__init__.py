@@ -3,10 +3,10 @@
 Read `state` first, then the stages of a method and the algorithms that they call:
 
     multi_commodity  flow_lp, column_generation, flow_deviation, min_subflows_milp
-    exact_paths      rerouting, single_path_milp
+    exact_paths      rerouting, and the ILP in `formulation/graph_ilp.py`
     equal_paths      path_set, equal_routing, equal_heuristics, equal_milp
     greedy_paths     rerouting
 
-`clos` and `clos_routing` are the fast path for switched fabrics. `trees`, `demand` and `paths_plan`
-hold the shared data structures.
+`clos` and `clos_routing` are the fast path for switched fabrics. `demand`, `paths_plan` and
+`common/trees.py` hold the shared data structures.
 """

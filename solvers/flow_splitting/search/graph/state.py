@@ -13,7 +13,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Step
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, GraphPlan

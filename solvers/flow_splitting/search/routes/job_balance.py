@@ -12,7 +12,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.network.routes import NO_LINK, Routed
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, pinned_part

@@ -19,10 +19,10 @@ from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.models.flow_splitting.proofs.bounds import degree_bound
 from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.baselines.ecmp import hashed_answer
-from planner.solvers.flow_splitting.baselines.queue_pairs import job_startups, usable_counts
 from planner.solvers.flow_splitting.common.answer import completion_time, simple_proofs
+from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.queue_pairs import job_startups, usable_counts
 from planner.solvers.flow_splitting.search.routes.job_balance import balance_jobs
 from planner.solvers.flow_splitting.search.routes.link_packing import LinkPacking
 from planner.solvers.flow_splitting.search.routes.per_target import (

@@ -10,10 +10,10 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.evaluation.startup import crosses_fabric, nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed
-from planner.models.flow_splitting.network.traffic import Flows, Step
+from planner.models.flow_splitting.network.traffic import Flows, Step, crosses_fabric
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run

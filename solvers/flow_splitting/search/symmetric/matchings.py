@@ -6,10 +6,10 @@ McNaughton's wrap-around rule (1959).
 
 import numpy as np
 
-from planner.models.flow_splitting.evaluation.startup import crosses_fabric, nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed
-from planner.models.flow_splitting.network.traffic import Step
+from planner.models.flow_splitting.network.traffic import Step, crosses_fabric
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run

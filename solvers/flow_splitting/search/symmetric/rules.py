@@ -8,7 +8,7 @@ all-to-all depends on the number of leaves, not of hosts.
 import numpy as np
 
 from planner.models.base.rounding import agrees
-from planner.models.flow_splitting.evaluation.startup import nic_time
+from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Step
 from planner.models.flow_splitting.plan import Rule, RulePlan

@@ -3,6 +3,7 @@
 import pytest
 
 import planner as pl
+from planner.models.flow_splitting.reporting.question import question_rows
 
 HEAD = {"problem": "flow_splitting", "schema_version": 1, "name": "shared"}
 FABRIC = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "link_rate": "10 GB/s"}
@@ -47,7 +48,7 @@ def test_a_job_keeps_its_place_in_the_fabric_and_its_rank_order():
     assert list(job.topology.host_names()) == ["n2/0", "n2/1", "n1/0", "n1/1", "n4/0", "n4/1"]
     assert job.view.fabric.host_leaf.tolist() == [0, 1, 0, 1, 2, 3]
     assert job.workload.collective.ranks == ("n4/0", "n4/1", "n2/0", "n2/1", "n1/0", "n1/1")
-    assert "6 ranks" in dict(job._question())["traffic"]
+    assert "6 ranks" in dict(question_rows(job))["traffic"]
     strided = load(collective=EXCHANGE | {"stride": 2}, nodes=3)
     assert strided.view.steps[0].flows.source_host.tolist() == [0, 0, 2, 2, 4, 4]
 

@@ -15,6 +15,7 @@ import planner as pl
 from planner.models.base.errors import CapabilityError
 from planner.solvers.flow_splitting.baselines import ecmp, queue_pairs
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
+from planner.solvers.flow_splitting.common.queue_pairs import QUEUE_PAIR_COUNTS
 from planner.solvers.flow_splitting.reporting.link_failure import worst_failure
 
 RATES = {"link_rate": "20 Mbit/s", "nic_rate": "20 Mbit/s"}
@@ -223,7 +224,7 @@ def test_the_count_is_limited(size, limits, most, reason):
 def test_an_all_to_all_of_4096_nics_is_sampled_without_listing_it():
     topology = FABRIC | {"leaves": 128, "spines": 32, "hosts_per_leaf": 32}
     instance = load(topology, collective={"operation": "all_to_all", "size": "8 GB"})
-    assert tuple(tune_queue_pairs(instance).times) == queue_pairs.QUEUE_PAIR_COUNTS
+    assert tuple(tune_queue_pairs(instance).times) == QUEUE_PAIR_COUNTS
     assert "flows" not in vars(instance.view.steps[0])
 
 

@@ -11,22 +11,23 @@ from seeded_flows import Quality, search_quality, seeded_instance
 from planner.models.flow_splitting import changes
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import lpt
+from planner.solvers.flow_splitting.methods import solve_with_fewest_changes
 from planner.solvers.flow_splitting.search.failures import replan
 from planner.solvers.flow_splitting.search.graph import equal_paths, exact_paths
 from planner.solvers.flow_splitting.search.graph.state import start_search
 
 SIZE_LIMITS = (
-    "routed.search.MAX_MILP_CHOICES",
-    "equal.cpsat_model.MAX_VARIABLES",
-    "graphs.exact_paths.MAX_MILP_VARIABLES",
-    "graphs.equal_paths.MAX_VARIABLES",
-    "routed.per_target.MAX_CPSAT_CHOICES",
-    "linear.flow_lp.MAX_DIRECT_COLUMNS",
+    "fabric.routing.MAX_MILP_CHOICES",
+    "fabric.equal.cpsat_model.MAX_VARIABLES",
+    "graph.exact_paths.MAX_MILP_VARIABLES",
+    "graph.equal_paths.MAX_VARIABLES",
+    "routes.per_target.MAX_CPSAT_CHOICES",
+    "by_pair.flow_lp.MAX_DIRECT_COLUMNS",
 )
 PATIENCE_LIMITS = (
-    "routed.tabu.PATIENCE",
-    "graphs.exact_paths.PATIENCE",
-    "graphs.equal_paths.PATIENCE",
+    "fabric.tabu.PATIENCE",
+    "graph.exact_paths.PATIENCE",
+    "graph.equal_paths.PATIENCE",
 )
 ZEROED_LIMITS = {
     "small": (),
@@ -35,8 +36,8 @@ ZEROED_LIMITS = {
     # As under a deadline that also leaves no time for tabu search, or for ruin and recreate.
     "brief": SIZE_LIMITS + PATIENCE_LIMITS,
     # Equal splits get only the one round of insertion that is always made.
-    "one_round": ("equal.insertion.MAX_ROUNDS",),
-    "large_one_round": (*SIZE_LIMITS, "equal.insertion.MAX_ROUNDS"),
+    "one_round": ("fabric.equal.insertion.MAX_ROUNDS",),
+    "large_one_round": (*SIZE_LIMITS, "fabric.equal.insertion.MAX_ROUNDS"),
 }
 TOLERANCE = 1e-6
 
@@ -152,7 +153,7 @@ def test_search_is_no_worse(case, monkeypatch):
     # Some stages give themselves a few seconds even if the run has no time limit.
     monkeypatch.setattr(Run, "remaining", lambda run: None)
     for limit in ZEROED_LIMITS[effort]:
-        monkeypatch.setattr(f"planner.solvers.flow_splitting.{limit}", 0)
+        monkeypatch.setattr(f"planner.solvers.flow_splitting.search.{limit}", 0)
     instance = seeded_instance(family, splitting, int(flows), int(seed))
     result = search_quality(method, instance, Run(Budget(workers=1)))
     pinned = Quality(*PINNED[case])
@@ -175,7 +176,7 @@ def test_replanning_is_no_worse(seed, milp_choices, changed, monkeypatch):
     monkeypatch.setattr(replan, "MAX_MILP_CHOICES", milp_choices)
     instance = seeded_instance("two_tier", "free", 8, seed)
     previous = lpt.solve(instance, Run()).plan
-    answer = replan.solve(instance, Run(previous=previous))
+    answer = solve_with_fewest_changes(instance, Run(previous=previous))
     assert answer.objective == pytest.approx(answer.certificate.value)
     assert changes(previous, answer.plan) <= changed
 

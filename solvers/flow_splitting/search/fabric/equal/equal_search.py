@@ -12,10 +12,10 @@ import numpy as np
 
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.common.answer import cannot_list, precheck
+from planner.solvers.flow_splitting.common.answer import cannot_list, plan_by_step, precheck
 from planner.solvers.flow_splitting.common.effort import count_path_choices
 from planner.solvers.flow_splitting.common.fabric_state import FabricState, submit_plan
-from planner.solvers.flow_splitting.common.heuristics import ethereal_rule as ethereal
+from planner.solvers.flow_splitting.common.heuristics import ethereal_rule
 from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
 from planner.solvers.flow_splitting.common.subflows import concatenate_by_flow, on_slots
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import group_by_pair, pair_rates
@@ -63,8 +63,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if equal_parts.refuses(instance) is None:
         submit_plan(search.states, equal_parts.solve(instance, Run()).plan)
     if count_path_choices(instance.view) <= MAX_CONSTRUCTED_SUBFLOWS:
-        if ethereal.refuses(instance) is None:
-            submit_plan(search.states, ethereal.solve(instance, Run()).plan)
+        if ethereal_rule.refuses(instance) is None:
+            ethereal = plan_by_step(instance, Run(), ethereal_rule.plan_step, None)
+            submit_plan(search.states, ethereal.plan)
         for state in search.open_steps():
             _split_over_all_paths(state)
 

@@ -1,5 +1,4 @@
 """Unsplittable flows on two tiers.
 
 `exact_search` runs the stages of `routing`, then an integer program, `by_cpsat` or `by_milp`.
-`round_robin` and `list_scheduling` give first plans.
 """

@@ -6,9 +6,8 @@ integer program, which runs on the steps whose gap is still open.
 
 from collections.abc import Callable
 
-from planner.models.flow_splitting.evaluation.startup import crosses_fabric
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.traffic import Step
+from planner.models.flow_splitting.network.traffic import Step, crosses_fabric
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run

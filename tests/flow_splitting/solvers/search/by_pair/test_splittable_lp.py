@@ -8,8 +8,8 @@ from planner.models.flow_splitting import Instance
 from planner.models.flow_splitting.proofs.enumeration import optimum
 from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Budget, Run
+from planner.solvers.flow_splitting.methods import solve_from_scratch as solve
 from planner.solvers.flow_splitting.search.by_pair import flow_lp, rounding, splittable_lp
-from planner.solvers.flow_splitting.search.failures.replan import solve_from_scratch as solve
 
 
 def failed(*links):

@@ -14,6 +14,7 @@ import planner as pl
 from benchmarks.support.hashing import deployed, mean_time, seeded
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.plans.hashing import random_bits
+from planner.models.flow_splitting.reporting.question import question_rows
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.search.routes.link_packing import LinkPacking
 from planner.solvers.flow_splitting.search.routes.per_target import DestinationRoutingSearch
@@ -293,7 +294,7 @@ def test_per_target_keeps_its_time_and_names_the_value_only_where_it_gains():
     ],
 )
 def test_the_answer_names_the_wiring(overrides, wiring):
-    rows = dict(template(**overrides)._question())
+    rows = dict(question_rows(template(**overrides)))
     assert rows["network"].endswith(f", {wiring}")
     assert ("no rails" in rows["assumed"]) == ("rails" not in wiring)
 

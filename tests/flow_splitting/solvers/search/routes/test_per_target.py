@@ -182,7 +182,7 @@ def test_a_shuffled_training_job_with_a_failed_link_reaches_its_bound(judge):
 @pytest.mark.exhaustive
 def test_the_job_of_the_cluster_tutorial_reaches_its_bound(judge):
     """The fabric has parallel links, of which one is missing and one is slow."""
-    dump = Path(__file__).parents[3] / "instances/fabrics/site.ibnetdiscover"
+    dump = Path(__file__).parents[5] / "instances/fabrics/site.ibnetdiscover"
     site = pl.load(pl.import_(dump, options={"workload": "ring", "size": "8GB"}))
     job = {
         "hosts": "gpu[21,03,06,29,14-15,05,13,16,11,07,01,09,08,12,04,20,02,24,10,28,25,31,23,22,"

@@ -1,0 +1,33 @@
+"""The size of a topology in words, for the summary of an instance and for its question."""
+
+from planner.models.base.readable import counted
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+
+
+def network_size(topology: LeafSpine | Graph, nic_rate: str = "") -> str:
+    """Return for example `16 leaves, 16 spines, 256 NICs`; `nic_rate` follows the NICs."""
+    if isinstance(topology, LeafSpine):
+        sizes = [
+            counted(len(topology.leaf_names()), "leaf", "leaves"),
+            counted(len(topology.spine_names()), "spine"),
+        ]
+        if isinstance(topology, FatTree):
+            sizes[-1] += f" in each of {counted(topology.pods, 'pod')}"
+        for word, copies in (("plane", topology.planes), ("rail", topology.rails)):
+            sizes += [counted(copies.count, word)] if copies else []
+        # Without hosts the workload is between leaves as a whole.
+        if len(topology.host_names()):
+            sizes.append(counted(len(topology.host_names()), "NIC") + nic_rate)
+    else:
+        sizes = [counted(len(topology.node_names()), "node")]
+        sizes += [counted(len(topology.links), "link")] if topology.links else []
+        sizes += [counted(len(topology.arcs), "arc")] if topology.arcs else []
+        sizes += [counted(len(topology.hosts), "NIC")] if topology.hosts else []
+    if topology.domains:
+        sizes.append(counted(len(topology.domains), "NVLink domain"))
+    if topology.failed_links:
+        sizes.append(counted(len(topology.failed_links), "failed link"))
+    if isinstance(topology, LeafSpine) and topology.planes and topology.planes.failed_ports:
+        sizes.append(counted(len(topology.planes.failed_ports), "failed port"))
+    return ", ".join(sizes)

@@ -1,0 +1,49 @@
+"""Sample statistics of the time under ECMP, for the baseline and for partially pinned plans."""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.evaluation.startup import startup_time
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import ExplicitPlan
+from planner.models.flow_splitting.plans.hashing import link_times
+from planner.solvers.contract import Answer, Spread
+from planner.solvers.flow_splitting.common.answer import answer_for, simple_proofs
+
+
+def hashed_answer(instance: FlowSplitting, plan: ExplicitPlan) -> Answer:
+    """Return a plan that leaves flows to ECMP, with its mean time and the spread of the samples."""
+    spread = statistics(instance, link_times(instance.view, plan), seed=0)["completion_time"]
+    proofs, spreads = simple_proofs(instance.view), {"completion_time": spread}
+    return answer_for(instance, plan, proofs, objective=spread.mean, statistics=spreads)
+
+
+def statistics(
+    instance: FlowSplitting, thetas: FloatArray, seed: int, *, with_startup: bool = False
+) -> dict[str, Spread]:
+    """Summarise completion time and, with NIC rates, load ratio from thetas[sample, step]."""
+    view = instance.view
+    repeat = np.array([step.repeat for step in view.steps], dtype=np.float64)
+    nic = np.array([nic_time(view, step) or 0.0 for step in view.steps])
+    times = np.maximum(thetas, nic) @ repeat
+    spreads = {"completion_time": _spread(times, seed)}
+    # Without this, a study would set one sample with start-up beside the mean without it.
+    if with_startup and (startup := startup_time(instance, float(nic @ repeat))) is not None:
+        spreads["alpha_beta_time"] = _spread(times + startup, seed)
+    if (nic @ repeat) > 0:
+        spreads["load_ratio"] = _spread(thetas @ repeat / (nic @ repeat), seed)
+    return spreads
+
+
+def _spread(values: FloatArray, seed: int) -> Spread:
+    low, high = np.quantile(values, [0.05, 0.95])
+    deviation = float(values.std(ddof=1)) if len(values) > 1 else 0.0
+    return Spread(
+        mean=float(values.mean()),
+        p5=float(low),
+        p95=float(high),
+        stderr=deviation / len(values) ** 0.5,
+        draws=len(values),
+        seed=seed,
+    )
