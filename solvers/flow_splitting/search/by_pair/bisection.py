@@ -16,12 +16,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.search.by_pair.items import (
-    Items,
-    LinkCapacity,
-    SpineAmounts,
-    path_widths,
-)
+from planner.solvers.flow_splitting.common.two_tier.load_problem import path_widths
+from planner.solvers.flow_splitting.search.by_pair.items import Items, LinkCapacity, SpineAmounts
 from planner.solvers.flow_splitting.search.by_pair.transport import GroupCapacity, divide_pairs
 
 EXCHANGES = 12

@@ -10,12 +10,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
 from planner.solvers.flow_splitting.search.by_pair.items import SpineAmounts
-from planner.solvers.flow_splitting.search.by_pair.load_lp import (
-    LoadProblem,
-    LoadSolution,
-    highest_load,
-)
+from planner.solvers.flow_splitting.search.by_pair.load_lp import LoadSolution, highest_load
 
 DAMPING = 0.7
 """Share of a link's excess that one round takes off; both ends of a path act at once."""

@@ -19,16 +19,13 @@ from planner.models.flow_splitting.proofs.certificate import MetricProof, StepPr
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.fabric_state import FabricState
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
 from planner.solvers.flow_splitting.search.by_pair.first_order import (
     share_by_rate,
     solve_by_scaling,
 )
 from planner.solvers.flow_splitting.search.by_pair.items import Items
-from planner.solvers.flow_splitting.search.by_pair.load_lp import (
-    LoadProblem,
-    LoadSolution,
-    solve_load_lp,
-)
+from planner.solvers.flow_splitting.search.by_pair.load_lp import LoadSolution, solve_load_lp
 from planner.solvers.flow_splitting.search.by_pair.orbits import (
     SymmetryClasses,
     find_classes,

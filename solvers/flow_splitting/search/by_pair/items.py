@@ -62,25 +62,6 @@ class SpineAmounts:
         return self.source * leaves + self.target
 
 
-def path_widths(source: IntArray, target: IntArray, up: FloatArray, down: FloatArray) -> FloatArray:
-    """Return the sum over spines of the scarcer of the two links of each pair of leaves.
-
-    Parameters
-    ----------
-    source, target
-        The leaves of each pair.
-    up, down
-        Capacity or rate[leaf, spine]; ones and zeros for links that are up or down count paths.
-    """
-    # Computed once per distinct row, of which there are few if few links are down.
-    leaving, sends = np.unique(up, axis=0, return_inverse=True)
-    arriving, receives = np.unique(down, axis=0, return_inverse=True)
-    width = np.zeros((len(leaving), len(arriving)))
-    for one, other in zip(leaving.T, arriving.T, strict=True):
-        width += np.minimum.outer(one, other)
-    return np.asarray(width[sends[source], receives[target]])
-
-
 def disaggregate(items: Items, amounts: SpineAmounts, leaves: int) -> Routed:
     """Lay the flows of each pair end to end, and split them where the spines' amounts end.
 

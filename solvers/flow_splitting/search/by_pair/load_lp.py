@@ -1,29 +1,16 @@
-"""The min-max-load flow LP of a two-tier fabric, as sparse arrays for HiGHS.
+"""Solves the flow LP of `formulation/fabric_lp.py` with HiGHS, and decodes amounts and duals."""
 
-x(pair, spine) is the share of a leaf pair's demand that takes a spine:
-
-    minimise    t
-    subject to  sum over spines of x(pair, spine) = 1                           (each pair)
-                sum over pairs of demand * x / (rate * reference time) <= t     (each link)
-
-The scaling keeps coefficients near one in any units. Without it, solvers return "optimal" values
-that are wrong by several per cent.
-"""
-
-import functools
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.search.by_pair.items import SpineAmounts, path_widths
-
-if TYPE_CHECKING:
-    from scipy.sparse import csr_matrix
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
+from planner.solvers.flow_splitting.formulation.fabric_lp import FabricLp, build_fabric_lp
+from planner.solvers.flow_splitting.search.by_pair.items import SpineAmounts
 
 VERTEX_COLUMNS = 45_000
 """Up to this many variables the interior point is moved to a vertex, which splits few pairs."""
@@ -48,110 +35,6 @@ class LoadSolution:
     backends: Mapping[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, eq=False)
-class LoadProblem:
-    """The demands of leaf pairs and the link rates; leaves and spines may stand for classes."""
-
-    source: IntArray
-    """Leaf[pair] the traffic comes from."""
-    target: IntArray
-    """Leaf[pair] the traffic goes to."""
-    amount: FloatArray
-    """Amount[pair], above zero."""
-    up: FloatArray
-    """Rate[leaf, spine] upwards; 0 where there is no link."""
-    down: FloatArray
-    """Rate[leaf, spine] downwards."""
-
-    @functools.cached_property
-    def choices(self) -> tuple[IntArray, IntArray]:
-        """Which spines each pair can use: (pair, spine) of every variable, by pair."""
-        width = np.minimum(self.up[self.source], self.down[self.target])
-        pair, spine = np.nonzero(width)
-        return pair, spine
-
-    @functools.cached_property
-    def columns(self) -> int:
-        """How many choices there are, without listing them."""
-        is_up = (self.up > 0).astype(np.float64), (self.down > 0).astype(np.float64)
-        return int(path_widths(self.source, self.target, *is_up).sum())
-
-    def degree(self) -> float:
-        """Return the degree bound: the largest demand over capacity of a leaf or a leaf pair."""
-        leaves = len(self.up)
-        times = [
-            sum_by(end, self.amount, leaves) / np.maximum(rate.sum(axis=1), _TINY)
-            for end, rate in ((self.source, self.up), (self.target, self.down))
-        ]
-        width = path_widths(self.source, self.target, self.up, self.down)
-        times.append(self.amount / np.maximum(width, _TINY))
-        return float(max(time.max(initial=0.0) for time in times))
-
-
-_TINY = np.finfo(float).tiny
-
-
-@dataclass(frozen=True, eq=False)
-class LoadProgram:
-    """The LP in arrays: minimise the last variable subject to `lower <= matrix x <= upper`."""
-
-    matrix: "csr_matrix"
-    lower: FloatArray
-    upper: FloatArray
-    lower_bound: float
-    """Lower limit of the last variable, in units of `reference`."""
-    reference: float
-    """The time that scales the loads."""
-    links: IntArray
-    """Which link each capacity row stands for: uplinks [leaf, spine] flat, then downlinks."""
-
-
-def build_load_lp(
-    problem: LoadProblem,
-    reference: float,
-    *,
-    lower_bound: float = 0.0,
-    used: tuple[FloatArray, FloatArray] | None = None,
-) -> LoadProgram:
-    """Assemble the LP.
-
-    Parameters
-    ----------
-    reference
-        A time above zero in the order of magnitude of the optimum.
-    lower_bound
-        Times below this are as good as this one (the NIC bound, say).
-    used
-        Amounts already on the uplinks and downlinks. With them, the last variable is how far
-        `reference` is exceeded (0: the rest fits); without, it is the highest load over rate.
-    """
-    from scipy.sparse import csr_matrix
-
-    pair, spine = problem.choices
-    count, spines = len(pair), problem.up.shape[1]
-    rate = np.concatenate([problem.up.ravel(), problem.down.ravel()])
-    up_link = problem.source[pair] * spines + spine
-    down_link = problem.up.size + problem.target[pair] * spines + spine
-    links, row = np.unique(np.concatenate([up_link, down_link]), return_inverse=True)
-    share = np.tile(problem.amount[pair], 2) / (rate[links][row] * reference)
-    pairs = len(problem.amount)
-    rows = np.concatenate([pair, pairs + row, pairs + np.arange(len(links))])
-    columns = np.concatenate([np.tile(np.arange(count), 3), np.full(len(links), count)])
-    values = np.concatenate([np.ones(count), share, np.full(len(links), -1.0)])
-    capacity = np.zeros(len(links))
-    if used is not None:
-        taken = np.concatenate([used[0].ravel(), used[1].ravel()])[links]
-        capacity = np.maximum(1.0 - taken / (rate[links] * reference), 0.0)
-    return LoadProgram(
-        matrix=csr_matrix((values, (rows, columns)), shape=(pairs + len(links), count + 1)),
-        lower=np.concatenate([np.ones(pairs), np.full(len(links), -np.inf)]),
-        upper=np.concatenate([np.ones(pairs), capacity]),
-        lower_bound=lower_bound / reference,
-        reference=reference,
-        links=links,
-    )
-
-
 def solve_load_lp(
     problem: LoadProblem,
     run: Run,
@@ -163,14 +46,14 @@ def solve_load_lp(
 ) -> LoadSolution | None:
     """Solve the LP, returning the amounts per pair and spine and the dual link lengths.
 
-    `lower_bound`, `used` and `reference` as in `build_load_lp`; the degree bound is the reference
+    `lower_bound`, `used` and `reference` as in `build_fabric_lp`; the degree bound is the reference
     if none is given. With `vertex`, an LP that is not too large is solved to a vertex. Every pair
     needs a spine with both links up. Returns `None` if the run had to stop before there was any
     solution.
     """
     from planner.solvers.engines.highs import solve_lp
 
-    program = build_load_lp(
+    program = build_fabric_lp(
         problem, reference or problem.degree(), lower_bound=lower_bound, used=used
     )
     columns = program.matrix.shape[1]
@@ -225,7 +108,7 @@ def _amounts(problem: LoadProblem, shares: FloatArray) -> SpineAmounts:
 
 
 def _link_lengths(
-    problem: LoadProblem, program: LoadProgram, duals: FloatArray | None
+    problem: LoadProblem, program: FabricLp, duals: FloatArray | None
 ) -> tuple[FloatArray, FloatArray]:
     """Return length[leaf, spine] of uplinks and downlinks from the duals of the capacity rows."""
     rate = np.concatenate([problem.up.ravel(), problem.down.ravel()])

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.solvers.flow_splitting.search.by_pair.load_lp import LoadProblem
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
 
 
 @dataclass(frozen=True, eq=False)

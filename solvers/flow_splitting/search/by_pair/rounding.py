@@ -14,6 +14,7 @@ from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.subflows import max_link_time
+from planner.solvers.flow_splitting.common.two_tier.load_problem import path_widths
 from planner.solvers.flow_splitting.search.by_pair.bisection import route_by_bisection
 from planner.solvers.flow_splitting.search.by_pair.flow_lp import FractionalSolution
 from planner.solvers.flow_splitting.search.by_pair.items import (
@@ -22,7 +23,6 @@ from planner.solvers.flow_splitting.search.by_pair.items import (
     LinkCapacity,
     SpineAmounts,
     disaggregate,
-    path_widths,
 )
 from planner.solvers.flow_splitting.search.by_pair.lanes import assign_lanes
 

@@ -3,7 +3,7 @@
 Read `state` first, then the stages of a method and the algorithms that they call:
 
     multi_commodity  flow_lp, column_generation, flow_deviation, min_subflows_milp
-    exact_paths      rerouting, and the ILP in `formulation/graph_ilp.py`
+    exact_paths      rerouting, single_path_milp
     equal_paths      path_set, equal_routing, equal_heuristics, equal_milp
     greedy_paths     rerouting
 

@@ -16,7 +16,7 @@ from planner.solvers.flow_splitting.common.answer import precheck
 from planner.solvers.flow_splitting.common.flow_classes import group_flows
 from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
 from planner.solvers.flow_splitting.common.trees import Paths
-from planner.solvers.flow_splitting.formulation.graph_ilp import SinglePathMilp
+from planner.solvers.flow_splitting.formulation.graph_ilp import build_graph_ilp
 from planner.solvers.flow_splitting.search.graph.flow_lp import bound_by_column_generation
 from planner.solvers.flow_splitting.search.graph.latency import minimise_latency
 from planner.solvers.flow_splitting.search.graph.paths_plan import dominant_paths
@@ -25,6 +25,7 @@ from planner.solvers.flow_splitting.search.graph.rerouting import (
     SinglePathRouting,
     recreate,
 )
+from planner.solvers.flow_splitting.search.graph.single_path_milp import hint_of, put_solution
 from planner.solvers.flow_splitting.search.graph.state import (
     GraphStages,
     GraphState,
@@ -126,13 +127,13 @@ def solve_milp_if_small(state: GraphState) -> None:
     if _is_small(state):
         classes = group_flows(state.flows)
         backend = str(run.options.get("backend", "highs"))
-        program = SinglePathMilp(state.network, classes, state.bound, state.flows.pins)
-        hint = program.hint(state.single_paths)
+        program = build_graph_ilp(state.network, classes, state.bound, state.flows.pins)
+        hint = hint_of(program, state.single_paths)
         outcome = solve_pulp(program.problem, run=run, backend=backend, hint=hint)
         state.record(outcome)
         if outcome.values is not None:
             routing = SinglePathRouting(state.network, state.flows)
-            program.put_into(routing)
+            put_solution(program, routing)
             _improve_and_submit(state, routing)
         if outcome.bound is not None:
             state.submit_milp_bound(outcome.bound * program.reference, backend)

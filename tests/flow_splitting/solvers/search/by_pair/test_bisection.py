@@ -5,13 +5,10 @@ import pytest
 
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.common.edge_colouring.euler_splits import take_fraction
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
 from planner.solvers.flow_splitting.search.by_pair.bisection import route_by_bisection
 from planner.solvers.flow_splitting.search.by_pair.items import Items, LinkCapacity
-from planner.solvers.flow_splitting.search.by_pair.load_lp import (
-    LoadProblem,
-    highest_load,
-    solve_load_lp,
-)
+from planner.solvers.flow_splitting.search.by_pair.load_lp import highest_load, solve_load_lp
 
 
 def draw(seed, leaves, spines, *, failures=0.1, mixed=False):

@@ -5,16 +5,13 @@ import pytest
 from repeats import repeated
 
 from planner.solvers.contract import Budget, Run
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
 from planner.solvers.flow_splitting.search.by_pair.first_order import (
     bound_from_weights,
     share_by_rate,
     solve_by_scaling,
 )
-from planner.solvers.flow_splitting.search.by_pair.load_lp import (
-    LoadProblem,
-    highest_load,
-    solve_load_lp,
-)
+from planner.solvers.flow_splitting.search.by_pair.load_lp import highest_load, solve_load_lp
 
 UNITS = pytest.mark.parametrize(("size", "rate"), [(1.0, 1.0), (3e9, 5e10), (1e-3, 1e7)])
 

@@ -6,7 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.search.by_pair.load_lp import LoadProblem, solve_load_lp
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
+from planner.solvers.flow_splitting.search.by_pair.load_lp import solve_load_lp
 from planner.solvers.flow_splitting.search.by_pair.orbits import find_classes, reduce
 
 

@@ -11,12 +11,13 @@ from planner.models.flow_splitting.proofs.metric import widest_time
 from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.common.flow_classes import group_flows
-from planner.solvers.flow_splitting.formulation.graph_ilp import SinglePathMilp
+from planner.solvers.flow_splitting.formulation.graph_ilp import build_graph_ilp
 from planner.solvers.flow_splitting.search.graph import (
     exact_paths,
     greedy_paths,
 )
 from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting, recreate
+from planner.solvers.flow_splitting.search.graph.single_path_milp import hint_of, put_solution
 
 
 def build(nodes, links, flows, splitting="whole"):
@@ -46,11 +47,11 @@ def test_programme_finds_the_optimum_from_a_bad_start(judge):
     way = routing.least_busy_path(0)[1]
     for flow in range(4):
         routing.put(flow, way)
-    programme = SinglePathMilp(view.network, group_flows(flows), reference=1.0)
+    programme = build_graph_ilp(view.network, group_flows(flows), reference=1.0)
     from planner.solvers.engines.pulp_engine import solve_pulp
 
-    outcome = solve_pulp(programme.problem, run=Run(), hint=programme.hint(routing))
-    programme.put_into(routing)
+    outcome = solve_pulp(programme.problem, run=Run(), hint=hint_of(programme, routing))
+    put_solution(programme, routing)
     assert outcome.objective == pytest.approx(2.0, rel=1e-6)
     assert routing.utilisation() == pytest.approx(2.0, rel=1e-12)
 

@@ -10,7 +10,7 @@ from planner.models.flow_splitting.proofs.enumeration import optimum
 from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.common.trees import shortest_trees
-from planner.solvers.flow_splitting.formulation.graph_ilp import FlowDecomposer
+from planner.solvers.flow_splitting.formulation.decomposition import FlowDecomposer
 from planner.solvers.flow_splitting.search.graph import (
     multi_commodity,
 )

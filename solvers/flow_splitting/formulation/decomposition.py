@@ -1,0 +1,76 @@
+"""Flow decomposition: paths from the amounts that one source sends over each arc."""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.topologies.fabrics.arrays import ArcNetwork
+
+_NEGLIGIBLE_SHARE = 1e-12
+
+
+@dataclass(frozen=True, slots=True)
+class PathFlow:
+    """An amount on a path."""
+
+    arcs: tuple[int, ...]
+    size: float
+
+
+class FlowDecomposer:
+    """Decomposes the arc flow of one source into paths, cancelling cycles."""
+
+    def __init__(self, network: ArcNetwork, source: int, amount: FloatArray) -> None:
+        """Start from `amount`, by arc."""
+        self._source = source
+        self._remaining = amount.tolist()
+        self._tolerance = float(amount.max(initial=0.0)) * _NEGLIGIBLE_SHARE
+        self._tail = network.tail.tolist()
+        used = np.flatnonzero(amount > self._tolerance)
+        self._entering: dict[int, list[int]] = {}
+        for arc, head in zip(used.tolist(), network.head[used].tolist(), strict=True):
+            self._entering.setdefault(head, []).append(arc)
+
+    def take(self, target: int, size: float) -> list[PathFlow]:
+        """Remove and return paths that carry `size` to a target, or as much as remains.
+
+        A path is traced backwards along the arcs with the most flow. It exhausts an arc or the
+        demand.
+        """
+        paths = []
+        while size > self._tolerance:
+            arcs = self._follow(target)
+            if arcs is None:
+                break
+            width = min(size, min(self._remaining[arc] for arc in arcs))
+            self._use(arcs, width)
+            size -= width
+            paths.append(PathFlow(tuple(reversed(arcs)), width))
+        return paths
+
+    def _follow(self, target: int) -> list[int] | None:
+        """Return the arcs of a path, last one first, or `None` if the traffic gives out."""
+        arcs: list[int] = []
+        nodes = [target]
+        while nodes[-1] != self._source:
+            best = max(
+                self._entering.get(nodes[-1], ()), key=self._remaining.__getitem__, default=None
+            )
+            if best is None or self._remaining[best] <= self._tolerance:
+                return None
+            arcs.append(best)
+            node = self._tail[best]
+            if node in nodes:
+                # Cancel the cycle, and continue from where it began.
+                start = nodes.index(node)
+                cycle = arcs[start:]
+                self._use(cycle, min(self._remaining[arc] for arc in cycle))
+                del arcs[start:], nodes[start + 1 :]
+            else:
+                nodes.append(node)
+        return arcs
+
+    def _use(self, arcs: list[int], width: float) -> None:
+        for arc in arcs:
+            self._remaining[arc] -= width

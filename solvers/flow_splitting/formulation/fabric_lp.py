@@ -1,0 +1,129 @@
+"""The LP of splittable flows in one step on two tiers, as sparse arrays for HiGHS.
+
+Sets
+    f   flows between leaves, of size D[f]; the searches merge those of a pair of leaves
+    k   spines with working links to both leaves of a flow
+    e   uplinks and downlinks, of rate c[e]; parallel links count as one
+
+Variables
+    share[f, k] >= 0   the fraction of flow f on spine k
+    step_time          in units of a reference time R
+
+Objective
+    minimise step_time
+
+Constraints, numbered as in `program.py`
+    (1) assignment   sum over k of share[f, k] = 1                                     for each f
+    (2) capacity     sum over (f, k) on e of D[f] share[f, k] / (c[e] R) <= step_time  for each e
+
+R keeps the coefficients near one in any units. Without it, solvers return "optimal" values that are
+wrong by several per cent.
+"""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
+
+if TYPE_CHECKING:
+    from scipy.sparse import csr_matrix
+
+
+@dataclass(frozen=True, eq=False)
+class FabricLp:
+    """The LP in arrays: minimise the last variable subject to `lower <= matrix x <= upper`."""
+
+    matrix: "csr_matrix"
+    lower: FloatArray
+    upper: FloatArray
+    lower_bound: float
+    """Lower limit of the last variable, in units of `reference`."""
+    reference: float
+    """The time that scales the loads."""
+    links: IntArray
+    """Which link each capacity row stands for: uplinks [leaf, spine] flat, then downlinks."""
+
+
+class _Rows(NamedTuple):
+    """One family of constraints: the entries of its matrix, and the limits of its rows."""
+
+    row: IntArray
+    column: IntArray
+    value: FloatArray
+    lower: FloatArray
+    upper: FloatArray
+
+
+def build_fabric_lp(
+    problem: LoadProblem,
+    reference: float,
+    *,
+    lower_bound: float = 0.0,
+    used: tuple[FloatArray, FloatArray] | None = None,
+) -> FabricLp:
+    """Assemble the LP. Its columns are the shares in the order of `problem.choices`, then the time.
+
+    Parameters
+    ----------
+    reference
+        A time above zero in the order of magnitude of the optimum.
+    lower_bound
+        Times below this are as good as this one (the NIC bound, say).
+    used
+        Amounts already on the uplinks and downlinks. With them, the last variable is how far
+        `reference` is exceeded (0: the rest fits); without, it is the highest load over rate.
+    """
+    from scipy.sparse import csr_matrix
+
+    assignment = assignment_rows(problem)
+    capacity, links = capacity_rows(problem, reference, used)
+
+    capacity = capacity._replace(row=capacity.row + len(assignment.lower))
+    rows = _Rows._make(map(np.append, assignment, capacity))
+    shape = len(rows.lower), len(assignment.column) + 1
+    return FabricLp(
+        matrix=csr_matrix((rows.value, (rows.row, rows.column)), shape=shape),
+        lower=rows.lower,
+        upper=rows.upper,
+        lower_bound=lower_bound / reference,
+        reference=reference,
+        links=links,
+    )
+
+
+def assignment_rows(problem: LoadProblem) -> _Rows:
+    """(1) The shares of a flow sum to one."""
+    flow, _ = problem.choices
+    one = np.ones(len(problem.amount))
+    return _Rows(flow, np.arange(len(flow)), np.ones(len(flow)), lower=one, upper=one)
+
+
+def capacity_rows(
+    problem: LoadProblem, reference: float, used: tuple[FloatArray, FloatArray] | None
+) -> tuple[_Rows, IntArray]:
+    """(2) No link is busy for longer than the step; also return the link of each row."""
+    flow, spine = problem.choices
+    shares, spines = len(flow), problem.up.shape[1]
+    up_link = problem.source[flow] * spines + spine
+    down_link = problem.up.size + problem.target[flow] * spines + spine
+    links, row = np.unique(np.concatenate([up_link, down_link]), return_inverse=True)
+    rate = np.concatenate([problem.up.ravel(), problem.down.ravel()])[links]
+    busy_time = np.tile(problem.amount[flow], 2) / (rate[row] * reference)
+
+    free_time = np.zeros(len(links))
+    if used is not None:
+        taken = np.concatenate([used[0].ravel(), used[1].ravel()])[links]
+        free_time = np.maximum(1.0 - taken / (rate * reference), 0.0)
+
+    # Each share is in the rows of its two links, and the time is in every row.
+    rows = _Rows(
+        row=np.concatenate([row, np.arange(len(links))]),
+        column=np.concatenate([np.tile(np.arange(shares), 2), np.full(len(links), shares)]),
+        value=np.concatenate([busy_time, np.full(len(links), -1.0)]),
+        lower=np.full(len(links), -np.inf),
+        upper=free_time,
+    )
+    return rows, links

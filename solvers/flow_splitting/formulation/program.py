@@ -1,0 +1,121 @@
+"""Flow splitting as a linear program; an integer one for unsplittable flows or routes per target.
+
+Sets
+    t   steps, each repeated n[t] times
+    f   the flows of a step, of size D[f]
+    k   spines with working links to both leaves of a flow
+    e   directed links, of rate c[e]
+
+Variables
+    share[f, k]    the fraction of flow f on spine k; binary if flows are unsplittable
+    share[f, e]    the resulting fraction on link e; on a graph, this is the variable
+    step_time[t]   the duration of step t, or `max_utilisation` for rates
+
+Objective
+    minimise the sum over t of n[t] step_time[t]
+
+Constraints
+    (1) assignment     sum over k of share[f, k] = 1                         for each f
+    (2) capacity       sum over f of D[f] share[f, e] <= c[e] step_time[t]   for each t, e
+    (3) lanes          an unsplittable flow takes one of the parallel links to its spine, and one
+                       from it
+    (4) next_hop       share[f, k] = share[g, k], with routes per target, for all flows f and g
+                       from one leaf to one target, across steps
+    (5) conservation   on a graph, instead of (1): inflow - outflow of share[f, e] is 1 at the
+                       target of f, -1 at its source, and 0 at other nodes
+
+A pinned flow has no share off its path, and a step lasts at least as long as its busiest NIC.
+
+Only (4) couples the steps, and is added here. The others are in the model of each step:
+
+    fabric_lp.py    splittable flows on two tiers     (1), (2)
+    fabric_ilp.py   unsplittable flows on two tiers   (1), (2), (3)
+    graph_ilp.py    any graph                         (2), (5)
+"""
+
+from typing import Any
+
+from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import Flows, Step
+from planner.models.flow_splitting.plans.next_hops import targets
+from planner.models.flow_splitting.view import View
+from planner.solvers.flow_splitting.formulation.names import step_prefix
+from planner.solvers.flow_splitting.formulation.steps import StepModel
+
+
+def build_program(
+    view: View, models: list[StepModel], lower_bounds: list[float]
+) -> tuple[Any, float]:
+    """Join the models of the steps; return the PuLP problem and the unit of its objective.
+
+    The time of each model is in units of its lower bound.
+    """
+    from pulp import LpProblem
+
+    problem = LpProblem("flows")
+    for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
+        if view.fabric is not None:
+            keep_pins(step.flows, model)
+        if view.splitting != "whole":
+            bound_by_nic_time(view, step, model, lower_bounds[number])
+        add_step(problem, model, step_prefix(view, number))
+    if view.per_target:
+        add_next_hop(problem, view, models)
+    scale = set_objective(problem, view, models, lower_bounds)
+    return problem, scale
+
+
+def set_objective(
+    problem: Any, view: View, models: list[StepModel], lower_bounds: list[float]
+) -> float:
+    """Minimise the time of all steps with their repeats; return the unit of that sum."""
+    from pulp import LpAffineExpression
+
+    weights = [
+        step.repeat * lower_bound
+        for step, lower_bound in zip(view.steps, lower_bounds, strict=True)
+    ]
+    scale = sum(weights) or 1.0
+    problem += LpAffineExpression(
+        [(model.time, weight / scale) for model, weight in zip(models, weights, strict=True)]
+    )
+    return scale
+
+
+def add_step(problem: Any, model: StepModel, prefix: str) -> None:
+    """(1), (2), (3) and (5), as far as the model of a step has them."""
+    for variable in model.problem.variables():
+        variable.name = prefix + variable.name
+    for row in model.problem.constraints():
+        problem += row, prefix + row.name
+
+
+def add_next_hop(problem: Any, view: View, models: list[StepModel]) -> None:
+    """(4) All flows from one leaf to one target take the same spine, in every step."""
+    assert view.fabric is not None
+    first: dict[tuple[int, int, int], Any] = {}
+    for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
+        flows = step.flows
+        leaf = flows.source[flows.crosses]
+        target = targets(Routes(view.fabric, flows))[flows.crosses]
+        for (flow, spine), share in model.shares.items():
+            earlier = first.setdefault((leaf[flow], target[flow], spine), share)
+            if earlier is not share:
+                problem += share == earlier, f"next_hop_{number}_{flow}_{spine}"
+
+
+def keep_pins(flows: Flows, model: StepModel) -> None:
+    """Forbid a flow that is pinned to a spine every other spine."""
+    if flows.pins is None:
+        return
+    pinned = flows.pins.spine[flows.crosses]
+    for (flow, spine), share in model.shares.items():
+        if pinned[flow] not in (-1, spine):
+            share.upBound = 0
+
+
+def bound_by_nic_time(view: View, step: Step, model: StepModel, lower_bound: float) -> None:
+    """Bound the time of a step by that of its busiest NIC, instead of by `lower_bound`."""
+    # Where that bound is tight, it would take the dual values of the links that imply it.
+    model.time.lowBound = (nic_time(view, step) or 0.0) / (lower_bound or 1.0)
