@@ -1,7 +1,8 @@
 """Link loads, subflow counts and violations of aggregated plans.
 
 Such a plan gives the traffic of each pair of leaves on each spine. Its subflows follow from
-McNaughton's wrap-around rule (`wrap_around.py`). A pair is numbered source * leaves + target.
+McNaughton's wrap-around rule (`plans/wrap_around.py`). A pair is numbered
+source * leaves + target.
 """
 
 from collections.abc import Iterator

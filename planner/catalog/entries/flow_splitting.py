@@ -2,6 +2,8 @@
 
 from planner.catalog.problem import Problem
 
+_SCENARIOS = "planner.models.flow_splitting.variants.scenarios"
+
 PROBLEM = Problem(
     name="flow_splitting",
     title="Flow splitting and traffic engineering",
@@ -15,9 +17,9 @@ PROBLEM = Problem(
     samples="planner.models.flow_splitting.variants.samples:draw",
     enumerate_optimum="planner.models.flow_splitting.proofs.enumeration:optimum",
     scenarios={
-        "single_link_failures": "planner.models.flow_splitting.variants.scenarios:single_link_failures",
-        "single_spine_failures": "planner.models.flow_splitting.variants.scenarios:single_spine_failures",
-        "random_failures": "planner.models.flow_splitting.variants.scenarios:random_failures",
+        "single_link_failures": f"{_SCENARIOS}:single_link_failures",
+        "single_spine_failures": f"{_SCENARIOS}:single_spine_failures",
+        "random_failures": f"{_SCENARIOS}:random_failures",
     },
     canonical="planner.models.flow_splitting.variants.symmetry:canonical",
     rename="planner.models.flow_splitting.variants.symmetry:rename",

@@ -9,6 +9,11 @@ from planner.solvers.flow_splitting.common.answer import plan_by_step
 from planner.solvers.flow_splitting.common.heuristics import ethereal_rule
 
 
+def refuses(instance: FlowSplitting) -> str | None:
+    """Return why the method does not support the instance, or `None`."""
+    return ethereal_rule.why_not_covered(instance)
+
+
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the plan of the published rule."""
-    return plan_by_step(instance, run, ethereal_rule.plan_step, ethereal_rule.refuses(instance))
+    return plan_by_step(instance, run, ethereal_rule.plan_step, refuses(instance))

@@ -9,7 +9,6 @@ from planner.models.flow_splitting.proofs.enumeration import optimum
 from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt
-from planner.solvers.flow_splitting.common.heuristics import ethereal_rule
 from planner.solvers.flow_splitting.search.fabric import routing
 from planner.solvers.flow_splitting.search.symmetric import equal_parts, matchings, rules
 
@@ -77,7 +76,7 @@ def test_ethereal_is_never_better_than_the_bound(instances, judge):
     """The published rule serves every flow in equal parts, at or above the bound."""
     taken = 0
     for instance, _ in instances:
-        if instance.view.splitting != "whole" and ethereal_rule.refuses(instance) is None:
+        if instance.view.splitting != "whole" and ethereal.refuses(instance) is None:
             judge(instance, ethereal.solve(instance, Run()))
             taken += 1
     assert taken >= 12

@@ -19,7 +19,7 @@ from planner.solvers.flow_splitting.common.subflows import no_subflows, on_slots
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import LeafPairs, pair_rates
 
 
-def refuses(instance: FlowSplitting) -> str | None:
+def why_not_covered(instance: FlowSplitting) -> str | None:
     """Return why the published rule does not cover the instance, or `None`."""
     fabric = instance.view.fabric
     if (reason := cannot_list(instance)) is not None or fabric is None:

@@ -7,7 +7,6 @@ from planner.models.base.errors import InputError
 from planner.models.flow_splitting import Instance
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt
-from planner.solvers.flow_splitting.common.heuristics import ethereal_rule
 
 CROSS_RACK = {"operation": "all_reduce", "algorithm": "halving_doubling", "size": 256.0, "step": 4}
 DIRECT = {"operation": "all_to_all", "size": 256.0}
@@ -155,8 +154,8 @@ def test_ethereal_refuses_mixed_sizes_of_one_sender(on_fabric):
     mixed = [("host0", "host2", 1), ("host0", "host3", 2)]
     apart = [("host0", "host2", 1), ("host1", "host3", 2)]
     fields = {"leaves": 2, "spines": 2, "hosts_per_leaf": 2}
-    assert "different sizes" in ethereal_rule.refuses(on_fabric(flows=mixed, **fields))
-    assert ethereal_rule.refuses(on_fabric(flows=apart, **fields)) is None
+    assert "different sizes" in ethereal.refuses(on_fabric(flows=mixed, **fields))
+    assert ethereal.refuses(on_fabric(flows=apart, **fields)) is None
 
 
 @pytest.mark.parametrize(

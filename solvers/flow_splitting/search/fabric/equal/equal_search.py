@@ -63,7 +63,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if equal_parts.refuses(instance) is None:
         submit_plan(search.states, equal_parts.solve(instance, Run()).plan)
     if count_path_choices(instance.view) <= MAX_CONSTRUCTED_SUBFLOWS:
-        if ethereal_rule.refuses(instance) is None:
+        if ethereal_rule.why_not_covered(instance) is None:
             ethereal = plan_by_step(instance, Run(), ethereal_rule.plan_step, None)
             submit_plan(search.states, ethereal.plan)
         for state in search.open_steps():
