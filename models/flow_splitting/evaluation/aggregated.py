@@ -1,7 +1,8 @@
 """Link loads, subflow counts and violations of aggregated plans.
 
 Such a plan gives the traffic of each pair of leaves on each spine. Its subflows follow from
-McNaughton's wrap-around rule (`wrap_around.py`). A pair is numbered source * leaves + target.
+McNaughton's wrap-around rule (`plans/wrap_around.py`). A pair is numbered
+source * leaves + target.
 """
 
 from collections.abc import Iterator
@@ -21,15 +22,15 @@ from planner.models.flow_splitting.evaluation.outcome import (
     rounding_error,
 )
 from planner.models.flow_splitting.evaluation.subflows import EQUAL_SIZE_TOLERANCE, SubflowCounts
-from planner.models.flow_splitting.evaluation.wrap_around import (
+from planner.models.flow_splitting.network.traffic import AllPairs, Traffic, leaf_demand
+from planner.models.flow_splitting.plan import AggregatedPlan
+from planner.models.flow_splitting.plans.wrap_around import (
     Cuts,
     Entries,
     cuts_of,
     flow_intervals,
     with_lanes,
 )
-from planner.models.flow_splitting.plan import AggregatedPlan
-from planner.models.flow_splitting.traffic import AllPairs, Traffic, leaf_demand
 
 VIOLATIONS = {
     "flow-unserved": (

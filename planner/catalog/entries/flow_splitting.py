@@ -2,6 +2,8 @@
 
 from planner.catalog.problem import Problem
 
+_SCENARIOS = "planner.models.flow_splitting.variants.scenarios"
+
 PROBLEM = Problem(
     name="flow_splitting",
     title="Flow splitting and traffic engineering",
@@ -10,20 +12,20 @@ PROBLEM = Problem(
     schema_version=2,
     models="planner.models.flow_splitting",
     solvers="planner.solvers.flow_splitting",
-    expand="planner.models.flow_splitting.expand:expand",
+    expand="planner.models.flow_splitting.input.expand:expand",
     labelled="planner.formats.flow_splitting.plans.labelled",
-    samples="planner.models.flow_splitting.samples:draw",
-    enumerate_optimum="planner.models.flow_splitting.enumeration:optimum",
+    samples="planner.models.flow_splitting.variants.samples:draw",
+    enumerate_optimum="planner.models.flow_splitting.proofs.enumeration:optimum",
     scenarios={
-        "single_link_failures": "planner.models.flow_splitting.scenarios:single_link_failures",
-        "single_spine_failures": "planner.models.flow_splitting.scenarios:single_spine_failures",
-        "random_failures": "planner.models.flow_splitting.scenarios:random_failures",
+        "single_link_failures": f"{_SCENARIOS}:single_link_failures",
+        "single_spine_failures": f"{_SCENARIOS}:single_spine_failures",
+        "random_failures": f"{_SCENARIOS}:random_failures",
     },
-    canonical="planner.models.flow_splitting.symmetry:canonical",
-    rename="planner.models.flow_splitting.symmetry:rename",
+    canonical="planner.models.flow_splitting.variants.symmetry:canonical",
+    rename="planner.models.flow_splitting.variants.symmetry:rename",
     from_table="planner.models.flow_splitting.reporting.from_table:from_table",
     array_form="planner.models.flow_splitting.array_form:SpineShares",
-    formulations={"linear": "planner.solvers.flow_splitting.formulation:LINEAR"},
+    formulations={"linear": "planner.solvers.flow_splitting.formulation.builder:LINEAR"},
     instances="instances/flow_splitting",
     failure_fields=("failed_links", "failed_core_links", "failed_ports"),
     # `frr-policy` always needs the site's addresses.

@@ -1,0 +1,241 @@
+"""Traffic as arrays: listed flows or an implicit all-to-all, and their demands and NIC loads."""
+
+import functools
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
+
+Hops = Mapping[tuple[str, str], list[int]]
+"""A path through a graph: the working parallel arcs between each two nodes, in order."""
+PerFlow = int | IntArray
+"""One count for all flows of a step, or count[flow]."""
+
+
+@dataclass(frozen=True, eq=False)
+class Pins:
+    """Flows that have to use a given spine or path."""
+
+    key: Mapping[int, str]
+    """The entry of `pin`, by pinned flow."""
+    spine: IntArray
+    """Spine[flow] on a fabric; -1 for any."""
+    hops: Mapping[int, Hops]
+    """The path on a graph, by pinned flow."""
+
+    def arcs(self, flow: int) -> set[int]:
+        """Return the arcs that a pinned flow may use."""
+        return {arc for parallel in self.hops[flow].values() for arc in parallel}
+
+    def shortest(self, flow: int, length: FloatArray) -> list[int]:
+        """Return the arcs of a pinned flow's path that are shortest by length[arc]."""
+        return [min(arcs, key=length.__getitem__) for arcs in self.hops[flow].values() if arcs]
+
+
+@dataclass(frozen=True, eq=False)
+class Flows:
+    """Listed flows. All arrays have one entry per flow."""
+
+    source: IntArray
+    """Leaf (or node of a graph) the flow starts at."""
+    target: IntArray
+    """Leaf (or node of a graph) the flow ends at."""
+    size: FloatArray
+    """Bytes, or the normalised unit."""
+    source_host: IntArray
+    """Host the flow starts at; -1 where it starts at a leaf as a whole."""
+    target_host: IntArray
+    """Host the flow ends at; -1 where it ends at a leaf as a whole."""
+    names: tuple[str, ...] | None = None
+    """Names the user gave."""
+    job: IntArray | None = None
+    """Job the flow belongs to, where there are jobs."""
+    relay: IntArray | None = None
+    """The host of the sending server that the flow is handed to first, which may be its target."""
+    pins: Pins | None = None
+    stripe_of: IntArray | None = None
+    """Where flows are striped over planes: the workload's flow of which this one is a stripe."""
+
+    @functools.cached_property
+    def nics(self) -> tuple[IntArray, IntArray]:
+        """Hosts whose NICs send and receive each flow; -1 for none."""
+        if self.relay is None:
+            return self.source_host, self.target_host
+        inside = self.relay == self.target_host
+        return np.where(inside, -1, self.relay), np.where(inside, -1, self.target_host)
+
+    def scale_up(self) -> tuple[IntArray, IntArray]:
+        """Return the hosts between which each flow moves within a server; -1 for none."""
+        relay = self.source_host if self.relay is None else self.relay
+        stays = relay == self.source_host
+        return np.where(stays, -1, self.source_host), np.where(stays, -1, relay)
+
+    def __len__(self) -> int:
+        return len(self.size)
+
+    @functools.cached_property
+    def crosses(self) -> IntArray:
+        """Numbers of the flows that leave their leaf."""
+        return np.flatnonzero(self.source != self.target)
+
+    @functools.cached_property
+    def crossing(self) -> tuple[IntArray, IntArray, FloatArray]:
+        """Source, target and size of the flows that leave their leaf."""
+        selected = slice(None) if len(self.crosses) == len(self) else self.crosses
+        return self.source[selected], self.target[selected], self.size[selected]
+
+    @functools.cached_property
+    def largest_first(self) -> list[int]:
+        """The flows that leave their leaf, by size and ends: the input's order breaks no tie."""
+        source, target, size = self.crossing
+        order: list[int] = self.crosses[np.lexsort((target, source, -size))].tolist()
+        return order
+
+    @functools.cached_property
+    def degrees(self) -> tuple[IntArray, IntArray]:
+        """Number of inter-leaf flows that each leaf sends and receives, without trailing zeros."""
+        source, target, _ = self.crossing
+        return np.bincount(source), np.bincount(target)
+
+    @functools.cached_property
+    def equal_size(self) -> float | None:
+        """The size of every flow that leaves its leaf, where they are all equal."""
+        _, _, sizes = self.crossing
+        return float(sizes[0]) if len(sizes) and bool((sizes == sizes[0]).all()) else None
+
+
+@dataclass(frozen=True, eq=False)
+class AllPairs:
+    """Implicit all-to-all traffic: every rank sends `size` to every other rank.
+
+    Flow numbers follow `list_flows`: by source rank, then by target rank, oneself left out.
+    """
+
+    host: IntArray
+    """Host[rank]; no host twice."""
+    leaf: IntArray
+    """Leaf[rank]."""
+    size: float
+    server: IntArray | None = None
+    """Server[rank], if ranks of one server reach each other without their NICs."""
+
+    def __len__(self) -> int:
+        return len(self.host) * (len(self.host) - 1)
+
+    def ranks_in_server(self) -> IntArray:
+        """Return for each rank the ranks that it reaches without its NIC, itself included."""
+        if self.server is None:
+            return np.ones_like(self.host)
+        return np.bincount(self.server)[self.server]
+
+    def nic_loads(self) -> FloatArray:
+        """Return the bytes that the NIC of each rank sends, and receives."""
+        return np.asarray((len(self.host) - self.ranks_in_server()) * self.size, np.float64)
+
+    def ranks_per_leaf(self, leaves: int) -> IntArray:
+        """Return the number of ranks below each leaf."""
+        return np.bincount(self.leaf, minlength=leaves)
+
+    def ranks_of(self, flow: int) -> tuple[int, int]:
+        """Return the sending and the receiving rank of a flow."""
+        source, offset = divmod(flow, len(self.host) - 1)
+        # Flow numbers skip the pair of a rank with itself.
+        return source, offset + (offset >= source)
+
+    def list_flows(self) -> Flows:
+        """List every flow, sources first; for small numbers of ranks only."""
+        ranks = len(self.host)
+        source, target = np.divmod(np.arange(ranks * ranks), ranks)
+        keep = source != target
+        source, target = source[keep], target[keep]
+        relay = None
+        if self.server is not None:
+            relay = self.host[np.where(self.server[source] == self.server[target], target, source)]
+        return Flows(
+            source=self.leaf[source],
+            target=self.leaf[target],
+            size=np.full(len(source), self.size),
+            source_host=self.host[source],
+            target_host=self.host[target],
+            relay=relay,
+        )
+
+
+Traffic = Flows | AllPairs
+
+LISTABLE = 4_000_000
+"""All-pairs steps of at most this many flows may be listed; longer ones never are."""
+
+
+@dataclass(frozen=True, eq=False)
+class Step:
+    """Flows that start together; `repeat` steps of the workload look exactly like this one."""
+
+    label: str
+    repeat: int
+    traffic: Traffic
+    scale_up_time: float = 0.0
+    """Time of the traffic within servers, a lower bound on the step's time under any routing."""
+    connections: PerFlow = 1
+    """The fewest connections that NCCL opens for a flow. It duplicates every ring
+    (graph/connect.cc); the duplicate of a tree is the second tree, whose flows are listed already.
+    Send and receive may get a single channel per peer (graph/paths.cc)."""
+
+    @functools.cached_property
+    def flows(self) -> Flows:
+        """The traffic, listed."""
+        return self.traffic.list_flows() if isinstance(self.traffic, AllPairs) else self.traffic
+
+    @functools.cached_property
+    def between_nodes(self) -> Flows:
+        """The traffic as a graph carries it: all pairs as one flow per pair of switches."""
+        if isinstance(self.traffic, Flows):
+            return self.traffic
+        demand = leaf_demand(self.traffic, int(self.traffic.leaf.max()) + 1)
+        source, target = np.nonzero(demand)
+        no_host = np.full(len(source), -1)
+        return Flows(source, target, demand[source, target], no_host, no_host)
+
+
+def count_of(counts: PerFlow, flow: IntArray) -> PerFlow:
+    """Return the counts of the given flows."""
+    return counts[flow] if isinstance(counts, np.ndarray) else counts
+
+
+def leaf_demand(traffic: Traffic, leaves: int) -> FloatArray:
+    """Return amount[source leaf, target leaf]; the diagonal is zero."""
+    if isinstance(traffic, AllPairs):
+        ranks = traffic.ranks_per_leaf(leaves).astype(float)
+        demand: FloatArray = np.outer(ranks, ranks) * traffic.size
+    else:
+        pair = traffic.source * leaves
+        pair += traffic.target
+        demand = sum_by(pair, traffic.size, leaves, leaves)
+    np.fill_diagonal(demand, 0.0)
+    return demand
+
+
+def nic_load(traffic: Traffic, hosts: int) -> float:
+    """Return the most bytes that one host sends or receives, below its own leaf included."""
+    if isinstance(traffic, AllPairs):
+        return float(traffic.nic_loads().max())
+    return float(max(load.max(initial=0.0) for load in host_loads(traffic, hosts)))
+
+
+def host_loads(flows: Flows, hosts: int) -> tuple[FloatArray, FloatArray]:
+    """Return the bytes that each host sends, and those it receives."""
+    sent, received = (
+        np.bincount(end[end >= 0], flows.size[end >= 0], hosts).astype(np.float64)
+        for end in flows.nics
+    )
+    return sent, received
+
+
+def crosses_fabric(traffic: Traffic) -> bool:
+    """Return whether any flow leaves its leaf."""
+    if isinstance(traffic, AllPairs):
+        return bool((traffic.leaf != traffic.leaf[0]).any())
+    return bool(len(traffic.crosses))

@@ -1,0 +1,217 @@
+"""Restates the network, the traffic and the routing of an instance in words."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.grouping import sum_by
+from planner.models.base.quantities import LINK_RATE, SIZE, Dimension
+from planner.models.base.readable import Aside, counted, readable
+from planner.models.flow_splitting.input.network_size import network_size
+from planner.models.flow_splitting.input.ranks import (
+    ONCE_PER_NIC,
+    channel_ports,
+    rank_hosts,
+    rank_ports,
+)
+from planner.models.flow_splitting.input.workload import Collective, Workload
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.topologies.fabrics.arrays import Fabric
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.servers import server_ports
+
+MAX_DESCRIBED_JOBS = 3
+_PAYLOAD_RATES = ("topology.nic_rate", "topology.link_rate", "topology.spine_groups")
+"""Fields whose values the efficiency of a `cluster` does not scale."""
+
+SPLITTING = {
+    "free": "flows may be split in any proportion",
+    "equal": "flows may be split into equal subflows",
+    "whole": "one path per flow",
+}
+
+
+def question_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
+    """Yield the rows of `ProblemModel.question`."""
+    assumed: list[str] = []
+    share = _payload_share(instance)
+    yield from _network_rows(instance, share or 1.0, assumed)
+    yield from _port_rows(instance)
+    yield "traffic", _traffic(instance, assumed)
+
+    routing = _routing(instance)
+    is_restricted = instance.view.per_target or instance.limits.parts_per_flow
+    if is_restricted or instance._is_written("workload.splitting"):
+        yield "routing", routing
+    else:
+        assumed.append(routing)
+
+    if instance.view.unit == "s":
+        rates = f"{100 * share:.3g} % of the line rate" if share else "rates count only payload"
+        assumed += [rates, "no queueing", "no overlap with computation"]
+    if assumed:
+        yield "assumed", "; ".join(assumed)
+
+
+def _payload_share(instance: FlowSplitting) -> float | None:
+    """Return the factor on the line rates of a `cluster`; `None` if the user gave payload rates."""
+    written = (instance._written or {}).get("cluster")
+    if written is None or any(map(instance._is_written, _PAYLOAD_RATES)):
+        return None
+
+    # Only files with a `cluster` pay for loading the hardware catalog.
+    from planner.models.descriptions.cluster import Cluster
+    from planner.models.descriptions.expansion import ExpansionError
+    from planner.models.topologies.fabrics.expand import payload_share
+
+    try:
+        return payload_share(Cluster.model_validate(written))
+    except (ValueError, ExpansionError):  # A result outlives the names in the catalog.
+        return None
+
+
+def _amount(instance: FlowSplitting, value: float, dimension: Dimension) -> str:
+    return readable(value, dimension) if instance.view.unit == "s" else f"{value:g}"
+
+
+def _network_rows(
+    instance: FlowSplitting, share: float, assumed: list[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield the size and the wiring, with the rates that the user wrote; add to `assumed`."""
+    topology, fabric = instance.topology, instance.view.fabric
+    if not (fabric and fabric.nic and len(fabric.host_leaf)):
+        yield "network", network_size(topology)
+        return
+
+    rate = _amount(instance, fabric.nic / share, LINK_RATE)
+    is_striped = instance.view.is_striped
+    parts = [network_size(topology, f" with ports of {rate}" if is_striped else f" of {rate}")]
+    leaves = _leaves_per_server(topology, fabric)
+    if leaves == 1:
+        assumed.append("no rails")
+    elif leaves:
+        parts.append(f"a server's NICs on up to {leaves} leaves")
+    yield "network", ", ".join([*parts, *_tiers(fabric)])
+
+    nics = counted(int(np.bincount(fabric.host_leaf).max()), "NIC port" if is_striped else "NIC")
+    uplinks = _amount(instance, float(fabric.up.sum(axis=(1, 2)).max()) / share, LINK_RATE)
+    yield "per leaf", Aside(f"up to {nics}, and uplinks of {uplinks} in all")
+
+
+def _traffic(instance: FlowSplitting, assumed: list[str]) -> str:
+    """Return the workload in words, and add the default algorithm of a collective to `assumed`."""
+    topology, workload, steps = instance.topology, instance.workload, instance.view.steps
+
+    def describe(collective: Collective, *, is_default: bool = False) -> str:
+        size = _amount(instance, collective.size, SIZE)
+        ranks, algorithm = _ranks_and_algorithm(collective, topology, workload)
+        text = f"{collective.operation.replace('_', '-')} of {size} on {ranks}"
+        if is_default:
+            assumed.append(algorithm)
+        else:
+            text += f": {algorithm}"
+        return text if collective.step is None else f"{text}, step {collective.step} only"
+
+    if workload.collective:
+        is_written = instance._is_written("workload.collective.algorithm")
+        return describe(workload.collective, is_default=not is_written)
+
+    flows = counted_flows(instance)
+    if workload.training:
+        return f"{flows} of a training step ({', '.join(step.label for step in steps)})"
+    if not workload.jobs:
+        return flows
+
+    kinds = list(dict.fromkeys(map(describe, workload.collectives)))
+    parts = [f"{flows} of {counted(len(workload.jobs), 'concurrent job')}"]
+    parts += kinds[:MAX_DESCRIBED_JOBS]
+    if len(kinds) > MAX_DESCRIBED_JOBS:
+        parts.append(f"and {counted(len(kinds) - MAX_DESCRIBED_JOBS, 'other collective')}")
+    return "; ".join(parts)
+
+
+def counted_flows(instance: FlowSplitting) -> str:
+    """Return `128 flows` or `66 demands`, counting each distinct step once."""
+    workload = instance.workload
+    count = sum(len(step.traffic) for step in instance.view.steps)
+    return counted(count, "demand" if workload.demands or workload.is_steady else "flow")
+
+
+def _port_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
+    """Yield how a flow is divided among the ports of its NIC, if there are planes."""
+    if instance.planes is None:
+        return
+    striping = "NCCL stripes each flow equally over the working ports"
+    if not instance.planes.striped:
+        yield "ports", "the plan chooses ports; under ECMP, a bond hashes each queue pair onto one"
+    elif instance.chooses_ports:
+        yield "ports", f"the plan chooses ports; under ECMP, {striping}"
+    else:
+        yield "ports", f"{striping} (for a bond: `planes.striped: false`); stripes count as flows"
+
+
+def _leaves_per_server(topology: LeafSpine | Graph, fabric: Fabric) -> int | None:
+    """Return the most leaves of one server's NICs; `None` with `rails`, or with one NIC each."""
+    if topology.rails:
+        return None
+    servers = [ports for ports in server_ports(topology).values() if len(ports) > 1]
+    return max((len(set(fabric.host_leaf[ports].tolist())) for ports in servers), default=None)
+
+
+def _tiers(fabric: Fabric) -> Iterator[str]:
+    """Yield the oversubscription, on which routing's gain depends."""
+    nic_rates = np.full(len(fabric.host_leaf), fabric.nic_rates)
+    below = sum_by(fabric.host_leaf, nic_rates, fabric.leaves)
+    uplinks = fabric.up.sum(axis=(1, 2))
+    if not uplinks[below > 0].any():
+        yield "no uplinks"
+    elif fabric.core is None:
+        yield _oversubscription(below, uplinks) or "not oversubscribed"
+    else:
+        pod_uplinks = uplinks.reshape(len(fabric.core), -1).sum(axis=1)
+        core = _oversubscription(pod_uplinks, fabric.core.sum(axis=(1, 2, 3)))
+        yield f"leaves {_oversubscription(below, uplinks) or 'not oversubscribed'}"
+        yield f"core {core or 'not oversubscribed'}"
+
+
+def _oversubscription(below: FloatArray, above: FloatArray) -> str | None:
+    """Return the highest ratio of the rates below and above a tier in words, if it exceeds 1."""
+    is_used = (below > 0) & (above > 0)
+    ratios = (below[is_used] / above[is_used]).round(2)
+    if ratios.max(initial=0) <= 1:
+        return None
+    return f"oversubscribed {'up to ' if np.ptp(ratios) else ''}{ratios.max():g}:1"
+
+
+def _ranks_and_algorithm(
+    collective: Collective, topology: LeafSpine | Graph, workload: Workload
+) -> tuple[str, str]:
+    """Return for example `128 ranks` and `8 rings over 16 servers, one per NIC`."""
+    count = round(len(rank_hosts(collective, topology)) * workload.ranks_per_host(collective))
+    ranks, algorithm = counted(count, "rank"), collective.algorithm.replace("_", " ")
+    if collective.algorithm not in ONCE_PER_NIC:
+        return (
+            ranks,
+            "each rank sends directly to every other" if algorithm == "direct" else algorithm,
+        )
+    if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
+        return ranks, f"a single {algorithm}"
+    copies = counted(channel_ports(servers, topology).shape[1], algorithm)
+    members = "NVLink domains" if topology.domains else "servers"
+    return ranks, f"{copies} over {len(servers):,} {members}, one per NIC"
+
+
+def _routing(instance: FlowSplitting) -> str:
+    """Return how flows may be spread over paths."""
+    view = instance.view
+    routing = SPLITTING[view.splitting]
+    if (most := instance.limits.parts_per_flow) and view.splitting != "whole":
+        routing = SPLITTING["whole"] if most == 1 else f"{routing}; up to {most:,} paths each"
+    if view.per_target:
+        routing = "one next hop per switch and target NIC"
+    if instance.workload.routes == "per_target_or_ecmp":
+        reason = instance.why_not_hashed(view)
+        routing += f"; {reason}, so every target is pinned" if reason else ", or ECMP"
+    return routing

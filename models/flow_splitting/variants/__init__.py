@@ -1,0 +1,1 @@
+"""Instances for studies and tests: failure scenarios, their symmetries, and random samples."""

@@ -1,0 +1,104 @@
+"""Offers `program.py` to `planner.formulate`: what it refuses, its scope, and its warnings."""
+
+from functools import partial
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.rounding import agrees
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
+from planner.models.flow_splitting.view import View
+from planner.solvers.engines.names import name_variables
+from planner.solvers.flow_splitting.common.answer import (
+    certificate_for,
+    completion_time,
+    is_infeasible,
+    simple_proofs,
+)
+from planner.solvers.flow_splitting.formulation.decoding import plan_of
+from planner.solvers.flow_splitting.formulation.names import (
+    named_link_rows,
+    named_shares,
+    named_times,
+)
+from planner.solvers.flow_splitting.formulation.program import build_program
+from planner.solvers.flow_splitting.formulation.steps import step_model, time_units
+from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
+
+
+def _refuses(instance: FlowSplitting) -> str | None:
+    view = instance.view
+    if view.per_target and view.fabric is not None and view.fabric.lanes > 1:
+        return "its next hops have no parallel links; set `workload.routes` to `per_flow`"
+    if view.splitting == "equal":
+        return "equal subflows have no linear model; set `workload.splitting` to `free` or `whole`"
+    if view.fabric is not None and view.fabric.is_tiered:
+        return "it has no core switches or planes; describe the fabric as a graph"
+    choices = 0 if view.network is None else len(view.network.rate)
+    if view.fabric is not None:
+        has_lanes = view.splitting == "whole" and view.fabric.lanes > 1
+        choices = view.fabric.spines * (1 + 2 * view.fabric.lanes if has_lanes else 1)
+    flows = sum(len(step.traffic) for step in view.steps)
+    if (refusal := too_large(flows * choices, "merge flows into `demands`")) is not None:
+        return refusal
+    return "a flow has no path; `planner explain` names it" if is_infeasible(instance) else None
+
+
+def _build(instance: FlowSplitting) -> Formulation:
+    """Return the programs of all steps as one; its objective is the sum of their times."""
+    view = instance.view.fully_pinned
+    lower_bounds = time_units(view)
+    steps = zip(view.steps, lower_bounds, strict=True)
+    models = [step_model(view, step.flows, lower_bound or 1.0) for step, lower_bound in steps]
+
+    # A row keeps the name with which it enters the program, so the links are named first.
+    capacity, busy, limit = named_link_rows(instance, models, lower_bounds)
+    problem, scale = build_program(view, models, lower_bounds)
+    shares, ends = named_shares(instance, view.steps, models)
+    variables = name_variables({"share": shares})
+    variables |= named_times(view, models, lower_bounds, busy)
+
+    accuracy: Accuracy = "exact" if view.limits is None else "relaxation"
+    return Formulation(
+        library="pulp",
+        model=problem,
+        variables=variables,
+        constraints={"capacity": capacity},
+        data={"ends": ends},
+        limits={"capacity": limit},
+        warnings=partial(_hashing_warnings, instance.view),
+        objective=view.objective,
+        unit=view.unit,
+        scale=scale,
+        accuracy="restriction" if instance.view.may_hash else accuracy,
+        scope=_scope(view),
+        decode=lambda _: plan_of(view, [model.routing() for model in models]),
+    )
+
+
+def _scope(view: View) -> str:
+    """Return the routings among which the program chooses."""
+    if view.per_target:
+        return "every routing with one next hop per switch and target"
+    if view.splitting == "whole":
+        return "every routing of unsplittable flows"
+    if view.limits is not None:
+        return "every routing, including those with more subflows than `limits` allows"
+    return "every routing; the number of subflows is not minimised"
+
+
+def _hashing_warnings(view: View, value: float | None) -> tuple[PlanWarning, ...]:
+    """Warn that the model pins every target, unless a plan reaches the splittable bound."""
+    ideal = view.may_hash and completion_time(view, [each.value for each in simple_proofs(view)])
+    if not ideal or agrees(value or 0.0, ideal):
+        return ()
+    message = "The model pins every target; leaving some to ECMP hashing was not searched."
+    return (PlanWarning(code="model-restricted", field="workload.routes", message=message),)
+
+
+def _certificate(instance: FlowSplitting) -> BoundsCertificate | None:
+    """Return the splittable bound where plans may hash flows, which the model cannot."""
+    view = instance.view
+    return certificate_for(view, simple_proofs(view)) if view.may_hash else None
+
+
+LINEAR = Builder(build=_build, refuses=_refuses, certificate=_certificate)

@@ -1,0 +1,123 @@
+"""The arc-flow ILP of one step on a graph, in PuLP. Its LP relaxation is multi-commodity flow.
+
+Sets
+    f   classes of N[f] flows with the same ends and size D[f]; in `planner.formulate`, N[f] = 1
+    v   nodes
+    e   arcs, of rate c[e]
+
+Variables
+    share[f, e] in 0..N[f]   the flows of class f on arc e; 0 off the path of a pinned flow
+    step_time >= 1           or `max_utilisation` for rates; in units of a lower bound R
+
+Objective
+    minimise step_time
+
+Constraints, numbered as in `program.py`
+    (2) capacity       sum over f of D[f] share[f, e] / c[e] <= R step_time     for each e
+    (5) conservation   sum over e into v of share[f, e] - sum over e out of v   for each f, v
+                       = N[f] at the target, -N[f] at the source, else 0
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from planner.models.flow_splitting.network.traffic import Pins
+from planner.models.topologies.fabrics.arrays import ArcNetwork
+from planner.solvers.flow_splitting.common.flow_classes import FlowClasses
+
+Variables = dict[tuple[int, int], Any]
+"""Variable by (class, arc)."""
+
+
+@dataclass(frozen=True, eq=False, slots=True)
+class GraphIlp:
+    """The program of one step, with its data, variables and capacity rows."""
+
+    problem: Any
+    network: ArcNetwork
+    classes: FlowClasses
+    reference: float
+    """The unit of `time`, which is a lower bound."""
+    time: Any
+    shares: Variables
+    capacity: dict[int, Any]
+    """The rows by arc."""
+
+
+def build_graph_ilp(
+    network: ArcNetwork, classes: FlowClasses, reference: float, pins: Pins | None = None
+) -> GraphIlp:
+    """Return the program; a pinned flow has to be a class of its own."""
+    from pulp import LpMinimize, LpProblem
+
+    problem = LpProblem("whole_paths", LpMinimize)
+    time = problem.add_variable("utilisation", lowBound=1.0)
+    shares = _share_variables(problem, network, classes)
+    if pins is not None:
+        _keep_pins(classes, shares, pins)
+    problem += time
+
+    add_conservation(problem, network, classes, shares)
+    capacity = add_capacity(problem, network, classes, shares, time * reference)
+    return GraphIlp(problem, network, classes, reference, time, shares, capacity)
+
+
+def add_capacity(
+    problem: Any, network: ArcNetwork, classes: FlowClasses, shares: Variables, time: Any
+) -> dict[int, Any]:
+    """(2) No arc is busy for longer than `time`; return the rows by arc."""
+    from pulp import lpSum
+
+    loads: dict[int, list[Any]] = {}
+    for (flow_class, arc), share in shares.items():
+        busy_time = float(classes.size[flow_class] / network.rate[arc])
+        loads.setdefault(arc, []).append(busy_time * share)
+    rows = {arc: lpSum(load) <= time for arc, load in loads.items()}
+    for arc, row in rows.items():
+        problem += row, f"capacity_{arc}"
+    return rows
+
+
+def add_conservation(
+    problem: Any, network: ArcNetwork, classes: FlowClasses, shares: Variables
+) -> None:
+    """(5) Flow is conserved at every node but the source and the target of its class."""
+    from pulp import lpSum
+
+    balance: dict[tuple[int, int], list[Any]] = {}
+    for (flow_class, arc), share in shares.items():
+        balance.setdefault((flow_class, int(network.head[arc])), []).append(share)
+        balance.setdefault((flow_class, int(network.tail[arc])), []).append(-share)
+    for (flow_class, node), terms in balance.items():
+        flows = int(classes.count[flow_class])
+        net_demand = {
+            int(classes.target[flow_class]): flows,
+            int(classes.source[flow_class]): -flows,
+        }.get(node, 0)
+        problem += lpSum(terms) == net_demand, f"conservation_{flow_class}_{node}"
+
+
+def _share_variables(problem: Any, network: ArcNetwork, classes: FlowClasses) -> Variables:
+    ends = zip(network.tail.tolist(), network.head.tolist(), strict=True)
+    columns = classes.source.tolist(), classes.target.tolist(), classes.count.tolist()
+    demands = list(zip(*columns, strict=True))
+    return {
+        (flow_class, arc): problem.add_variable(f"n_{flow_class}_{arc}", 0, count, cat="Integer")
+        for arc, (tail, head) in enumerate(ends)
+        for flow_class, (source, target, count) in enumerate(demands)
+        # No flow enters its source or leaves its target.
+        if head != source and tail != target
+    }
+
+
+def _keep_pins(classes: FlowClasses, shares: Variables, pins: Pins) -> None:
+    """Forbid a pinned flow every arc off its path."""
+    first = classes.flow[np.cumsum(classes.count) - classes.count].tolist()
+    allowed = {
+        flow_class: pins.arcs(flow) for flow_class, flow in enumerate(first) if flow in pins.hops
+    }
+    for (flow_class, arc), share in shares.items():
+        if flow_class in allowed and arc not in allowed[flow_class]:
+            share.upBound = 0

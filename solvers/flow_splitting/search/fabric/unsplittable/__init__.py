@@ -1,0 +1,4 @@
+"""Unsplittable flows on two tiers.
+
+`exact_search` runs the stages of `routing`, then an integer program, `by_cpsat` or `by_milp`.
+"""
