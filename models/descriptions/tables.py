@@ -25,7 +25,7 @@ PACKAGES = {
     "hardware": "planner.models.descriptions",
     "models": "planner.models.descriptions",
     "training_constants": "planner.models.descriptions",
-    "profiles": "planner.models.entanglement_scheduling",
+    "profiles": "planner.models.entanglement_scheduling.input",
 }
 """The package that holds the current edition of each table."""
 FROZEN = "planner.models.descriptions.frozen"

@@ -13,6 +13,7 @@ from planner.models.entanglement_scheduling.evaluation.allocation import peak_oc
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
+from planner.models.entanglement_scheduling.evaluation.requests import Memories
 from planner.models.entanglement_scheduling.evaluation.timetable import Reservations, Timetable
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import (
@@ -21,8 +22,7 @@ from planner.models.entanglement_scheduling.plan import (
     ReservationPlan,
     SchedulePlan,
 )
-from planner.models.entanglement_scheduling.requests.evaluate import Memories
-from planner.models.entanglement_scheduling.reservations.array_form import RouteMemories
+from planner.models.entanglement_scheduling.reservation_arrays import RouteMemories
 
 
 class StartSlots(ArrayForm):

@@ -24,24 +24,24 @@ from planner.models.entanglement_scheduling.evaluation.rates import (
 )
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import window_violations
-from planner.models.entanglement_scheduling.evaluation.shortfalls import (
+from planner.models.entanglement_scheduling.evaluation.requests import evaluate_allocation
+from planner.models.entanglement_scheduling.evaluation.reservations import (
+    evaluate_reservations,
+    in_other_mode,
+)
+from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
+from planner.models.entanglement_scheduling.evaluation.warnings import (
     served_demands,
     shortfall_notes,
     shortfall_warnings,
 )
-from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.kinds import by_kind
-from planner.models.entanglement_scheduling.metrics import measure
 from planner.models.entanglement_scheduling.plan import Distil, EntanglementPlan, PreemptedPlan
 from planner.models.entanglement_scheduling.proofs.scope import scope_of
 from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.quality import Quality
-from planner.models.entanglement_scheduling.requests.evaluate import evaluate_allocation
-from planner.models.entanglement_scheduling.reservations.evaluate import (
-    evaluate_reservations,
-    in_other_mode,
-)
+from planner.models.entanglement_scheduling.reporting.metrics import measure
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {

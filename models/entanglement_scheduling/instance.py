@@ -10,23 +10,27 @@ from pydantic import PrivateAttr
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
-from planner.models.entanglement_scheduling.defaults import DEFAULTS
-from planner.models.entanglement_scheduling.demands import (
+from planner.models.entanglement_scheduling.compiled.demands import (
     count_demands,
     has_fractional_periods,
 )
-from planner.models.entanglement_scheduling.fitting.admission import Timetable, WarmStart
-from planner.models.entanglement_scheduling.fitting.search import fitted_timing
 from planner.models.entanglement_scheduling.input import former
+from planner.models.entanglement_scheduling.input.defaults import DEFAULTS
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Hardware
+from planner.models.entanglement_scheduling.input.slot import uniform_timing
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
-from planner.models.entanglement_scheduling.question import question, unused, unused_by_requests
-from planner.models.entanglement_scheduling.rates.period_search import search_periods
-from planner.models.entanglement_scheduling.timing import uniform_timing
+from planner.models.entanglement_scheduling.reporting.question import (
+    question,
+    unused,
+    unused_by_requests,
+)
 from planner.models.entanglement_scheduling.validation import find_issues
 from planner.models.entanglement_scheduling.view import View, compile_view
+from planner.solvers.entanglement_scheduling.search.timing.admission import Timetable, WarmStart
+from planner.solvers.entanglement_scheduling.search.timing.fitted import fitted_timing
+from planner.solvers.entanglement_scheduling.search.timing.period_search import search_periods
 
 MIN_SEARCH_TIME = 0.4
 """CPU seconds for which a search may choose its periods despite a deadline. A time limit may be

@@ -8,18 +8,18 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.entanglement_scheduling.demands import DemandSpec, compile_demands
-from planner.models.entanglement_scheduling.fitting.options import fitted_candidates
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec, compile_demands
+from planner.models.entanglement_scheduling.compiled.network import Network, compile_network
+from planner.models.entanglement_scheduling.compiled.shape import Shape
+from planner.models.entanglement_scheduling.compiled.traffic import Traffic
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.input.workload import Requests, Tasks
-from planner.models.entanglement_scheduling.network import Network, compile_network
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     find_candidates,
 )
-from planner.models.entanglement_scheduling.requests.traffic import Traffic
-from planner.models.entanglement_scheduling.shape import Shape
+from planner.models.entanglement_scheduling.protocols.fitted.options import fitted_candidates
 
 
 @dataclass(frozen=True)

@@ -14,13 +14,13 @@ from planner.models.base.readable import counted
 from planner.models.base.timeline import Timeline
 from planner.models.entanglement_scheduling.evaluation.allocation import with_allocation
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
-from planner.models.entanglement_scheduling.evaluation.shortfalls import link_name
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable, occupation
-from planner.models.entanglement_scheduling.footprint import footprint
+from planner.models.entanglement_scheduling.evaluation.warnings import link_name
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
-from planner.models.entanglement_scheduling.report import quality_table
-from planner.models.entanglement_scheduling.timeline import timeline
+from planner.models.entanglement_scheduling.reporting.footprint import footprint
+from planner.models.entanglement_scheduling.reporting.report import quality_table
+from planner.models.entanglement_scheduling.reporting.timeline import timeline
 from planner.models.entanglement_scheduling.view import View
 from planner.pictures import charts, network
 from planner.pictures.gantt import gantt

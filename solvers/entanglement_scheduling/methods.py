@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.solvers.contract import Method
-from planner.solvers.entanglement_scheduling import sizes
+from planner.solvers.entanglement_scheduling.common import sizes
 
 _PACKAGE = "planner.solvers.entanglement_scheduling"
 _BASELINES = f"{_PACKAGE}.baselines.schedulers"
-_INITIAL_SOLUTION = f"{_PACKAGE}.search.initial_solution:initial_solution"
+_INITIAL_SOLUTION = f"{_PACKAGE}.search.timetable.initial_solution:initial_solution"
 _PREEMPTION_OPTIONS = {
     "budget": "Preemption budget: total slots for which a repetition may pause (default 100)."
 }
@@ -21,7 +21,7 @@ _ALLOCATING_METHODS = (
         name="strict",
         proves="bounded",
         summary="Strictly periodic RCPSP: modular constraints; exact where jitter is zero.",
-        entry=f"{_PACKAGE}.search.allocation:strict",
+        entry=f"{_PACKAGE}.search.timetable.allocation:strict",
         uses_seed=True,
         isolated=True,
         opening=_INITIAL_SOLUTION,
@@ -34,7 +34,7 @@ _ALLOCATING_METHODS = (
         name="windows",
         proves="exact",
         summary="Periodic RCPSP: CP-SAT over admission, protocols and starts; Lagrangian bounds.",
-        entry=f"{_PACKAGE}.search.allocation:windows",
+        entry=f"{_PACKAGE}.search.timetable.allocation:windows",
         uses_seed=True,
         isolated=True,
         opening=_INITIAL_SOLUTION,
@@ -47,7 +47,7 @@ _ALLOCATING_METHODS = (
         name="lns",
         proves="bounded",
         summary="Large neighbourhood search for the RCPSP: replans one bottleneck at a time.",
-        entry=f"{_PACKAGE}.search.allocation:lns",
+        entry=f"{_PACKAGE}.search.timetable.allocation:lns",
         uses_seed=True,
         isolated=True,
         opening=_INITIAL_SOLUTION,
@@ -65,7 +65,7 @@ _FIXED_POOL_METHODS = (
         name="operations",
         proves="bounded",
         summary="RCPSP with free operation times: swap-only protocols, with memory decoherence.",
-        entry=f"{_PACKAGE}.search.operations:solve",
+        entry=f"{_PACKAGE}.search.timetable.operations:solve",
         uses_seed=True,
         isolated=True,
         refuses=sizes.refuses_operations,
@@ -167,9 +167,9 @@ _RESERVATION_METHODS = (
         name="reservations",
         proves="bounded",
         summary="Multiple-choice knapsack: an ILP over the routes and memories of reservations.",
-        entry=f"{_PACKAGE}.reservations.exact:solve",
+        entry=f"{_PACKAGE}.search.reservations.exact:solve",
         isolated=True,
-        opening=f"{_PACKAGE}.reservations.greedy:initial_solution",
+        opening=f"{_PACKAGE}.search.reservations.greedy:initial_solution",
         always_opens=True,
         refuses=sizes.refuses_reservations,
         fits=lambda instance: "demands hold standing reservations",
@@ -179,7 +179,7 @@ _RESERVATION_METHODS = (
         name="plain_reservations",
         proves="baseline",
         summary="Plain reservations: an even allocation, shortest routes and arrival order.",
-        entry=f"{_PACKAGE}.reservations.greedy:plain_reservations",
+        entry=f"{_PACKAGE}.search.reservations.greedy:plain_reservations",
         is_quick=sizes.is_quick,
         refuses=sizes.refuses_reservations,
     ),
@@ -191,7 +191,7 @@ METHODS = (
         name="exchange",
         proves="heuristic",
         summary="Exchange search on a Kaufman-Roberts fixed point: memories for random requests.",
-        entry=f"{_PACKAGE}.exchange:solve",
+        entry=f"{_PACKAGE}.search.requests:solve",
         refuses=sizes.requests_only,
         fits=lambda instance: "requests arrive at random",
         wins_on="random_requests",
@@ -200,7 +200,7 @@ METHODS = (
         name="even",
         proves="baseline",
         summary="Even allocation: the same memories at every router, for random requests.",
-        entry=f"{_PACKAGE}.exchange:even",
+        entry=f"{_PACKAGE}.search.requests:even",
         refuses=sizes.requests_only,
     ),
 )

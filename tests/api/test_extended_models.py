@@ -8,7 +8,7 @@ import pytest
 from narrow_search import NARROW
 
 import planner as pl
-from planner.solvers.entanglement_scheduling import sizes
+from planner.solvers.entanglement_scheduling.common import sizes
 from planner.solvers.run import Part
 
 TRIANGLE = {

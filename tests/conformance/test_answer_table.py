@@ -12,7 +12,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.results.comparison import BEST, PLAN, comparison_of, practices_of
 from planner.solvers import isolation
-from planner.solvers.entanglement_scheduling.search import patience
+from planner.solvers.entanglement_scheduling.search.timetable import patience
 
 TOLERANCE = 1e-4
 """The largest gap of an optimal plan."""

@@ -13,7 +13,7 @@ import seeded_questions as questions
 
 import planner as pl
 from planner.results.performance import headline_parts
-from planner.solvers.entanglement_scheduling import headline
+from planner.solvers.entanglement_scheduling.reporting import headline
 
 
 @pytest.fixture(autouse=True)

@@ -2,7 +2,7 @@
 
 import planner as pl
 from planner.api.answer import answer_of
-from planner.models.entanglement_scheduling.explain import explain
+from planner.models.entanglement_scheduling.reporting.explain import explain
 
 STAR = {
     "problem": "entanglement_scheduling",

@@ -11,13 +11,13 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
-from planner.models.entanglement_scheduling import timing
-from planner.models.entanglement_scheduling.fitting import search
-from planner.models.entanglement_scheduling.reasons.unserved import why_unserved
+from planner.models.entanglement_scheduling.input import slot as timing
+from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why_unserved
 from planner.pictures.entanglement_scheduling import pictures
 from planner.results.messages import reasons_of
 from planner.results.performance import headline_parts
 from planner.results.run_warnings import input_warnings
+from planner.solvers.entanglement_scheduling.search.timing import fitted as search
 
 FAST = {"swap": "100 us", "capabilities": [{"fidelity": 0.97, "rate": "5 kHz"}]}
 

@@ -9,15 +9,17 @@ from scipy.stats import binom
 
 import planner as pl
 from planner.api.answer import answer_of
-from planner.models.entanglement_scheduling.protocols import candidates
-from planner.models.entanglement_scheduling.rates.lane_periods import (
+from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
+from planner.models.entanglement_scheduling.costs.lane_periods import (
     ReferenceProtocol,
     choose_periods,
 )
-from planner.models.entanglement_scheduling.rates.lanes import RateRequest
+from planner.models.entanglement_scheduling.protocols import candidates
 from planner.results.run_warnings import input_warnings
 from planner.solvers.contract import Budget, Run
-from planner.solvers.entanglement_scheduling.search.initial_solution import initial_solution
+from planner.solvers.entanglement_scheduling.search.timetable.initial_solution import (
+    initial_solution,
+)
 
 pytestmark = pytest.mark.usefixtures("in_process")
 

@@ -13,7 +13,7 @@ from planner.api.answer import answer_of
 from planner.cli.main import main
 from planner.formats.applicable import main_export
 from planner.solvers.contract import Answer, Run
-from planner.solvers.entanglement_scheduling.reservations import exact
+from planner.solvers.entanglement_scheduling.search.reservations import exact
 
 pytestmark = pytest.mark.usefixtures("in_process")
 GRID = "ab bc de ef ad be cf"

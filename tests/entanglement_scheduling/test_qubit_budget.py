@@ -8,17 +8,19 @@ import pytest
 
 import planner as pl
 from planner.models.entanglement_scheduling import evaluate
-from planner.models.entanglement_scheduling.network import apportion
+from planner.models.entanglement_scheduling.compiled.network import apportion
 from planner.models.entanglement_scheduling.proofs.utilisation import (
     alternatives_of,
     capacity_value,
 )
 from planner.solvers.contract import Budget, Run
-from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import solve_utilisation_lp
-from planner.solvers.entanglement_scheduling.search import allocation
-from planner.solvers.entanglement_scheduling.search.initial_solution import initial_solution
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import solve_utilisation_lp
+from planner.solvers.entanglement_scheduling.search.timetable import allocation
+from planner.solvers.entanglement_scheduling.search.timetable.initial_solution import (
+    initial_solution,
+)
 
-from .methods.brute_force import line
+from .solvers.search.brute_force import line
 
 CHICAGO = Path(__file__).parents[2] / "instances/entanglement_scheduling/chicago.yaml"
 # A generation takes one slot and succeeds with 0.63: 150 Hz need three lanes in every slot.

@@ -12,8 +12,8 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.api.answer import answer_of
+from planner.models.entanglement_scheduling.costs.loss_network import kaufman_roberts
 from planner.models.entanglement_scheduling.plan import AllocationPlan
-from planner.models.entanglement_scheduling.requests.loss_network import kaufman_roberts
 from planner.pictures import pictures_of
 
 LINE = ["ab", "bc"]

@@ -10,8 +10,8 @@ import pytest
 import yaml
 
 import planner as pl
-from planner.models.entanglement_scheduling.evaluation.shortfalls import WARNINGS
-from planner.models.entanglement_scheduling.rates.periods import fit_periods, longest_period
+from planner.models.entanglement_scheduling.compiled.periods import fit_periods, longest_period
+from planner.models.entanglement_scheduling.evaluation.warnings import WARNINGS
 
 STORED = Path(__file__).parent / "stored"
 """Written by commit 7fda8d9."""

@@ -10,10 +10,10 @@ from repeats import ALL, all_but, repeated
 import planner as pl
 from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling import check_certificate, evaluate
-from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
+from planner.models.entanglement_scheduling.costs.reservation_physics import Hop, predict
+from planner.models.entanglement_scheduling.costs.reservations import SCOPE
+from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
-from planner.models.entanglement_scheduling.reservations.candidates import SCOPE
-from planner.models.entanglement_scheduling.reservations.physics import Hop, predict
 
 pytestmark = pytest.mark.usefixtures("in_process")
 HEAD = {"problem": "entanglement_scheduling", "mode": "reservations"}

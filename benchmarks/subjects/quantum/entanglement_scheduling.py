@@ -20,7 +20,7 @@ from benchmarks.support.driver import Case, Figure
 from planner.formats import import_file
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.solvers.engines.cp_model import load_cp_model
-from planner.solvers.entanglement_scheduling.model.jobs import jobs_of
+from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
 
 SCHEDULERS = (
     "pts_np_edf", "pts_cedf", "pts_pb",

@@ -40,8 +40,8 @@ from typing import Any, NamedTuple
 import planner as pl
 from benchmarks.support import stock_sequence as stock
 from benchmarks.support.driver import table
-from planner.models.entanglement_scheduling.reservations.physics import RATE_SHARE
-from planner.solvers.entanglement_scheduling.reservations.greedy import plain_plan
+from planner.models.entanglement_scheduling.costs.reservation_physics import RATE_SHARE
+from planner.solvers.entanglement_scheduling.search.reservations.greedy import plain_plan
 
 MEMORIES = (2, 3, 4, 6, 10)
 TIME_SHARE = 0.25

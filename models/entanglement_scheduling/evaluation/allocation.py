@@ -6,9 +6,9 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric, Violation
+from planner.models.entanglement_scheduling.compiled.network import apportion
 from planner.models.entanglement_scheduling.evaluation.pool_limits import occupations
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
-from planner.models.entanglement_scheduling.network import apportion
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {

@@ -7,7 +7,7 @@ reservations) at once. P is the number of qubit pools and H the hyperperiod.
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.entanglement_scheduling.shape import Shape, levels_of
+from planner.models.entanglement_scheduling.compiled.shape import Shape, levels_of
 from planner.models.entanglement_scheduling.view import View
 
 Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]

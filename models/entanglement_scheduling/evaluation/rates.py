@@ -6,9 +6,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Violation
+from planner.models.entanglement_scheduling.compiled.periods import rate_of
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
 from planner.models.entanglement_scheduling.protocols.quality import Quality
-from planner.models.entanglement_scheduling.rates.periods import rate_of
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {

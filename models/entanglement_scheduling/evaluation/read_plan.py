@@ -8,6 +8,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Violation
+from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.evaluation.preemption import preempted_timetable
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable, build_timetable
 from planner.models.entanglement_scheduling.plan import (
@@ -19,7 +20,6 @@ from planner.models.entanglement_scheduling.plan import (
 )
 from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
-from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {

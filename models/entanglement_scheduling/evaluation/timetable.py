@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.entanglement_scheduling.shape import Shape
+from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
 

@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.entanglement_scheduling.shape import Shape, levels_of
+from planner.models.entanglement_scheduling.compiled.shape import Shape, levels_of
 
 Flags = NDArray[np.bool_]
 

@@ -27,9 +27,19 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
 )
 from planner.models.entanglement_scheduling.proofs.conflict_sets import ConflictSetOracle
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
+from planner.models.entanglement_scheduling.proofs.diagnosis.infeasible import (
+    conflict_reasons,
+    exhausted_reasons,
+    overload_reasons,
+    unserved_reasons,
+)
+from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import (
+    with_reservation_reasons,
+)
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.models.entanglement_scheduling.proofs.knapsack import knapsack_bound
 from planner.models.entanglement_scheduling.proofs.node_use import chain_bound, node_use_bound
+from planner.models.entanglement_scheduling.proofs.reservations import check_memories
 from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound, search_scope
 from planner.models.entanglement_scheduling.proofs.sequences import sequences_bound
 from planner.models.entanglement_scheduling.proofs.utilisation import (
@@ -37,14 +47,6 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
     overload,
     shortest_bound,
 )
-from planner.models.entanglement_scheduling.reasons.infeasible import (
-    conflict_reasons,
-    exhausted_reasons,
-    overload_reasons,
-    unserved_reasons,
-)
-from planner.models.entanglement_scheduling.reservations.bound import check_memories
-from planner.models.entanglement_scheduling.reservations.output import with_reservation_reasons
 from planner.models.entanglement_scheduling.view import View
 
 CLAIMS = {

@@ -13,8 +13,8 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import SpentError
+from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
-from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
 MAX_STEPS = 20_000

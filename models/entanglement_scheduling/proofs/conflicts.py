@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.entanglement_scheduling.shape import Levels, Shape, levels_of, peak_use
+from planner.models.entanglement_scheduling.compiled.shape import Levels, Shape, levels_of, peak_use
 from planner.models.entanglement_scheduling.view import View
 
 MAX_DEMANDS = 3_000

@@ -45,8 +45,8 @@ from functools import lru_cache
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.link_settings import LinkSetting
-from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.physics import ROUNDING
 from planner.models.entanglement_scheduling.protocols.routes import neighbours, shortest_paths

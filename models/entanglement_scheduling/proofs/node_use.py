@@ -17,12 +17,12 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import lower, upper
-from planner.models.entanglement_scheduling.link_settings import LinkSettings
-from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
+from planner.models.entanglement_scheduling.input.link_settings import LinkSettings
 from planner.models.entanglement_scheduling.proofs.least_use import least_use
 from planner.models.entanglement_scheduling.proofs.utilisation import round_down
 from planner.models.entanglement_scheduling.protocols.physics import reaches
-from planner.models.entanglement_scheduling.rates.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.view import View
 
 Adjacency = list[list[tuple[int, int]]]

@@ -11,8 +11,8 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     SequencesCertificate,
     UnservedCertificate,
 )
+from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import is_linked
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
-from planner.models.entanglement_scheduling.reasons.relaxations import is_linked
 from planner.models.entanglement_scheduling.view import View
 
 OFFERED = "offered protocols"

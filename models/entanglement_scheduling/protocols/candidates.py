@@ -11,9 +11,11 @@ from functools import lru_cache
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
+from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.compiled.shape import Shape, max_lanes, peak_use
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.network import Network
 from planner.models.entanglement_scheduling.plan import Link, Protocol
 from planner.models.entanglement_scheduling.protocols.chain import (
     Chain,
@@ -31,8 +33,6 @@ from planner.models.entanglement_scheduling.protocols.routes import routes_of, s
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.protocols.tree import Scheme
 from planner.models.entanglement_scheduling.protocols.validity import length_of
-from planner.models.entanglement_scheduling.rates.lanes import RateRequest
-from planner.models.entanglement_scheduling.shape import Shape, max_lanes, peak_use
 
 DOMINANCE_TOLERANCE = 1e-12
 MAX_DISTILLED_LINKS = 3

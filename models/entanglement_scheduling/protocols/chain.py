@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.link_settings import LinkSettings
-from planner.models.entanglement_scheduling.network import Network, Physics
+from planner.models.entanglement_scheduling.compiled.network import Network, Physics
+from planner.models.entanglement_scheduling.input.link_settings import LinkSettings
 from planner.models.entanglement_scheduling.plan import Distil, Link, Operation, Protocol, Swap
 from planner.models.entanglement_scheduling.protocols.tree import Scheme
 

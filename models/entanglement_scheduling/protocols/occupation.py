@@ -2,14 +2,14 @@
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols.validity import (
     Half,
     ProtocolTrace,
     trace_protocol,
 )
-from planner.models.entanglement_scheduling.shape import Shape
 
 Segment = tuple[int, int, int]
 """Pool, first slot, slot after the last."""

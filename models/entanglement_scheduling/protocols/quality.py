@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, replace
 from typing import assert_never
 
-from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.plan import Distil, Link, Protocol, Swap
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.physics import Bell

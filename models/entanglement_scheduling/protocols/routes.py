@@ -10,7 +10,7 @@ from typing import Literal
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.compiled.network import Network
 
 Path = tuple[int, ...]
 """Links, in order from the source."""

@@ -9,7 +9,7 @@ pairs.
 from dataclasses import dataclass
 from typing import assert_never
 
-from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.plan import Distil, Link, Operation, Protocol, Swap
 
 VIOLATIONS = {

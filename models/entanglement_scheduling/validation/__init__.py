@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterator
 
 from planner.models.base.errors import Issue
+from planner.models.entanglement_scheduling.compiled.network import compile_network
+from planner.models.entanglement_scheduling.compiled.traffic import find_request_issues
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Random, Requests
-from planner.models.entanglement_scheduling.network import compile_network
-from planner.models.entanglement_scheduling.requests.traffic import find_request_issues
 from planner.models.entanglement_scheduling.validation.operations import find_slow_operations
 from planner.models.entanglement_scheduling.validation.periods import (
     find_period_issues,

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.link_settings import settings_of, whole_slots
 from planner.models.entanglement_scheduling.input.topology import Graph
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.link_settings import settings_of, whole_slots
 
 INPUT_ERRORS = {
     "generation-too-long": (

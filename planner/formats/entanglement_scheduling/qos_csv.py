@@ -30,7 +30,7 @@ def write(
     """Write one line per demand, times in seconds; raises `CapabilityError` without a schedule."""
     from planner.formats.entanglement_scheduling.quantum.planned import planned
     from planner.models.entanglement_scheduling.plan import ReservationPlan
-    from planner.models.entanglement_scheduling.report import quality_table
+    from planner.models.entanglement_scheduling.reporting.report import quality_table
 
     plan = result.plan
     plan = plan if isinstance(plan, ReservationPlan) else planned(result, instance).plan

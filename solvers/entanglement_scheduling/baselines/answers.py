@@ -8,8 +8,6 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
-from planner.models.entanglement_scheduling.edf.admission import AdmissionResult
-from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import PreemptedPlan, Protocol, SchedulePlan
 from planner.models.entanglement_scheduling.proofs.certificate import (
@@ -21,7 +19,9 @@ from planner.models.entanglement_scheduling.proofs.utilisation import alternativ
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.baselines.pieces import Execution
-from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import (
+from planner.solvers.entanglement_scheduling.common.edf.admission import AdmissionResult
+from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
     NO_BOUND,
     CertifiedBound,
     root_bound,

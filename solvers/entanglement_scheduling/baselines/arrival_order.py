@@ -7,9 +7,11 @@ exact test is not optimal, since an early demand may block more valuable ones.
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.scope import search_scope
 from planner.solvers.contract import Answer, Run
-from planner.solvers.entanglement_scheduling.answers import CPSAT, answer_for, widen_scope
-from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import root_bound
-from planner.solvers.entanglement_scheduling.search.admission_control import AdmissionControl
+from planner.solvers.entanglement_scheduling.common.answers import CPSAT, answer_for, widen_scope
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
+from planner.solvers.entanglement_scheduling.search.timetable.admission_control import (
+    AdmissionControl,
+)
 
 
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:

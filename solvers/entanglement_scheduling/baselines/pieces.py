@@ -4,7 +4,7 @@ import itertools
 from dataclasses import dataclass
 from typing import Literal
 
-from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask, Span
+from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask, Span
 
 ReservationPolicy = Literal["all", "piece", "shape"]
 """What a running piece reserves: all qubits of the protocol (`all`) or of the piece (`piece`) for

@@ -9,8 +9,8 @@ import heapq
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from planner.models.entanglement_scheduling.edf.admission import Tick, hyperperiod
-from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask
+from planner.solvers.entanglement_scheduling.common.edf.admission import Tick, hyperperiod
+from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
 
 
 def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:

@@ -12,18 +12,18 @@ import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from planner.models.entanglement_scheduling.edf.admission import (
-    Scheduler,
-    Tick,
-    hyperperiod,
-)
-from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask
 from planner.solvers.entanglement_scheduling.baselines.pieces import (
     Execution,
     Piece,
     execution_of,
     split_into_pieces,
 )
+from planner.solvers.entanglement_scheduling.common.edf.admission import (
+    Scheduler,
+    Tick,
+    hyperperiod,
+)
+from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
 
 
 @dataclass(slots=True)

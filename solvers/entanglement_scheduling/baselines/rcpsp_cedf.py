@@ -8,10 +8,10 @@ Qubits are reserved for the full protocol (arXiv 2111.13124, after Ekelin 2006).
 import heapq
 from collections.abc import Sequence
 
-from planner.models.entanglement_scheduling.edf.admission import Tick, hyperperiod
-from planner.models.entanglement_scheduling.edf.rcpsp import QubitCalendar
-from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask
 from planner.solvers.entanglement_scheduling.baselines.pts import PendingJob, pending_job
+from planner.solvers.entanglement_scheduling.common.edf.admission import Tick, hyperperiod
+from planner.solvers.entanglement_scheduling.common.edf.rcpsp import QubitCalendar
+from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
 
 Entry = tuple[tuple[int, int], tuple[str, int], int, PendingJob]
 """Heap entry: key, tie-break, the job's number of delays when it was pushed, and the job."""

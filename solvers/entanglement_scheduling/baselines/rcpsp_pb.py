@@ -8,9 +8,6 @@ some). RCPSP-PB-block, RCPSP-PBS and RCPSP-PB of arXiv 2111.13124 differ only in
 
 from collections.abc import Sequence
 
-from planner.models.entanglement_scheduling.edf.admission import Scheduler, Tick
-from planner.models.entanglement_scheduling.edf.rcpsp import QubitCalendar, ReleaseQueue
-from planner.models.entanglement_scheduling.edf.tasks import PeriodicTask, Span
 from planner.solvers.entanglement_scheduling.baselines.pieces import (
     Execution,
     Piece,
@@ -19,6 +16,9 @@ from planner.solvers.entanglement_scheduling.baselines.pieces import (
     split_into_pieces,
     uninterrupted_spans,
 )
+from planner.solvers.entanglement_scheduling.common.edf.admission import Scheduler, Tick
+from planner.solvers.entanglement_scheduling.common.edf.rcpsp import QubitCalendar, ReleaseQueue
+from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask, Span
 
 
 def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Execution]:

@@ -6,14 +6,6 @@ uses the protocols of the published search.
 """
 
 from planner.models.base.errors import refuse
-from planner.models.entanglement_scheduling.edf import rcpsp
-from planner.models.entanglement_scheduling.edf.admission import Scheduler, admit
-from planner.models.entanglement_scheduling.edf.tasks import (
-    ProtocolChoice,
-    choose_published,
-    choose_shortest,
-    periodic_tasks,
-)
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.solvers.contract import Answer, Run
@@ -29,6 +21,14 @@ from planner.solvers.entanglement_scheduling.baselines.answers import (
 )
 from planner.solvers.entanglement_scheduling.baselines.pieces import Execution, ReservationPolicy
 from planner.solvers.entanglement_scheduling.baselines.rcpsp_cedf import clairvoyant_edf
+from planner.solvers.entanglement_scheduling.common.edf import rcpsp
+from planner.solvers.entanglement_scheduling.common.edf.admission import Scheduler, admit
+from planner.solvers.entanglement_scheduling.common.edf.tasks import (
+    ProtocolChoice,
+    choose_published,
+    choose_shortest,
+    periodic_tasks,
+)
 
 DEFAULT_PREEMPTION_BUDGET = 100
 """Slots that a repetition may pause for unless the option `budget` says otherwise."""

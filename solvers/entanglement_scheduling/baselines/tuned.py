@@ -6,22 +6,22 @@ from typing import NamedTuple, cast
 import numpy as np
 
 from planner.models.base.errors import PlannerError, StoppedError
-from planner.models.entanglement_scheduling.edf.tasks import choose_published
-from planner.models.entanglement_scheduling.edf.tuned import Modes, tuned_edf
 from planner.models.entanglement_scheduling.evaluate import evaluate
-from planner.models.entanglement_scheduling.fitting.admission import WarmStart
-from planner.models.entanglement_scheduling.fitting.search import common_period_edf
+from planner.models.entanglement_scheduling.input.slot import derived_slot, has_free_slot
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.models.entanglement_scheduling.proofs.node_use import admission_score
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
-from planner.models.entanglement_scheduling.timing import derived_slot, has_free_slot
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
-from planner.solvers.entanglement_scheduling.answers import plan_of, starts_of
 from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan
-from planner.solvers.entanglement_scheduling.model.interval_model import Starts
-from planner.solvers.entanglement_scheduling.sizes import MAX_PLAIN_DEMANDS, suits_edf
+from planner.solvers.entanglement_scheduling.common.answers import plan_of, starts_of
+from planner.solvers.entanglement_scheduling.common.edf.tasks import choose_published
+from planner.solvers.entanglement_scheduling.common.edf.tuned import Modes, tuned_edf
+from planner.solvers.entanglement_scheduling.common.sizes import MAX_PLAIN_DEMANDS, suits_edf
+from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
+from planner.solvers.entanglement_scheduling.search.timing.admission import WarmStart
+from planner.solvers.entanglement_scheduling.search.timing.fitted import common_period_edf
 
 
 class TimedPlan(NamedTuple):

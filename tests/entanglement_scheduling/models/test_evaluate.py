@@ -9,8 +9,8 @@ from repeats import repeated
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
-from planner.models.entanglement_scheduling.report import repetitions_for
-from planner.models.entanglement_scheduling.samples import draw
+from planner.models.entanglement_scheduling.reporting.report import repetitions_for
+from planner.models.entanglement_scheduling.variants.samples import draw
 
 WINDOWS = [(2, 6), (8, 16)]
 """Lengths and periods of two tasks that fit one qubit only with inserted idle time."""

@@ -11,7 +11,7 @@ along the chain chooses the link settings with the largest product of Werner par
 
 from dataclasses import dataclass
 
-from planner.models.entanglement_scheduling.link_settings import LinkSetting
+from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.protocols.chain import Chain, ProtocolBuilder
 from planner.models.entanglement_scheduling.protocols.physics import fidelity, parameter, reaches
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import lru_cache
 
 from planner.models.base.errors import SpentError
-from planner.models.entanglement_scheduling.link_settings import LinkSetting
-from planner.models.entanglement_scheduling.network import Physics
+from planner.models.entanglement_scheduling.compiled.network import Physics
+from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.chain import Chain

@@ -6,10 +6,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.entanglement_scheduling.quantum.planned import Planned
-from planner.models.entanglement_scheduling.link_settings import LinkSetting
+from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 
 if TYPE_CHECKING:
-    from planner.models.entanglement_scheduling.network import Network
+    from planner.models.entanglement_scheduling.compiled.network import Network
     from planner.models.entanglement_scheduling.protocols.validity import ProtocolTrace, Step
 
 HalfQubits = dict[int, list[str]]
@@ -55,7 +55,7 @@ def events(found: Planned) -> list[Event]:
 
     Raises `CapabilityError` where the qubits of a circular schedule could not be assigned.
     """
-    from planner.models.entanglement_scheduling.timeline import qubit_names
+    from planner.models.entanglement_scheduling.reporting.timeline import qubit_names
 
     names = qubit_names(found.view, found.rows)
     listed = _operations(found, names) if _has_operations(found) else _holds(found, names)
@@ -78,7 +78,7 @@ def _wrapped(event: Event, hyperperiod: int) -> Event:
 
 
 def _holds(found: Planned, names: list[str]) -> Iterator[Event]:
-    from planner.models.entanglement_scheduling.timeline import attempt_numbers
+    from planner.models.entanglement_scheduling.reporting.timeline import attempt_numbers
 
     view, rows, held = found.view, found.rows, found.rows.held
     repetition = (rows.count.cumsum() - rows.count)[held.row] + held.repetition

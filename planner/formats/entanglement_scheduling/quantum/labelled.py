@@ -3,8 +3,8 @@
 from typing import Any
 
 from planner.models.base.errors import CapabilityError
-from planner.models.entanglement_scheduling.footprint import footprint
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.reporting.footprint import footprint
 from planner.models.topologies.labels import node_labels
 from planner.results.result import Result
 

@@ -8,7 +8,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, Protocol, ReservationPlan
 
 if TYPE_CHECKING:
-    from planner.models.entanglement_scheduling.demands import DemandSpec
+    from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
     from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
     from planner.models.entanglement_scheduling.instance import EntanglementScheduling
     from planner.models.entanglement_scheduling.view import View

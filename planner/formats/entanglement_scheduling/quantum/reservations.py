@@ -12,7 +12,7 @@ from planner.formats.entanglement_scheduling.quantum.planned import Planned
 from planner.formats.entanglement_scheduling.quantum.sequence_file import PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.models.base.errors import CapabilityError
-from planner.models.entanglement_scheduling.demands import DemandSpec
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.models.entanglement_scheduling.protocols.validity import ProtocolTrace, trace_protocol
 

@@ -15,9 +15,9 @@ from planner.formats.entanglement_scheduling.quantum.sequence_script import chec
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.quantities import DURATION
+from planner.models.entanglement_scheduling.costs.reservations import nodes_of
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import AllocationPlan, Link, ReservationPlan
-from planner.models.entanglement_scheduling.reservations.candidates import nodes_of
 from planner.results.result import Result
 
 log = logging.getLogger(__name__)

@@ -27,10 +27,10 @@ from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.quantities import FREQUENCY
+from planner.models.entanglement_scheduling.costs.reservation_physics import NO_DECOHERENCE
+from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED, LINK_SUCCESSES
+from planner.models.entanglement_scheduling.input.slot import RESOLUTION, ROUND_SLOTS
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED, LINK_SUCCESSES
-from planner.models.entanglement_scheduling.reservations.physics import NO_DECOHERENCE
-from planner.models.entanglement_scheduling.timing import RESOLUTION, ROUND_SLOTS
 
 log = logging.getLogger(__name__)
 ROUTERS = ("QuantumRouter", "DQCNode")

@@ -10,10 +10,10 @@ import networkx as nx
 from planner.formats.entanglement_scheduling.quantum.sequence_file import DEGRADATION, PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_links import fit_detectors
 from planner.models.base.errors import CapabilityError
+from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.costs.reservation_physics import Hop, predict
 from planner.models.entanglement_scheduling.input.hardware import Hardware
-from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
-from planner.models.entanglement_scheduling.network import Network
-from planner.models.entanglement_scheduling.reservations.physics import Hop, predict
+from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED
 
 DELAY_SHARE = 0.02
 """Classical delay as a share of the mean time between pairs or, if shorter, the coherence time.

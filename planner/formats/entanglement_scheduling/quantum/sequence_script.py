@@ -9,14 +9,14 @@ from planner.formats.entanglement_scheduling.quantum.events import events
 from planner.formats.entanglement_scheduling.quantum.planned import Planned, planned
 from planner.formats.entanglement_scheduling.quantum.sequence_network import check_stations
 from planner.models.base.errors import CapabilityError
-from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import PreemptedPlan, ReservationPlan
-from planner.models.entanglement_scheduling.reservations.candidates import (
+from planner.models.entanglement_scheduling.costs.reservation_physics import depolarising_time
+from planner.models.entanglement_scheduling.costs.reservations import (
     hops_of,
     memories_held,
     nodes_of,
 )
-from planner.models.entanglement_scheduling.reservations.physics import depolarising_time
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import PreemptedPlan, ReservationPlan
 from planner.models.entanglement_scheduling.view import View
 from planner.results.result import Result
 

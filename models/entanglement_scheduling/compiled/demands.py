@@ -1,0 +1,227 @@
+"""Compilation of the workload (listed demands, random demands or tasks) to periodic demands."""
+
+import math
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
+from planner.models.entanglement_scheduling.compiled.network import Network, compile_network
+from planner.models.entanglement_scheduling.compiled.periods import (
+    RATE_SLACK,
+    fit_periods,
+    longest_period,
+    rate_of,
+    slots_within,
+)
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.link_settings import period_slots
+from planner.models.entanglement_scheduling.input.workload import Demand, Random, Task, Tasks
+from planner.models.entanglement_scheduling.protocols.candidates import (
+    published_length,
+    swapped_length,
+)
+
+RATE_LEVELS = 10
+"""Random demands have the rates 1 / (slot 2^i) for i below this."""
+MAX_DRAWS = 100_000
+
+
+@dataclass(frozen=True, slots=True)
+class DemandSpec:
+    """The requirements of a demand or rigid task, with nodes as indices and times in slots."""
+
+    name: str
+    field: str
+    """Its path in the input, for messages."""
+    source: int | None
+    """Node index; `None` if a task omits it."""
+    target: int | None
+    min_fidelity: float | None
+    request: RateRequest
+    rate: float
+    """Pairs per second credited to the objective: one per period under `limits.rates: scheduled`,
+    otherwise the requested rate."""
+    period: int
+    """Slots."""
+    longest_period: int
+    """Longest period that meets the requested rate; for a task, its given period."""
+    mandatory: bool
+    weight: float
+    jitter: int | None
+    """Largest deviation of consecutive starts from the period, in slots; `None` if unlimited."""
+
+    @property
+    def requested_rate(self) -> float:
+        """Pairs per second."""
+        return self.request.rate
+
+    @property
+    def ends_and_fidelity(self) -> tuple[int, int, float]:
+        """Source, target and minimum fidelity, which only rigid tasks may omit."""
+        assert self.source is not None
+        assert self.target is not None
+        assert self.min_fidelity is not None
+        return self.source, self.target, self.min_fidelity
+
+    @property
+    def is_faster_than_requested(self) -> bool:
+        """Whether its period gives more than the requested rate, beyond rounding error."""
+        return self.rate > self.requested_rate * (1 + float(RATE_SLACK))
+
+
+def compile_demands(instance: Fields, network: Network) -> tuple[DemandSpec, ...]:
+    """Return the demands or tasks of an instance; random demands are sampled from their seed."""
+    kind, entries = _entries(instance, network)
+    node = {name: index for index, name in enumerate(network.names)}
+    field = "workload" if isinstance(instance.workload, Random) else f"workload.{kind}s"
+    periods = _periods(instance, entries)
+    return tuple(
+        _compile_demand(
+            instance, entry, periods[index], f"{kind}{index}", f"{field}[{index}]", node
+        )
+        for index, entry in enumerate(entries)
+    )
+
+
+def has_fractional_periods(instance: Fields) -> bool:
+    """Return whether a requested rate is not one pair per period, so `limits.rates` matters."""
+    workload = instance.workload
+    slot = instance.hardware.slot
+    if isinstance(workload, Tasks):
+        pairs = [(task.rate, task.period) for task in workload.tasks if task.rate is not None]
+    elif isinstance(workload, Random):
+        pairs = [(rate, period_slots(rate, slot)) for rate in _random_rates(slot)]
+    else:
+        pairs = [(entry.rate, period_slots(entry.rate, slot)) for entry in workload.demands]
+    return not all(
+        math.isclose(rate, rate_of(1, period, slot), rel_tol=1e-15) for rate, period in pairs
+    )
+
+
+def count_demands(instance: Fields) -> int:
+    """Return the number of demands or tasks, without a search for their periods."""
+    workload = instance.workload
+    if isinstance(workload, Random):
+        return len(draw_demands(compile_network(instance), workload))
+    return len(workload.tasks if isinstance(workload, Tasks) else workload.demands)
+
+
+def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
+    """Return the period of each entry of the workload, in slots."""
+    if isinstance(instance.workload, Tasks):
+        return [task.period for task in instance.workload.tasks]
+    if instance.limits.periods is not None:
+        return list(instance.limits.periods)
+    rounded = longest_period if instance.limits.rates == "scheduled" else period_slots
+    rates = [entry.rate for entry in entries if isinstance(entry, Demand)]
+    periods = [rounded(rate, instance.hardware.slot) for rate in rates]
+    return fit_periods(periods, instance.limits.hyperperiod)
+
+
+def _entries(instance: Fields, network: Network) -> tuple[str, tuple[Demand | Task, ...]]:
+    """Return the kind of the workload's entries (`task` or `demand`), and the entries."""
+    workload = instance.workload
+    if isinstance(workload, Tasks):
+        return "task", workload.tasks
+    if isinstance(workload, Random):
+        return "demand", draw_demands(network, workload)
+    return "demand", workload.demands
+
+
+def _compile_demand(
+    instance: Fields,
+    entry: Demand | Task,
+    period: int,
+    name: str,
+    field: str,
+    node: dict[str, int],
+) -> DemandSpec:
+    slot = instance.hardware.slot
+    if isinstance(entry, Task):
+        longest = period
+        request = RateRequest(1 / (period * slot) if entry.rate is None else entry.rate, slot)
+    else:
+        longest = longest_period(entry.rate, slot)
+        request = RateRequest(entry.rate, slot, entry.window, entry.confidence)
+    rates = instance.limits.rates
+    credits_scheduled_rate = rates == "scheduled" or (rates is None and period < longest)
+    bounds = [
+        limit for limit in (global_jitter_limit(instance), entry.max_jitter) if limit is not None
+    ]
+    return DemandSpec(
+        name=entry.name or name,
+        field=field,
+        source=None if entry.source is None else node[entry.source],
+        target=None if entry.target is None else node[entry.target],
+        min_fidelity=entry.min_fidelity,
+        request=request,
+        rate=rate_of(1, period, slot) if credits_scheduled_rate else request.rate,
+        period=period,
+        longest_period=longest,
+        mandatory=entry.mandatory or instance.objective == "latency",
+        weight=entry.weight,
+        jitter=_jitter_slots(bounds, period, slot),
+    )
+
+
+def _jitter_slots(bounds: list[float], period: int, slot: float) -> int | None:
+    """Return the tightest jitter limit in slots, or `None` if the windows already imply it."""
+    slots = slots_within(min(bounds), slot) if bounds else period
+    return slots if slots < period else None
+
+
+def global_jitter_limit(instance: Fields) -> float | None:
+    """Return the jitter limit that applies to every demand, in seconds."""
+    jitter = instance.limits.jitter
+    if isinstance(jitter, str):
+        return 0.0 if jitter == "zero" else None
+    return jitter
+
+
+class UnreachableLoad(ValueError):
+    """Too few node pairs can be served for random demands to reach the requested load."""
+
+
+def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
+    """Return demands between end nodes whose rates add up to the load, or just above.
+
+    As in the load experiments of arXiv 2111.13124.
+
+    Raises `UnreachableLoad` where hardly any pair can be served.
+    """
+    rng = np.random.default_rng(workload.seed)
+    ends = [node for node, is_end in enumerate(network.is_end) if is_end]
+    rates = _random_rates(network.physics.slot)
+    remaining_load, demands, unservable = workload.load, list[Demand](), set[tuple[int, int]]()
+    length_of = swapped_length if workload.served_by == "swaps" else published_length
+    for _ in range(MAX_DRAWS):
+        if len(unservable) == len(ends) * (len(ends) - 1):
+            break
+        source, target = (ends[end] for end in rng.choice(len(ends), 2, replace=False))
+        length = length_of(network, source, target, workload.min_fidelity)
+        allowed = [rate for i, rate in enumerate(rates) if length is not None and length < 2**i]
+        if not allowed:
+            unservable.add((source, target))
+        else:
+            within = [rate for rate in allowed if rate <= remaining_load] or allowed[-1:]
+            rate = within[int(rng.integers(len(within)))]
+            demands.append(_demand(network, source, target, workload.min_fidelity, rate))
+            remaining_load -= rate
+        if remaining_load <= 0:
+            return tuple(demands)
+    found_rate = workload.load - remaining_load
+    raise UnreachableLoad(f"only {found_rate:g} of {workload.load:g} pairs per second were found")
+
+
+def _random_rates(slot: float) -> list[float]:
+    return [rate_of(1, 2**i, slot) for i in range(RATE_LEVELS)]
+
+
+def _demand(network: Network, source: int, target: int, fidelity: float, rate: float) -> Demand:
+    return Demand.model_construct(
+        source=network.names[source],
+        target=network.names[target],
+        min_fidelity=fidelity,
+        rate=rate,
+    )

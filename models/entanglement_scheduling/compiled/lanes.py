@@ -1,0 +1,98 @@
+"""Lanes: how many parallel copies of a protocol deliver a requested rate of pairs.
+
+Every repetition of a demand runs m identical lanes that start together. Each delivers a pair with
+the protocol's success probability, independently of the others, so the pairs are binomial.
+"""
+
+import bisect
+import functools
+import math
+from dataclasses import dataclass
+from fractions import Fraction
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK, slots_within
+
+MAX_ATTEMPTS = 2**53
+"""Attempts beyond this are no longer exact as floats."""
+
+
+@dataclass(frozen=True, slots=True)
+class RateRequest:
+    """A requested rate of delivered pairs, optionally with a probabilistic guarantee."""
+
+    rate: float
+    """Pairs per second."""
+    slot: float
+    """Seconds per slot."""
+    window: float | None = None
+    """Seconds; any interval of this length should bring `rate` * `window` pairs."""
+    confidence: float | None = None
+    """Required probability that a window brings these pairs."""
+
+    def attempts(self, success: float, period: int | IntArray) -> FloatArray:
+        """Return the attempts per period that the request needs; infinite where none suffice."""
+        periods = np.asarray(period)
+        with np.errstate(divide="ignore", over="ignore"):
+            needed: FloatArray = self._pairs_per_slot() * periods / success
+            if self.confidence is None:
+                return needed
+            per_window = _fewest_attempts(self._pairs_per_window(), success, self.confidence)
+            return np.maximum(needed, per_window / self._whole_periods(periods))
+
+    def lanes(self, success: float, period: int, limit: int) -> int | None:
+        """Return the lanes that the request needs; `None` if they are more than `limit`."""
+        attempts = float(self.attempts(success, period))
+        return math.ceil(attempts) if attempts <= limit else None
+
+    def least_success(self, period: int | IntArray, lanes: int | IntArray = 1) -> FloatArray:
+        """Return the success probability at which the lanes suffice; above 1 if they never do."""
+        least = np.asarray(self._pairs_per_slot() * period / lanes)
+        if self.confidence is None:
+            return least
+        from scipy.special import betaincinv
+
+        pairs = float(self._pairs_per_window())
+        failures = lanes * self._whole_periods(period).astype(np.float64) - pairs
+        confident = betaincinv(pairs, np.maximum(failures, 0) + 1, self.confidence)
+        return np.where(failures < 0, np.inf, np.maximum(least, confident))
+
+    def probability(self, success: float, period: int, lanes: int) -> float | None:
+        """Return the least probability that a window brings its pairs; `None` without a window."""
+        if self.window is None:
+            return None
+        attempts = lanes * int(self._whole_periods(period))
+        return _binomial_tail(attempts, success, self._pairs_per_window())
+
+    def _pairs_per_slot(self) -> float:
+        return self.rate * self.slot / (1 + float(RATE_SLACK))
+
+    def _pairs_per_window(self) -> int:
+        assert self.window is not None
+        return math.ceil(Fraction(self.rate) * Fraction(self.window) / (1 + RATE_SLACK))
+
+    def _whole_periods(self, period: int | IntArray) -> IntArray:
+        """Return how many periods lie wholly in a window, wherever it begins."""
+        assert self.window is not None
+        fitting: IntArray = slots_within(self.window, self.slot) // np.asarray(period)
+        return np.maximum(0, fitting - 1)
+
+
+def _binomial_tail(attempts: int, success: float, pairs: int) -> float:
+    """Return the probability that the attempts bring at least that many pairs."""
+    from scipy.special import betainc
+
+    if attempts < pairs:
+        return 0.0
+    return float(betainc(float(pairs), float(attempts - pairs + 1), success))
+
+
+@functools.lru_cache(maxsize=4096)
+def _fewest_attempts(pairs: int, success: float, confidence: float) -> float:
+    """Return the fewest attempts whose binomial tail reaches the confidence, by bisection."""
+    fewest = bisect.bisect_left(
+        range(MAX_ATTEMPTS), confidence, key=lambda n: _binomial_tail(n, success, pairs)
+    )
+    return float(fewest) if fewest < MAX_ATTEMPTS else math.inf

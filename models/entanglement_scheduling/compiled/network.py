@@ -1,0 +1,181 @@
+"""The quantum network as arrays: qubit pools of the nodes, link settings and noise parameters."""
+
+import heapq
+import math
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.hardware import Hardware
+from planner.models.entanglement_scheduling.input.link_settings import (
+    FIBRE_SPEED,
+    LinkSettings,
+    settings_of,
+    whole_slots,
+)
+from planner.models.entanglement_scheduling.input.topology import Graph
+
+SWAP_MESSAGES = 3
+"""A repeater asks both ends, has their replies, and sends them the outcome."""
+
+
+@dataclass(frozen=True, slots=True)
+class Physics:
+    """Operation durations, coherence times and gate noise."""
+
+    slot: float
+    """Seconds."""
+    swap_slots: int
+    distil_slots: int
+    swap_success: float
+    storage_time: float
+    """Depolarising time of a storage qubit, in seconds."""
+    communication_time: float
+    """Depolarising time of a communication qubit, in seconds."""
+    herald_wait: bool = False
+    """Whether a pair decoheres from its herald on, rather than from the end of its generation."""
+    swap_noise: float = 0.0
+    """Depolarisation of a swap's output, as a waiting time in units of the depolarising time."""
+    distil_noise: float = 0.0
+    """The same for each input pair of a distillation."""
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """A network of n nodes and m links.
+
+    Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage qubits.
+    """
+
+    names: tuple[str, ...]
+    communication: IntArray
+    """(n,): communication qubits; under a budget, the most that each node can get."""
+    storage: IntArray
+    """(n,): storage qubits."""
+    is_end: tuple[bool, ...]
+    """Whether each node is an end node rather than a repeater."""
+    ends: IntArray
+    """(m, 2): nodes of each link."""
+    length: FloatArray
+    """(m,): metres."""
+    settings: tuple[LinkSettings, ...]
+    """Per link, in the order of the instance."""
+    physics: Physics
+    spare: int = 0
+    """Qubits of the budget beyond the minimums; `communication` counts them at every node."""
+    even: "Network | None" = None
+    """The network with the spare qubits allocated evenly, if there are any."""
+    delays: Mapping[int, float] = field(default_factory=dict)
+    """Seconds of a message, for the links that state them."""
+    speedups: Mapping[int, tuple[float, float]] = field(default_factory=dict)
+    """Factors on the rate of a reservation that enters at each end, for links that state them."""
+    ring_detours: bool = False
+    """`protocols.ring_detours`."""
+
+    def delay(self, link: int) -> float:
+        """Return the seconds of a message over a link: as stated, or else those of its fibre."""
+        return self.delays.get(link, float(self.length[link]) / FIBRE_SPEED)
+
+    def physics_on(self, links: Iterable[int]) -> Physics:
+        """Return the physics of a protocol, whose gates wait for the stated delays of its links."""
+        physics = self.physics
+        if not (delay := max((self.delays.get(link, 0) for link in links), default=0)):
+            return physics
+        slots = math.ceil(round(SWAP_MESSAGES * delay / physics.slot, 9))
+        swap, distil = max(physics.swap_slots, slots), max(physics.distil_slots, slots)
+        return replace(physics, swap_slots=swap, distil_slots=distil)
+
+    @property
+    def minimum(self) -> IntArray:
+        """(n,): communication qubits that each node has in every allocation."""
+        return self.communication - self.spare
+
+    def with_qubits(self, communication: IntArray) -> "Network":
+        """Return the network with one allocation, (n,), in place of the budget."""
+        return replace(self, communication=communication, spare=0, even=None)
+
+    def affords(self, peak: IntArray) -> BoolArray:
+        """Return whether some allocation has that many communication qubits, (..., n)."""
+        return np.asarray(np.maximum(peak - self.minimum, 0).sum(axis=-1) <= self.spare)
+
+    @property
+    def capacity(self) -> IntArray:
+        """(2n,): qubits of each pool."""
+        return np.stack([self.communication, self.storage], axis=1).ravel()
+
+
+def compile_network(instance: Fields) -> Network:
+    """Return the network of an instance; links come in the order of `topology.links`."""
+    graph, hardware = instance.topology.graph(), instance.hardware
+    index_of = {node.name: index for index, node in enumerate(graph.nodes)}
+    network = Network(
+        names=tuple(index_of),
+        communication=qubit_counts(graph, "communication_qubits"),
+        storage=qubit_counts(graph, "storage_qubits"),
+        is_end=tuple(node.end_node for node in graph.nodes),
+        ends=np.array(
+            [(index_of[link.a], index_of[link.b]) for link in graph.links], np.int64
+        ).reshape(-1, 2),
+        length=np.array(_lengths(graph), dtype=np.float64),
+        settings=all_settings(instance),
+        physics=_physics(hardware),
+        delays={k: link.delay for k, link in enumerate(graph.links) if link.delay is not None},
+        speedups={k: link.speedup for k, link in enumerate(graph.links) if link.speedup},
+        ring_detours=bool(instance.protocols.ring_detours),
+    )
+    minimum = network.communication
+    if graph.qubit_budget is None or not (spare := graph.qubit_budget - int(minimum.sum())):
+        return network
+    even = network.with_qubits(apportion(minimum, graph.qubit_budget, np.ones(len(minimum))))
+    return replace(network, communication=minimum + spare, spare=spare, even=even)
+
+
+def all_settings(instance: Fields) -> tuple[LinkSettings, ...]:
+    """Return the settings of each link; node names need not be valid yet."""
+    graph = instance.topology.graph()
+    links = zip(graph.links, _lengths(graph), strict=True)
+    return tuple(
+        settings_of(link.capabilities, metres, instance.hardware) for link, metres in links
+    )
+
+
+def _lengths(graph: Graph) -> list[float]:
+    return [graph.length if link.length is None else link.length for link in graph.links]
+
+
+def apportion(minimum: IntArray, total: int, load: FloatArray) -> IntArray:
+    """Raise the counts to a total, each further qubit going to the highest load per qubit.
+
+    This is Adams's divisor method of apportionment.
+    """
+    counts = minimum.copy()
+    queue = sorted((-load[node] / count, node) for node, count in enumerate(counts))
+    for _ in range(total - int(minimum.sum())):
+        node = queue[0][1]
+        counts[node] += 1
+        heapq.heapreplace(queue, (-load[node] / counts[node], node))
+    return counts
+
+
+def qubit_counts(graph: Graph, key: str) -> IntArray:
+    """Return the `communication_qubits` or `storage_qubits` of each node."""
+    default = getattr(graph, key)
+    own = (getattr(node, key) for node in graph.nodes)
+    return np.array([default if count is None else count for count in own], dtype=np.int64)
+
+
+def _physics(hardware: Hardware) -> Physics:
+    return Physics(
+        slot=hardware.slot,
+        swap_slots=max(1, whole_slots(hardware.swap, hardware.slot)),
+        distil_slots=max(1, whole_slots(hardware.distillation, hardware.slot)),
+        swap_success=hardware.swap_success,
+        storage_time=hardware.storage_time,
+        communication_time=hardware.communication_time,
+        herald_wait=bool(hardware.herald_wait),
+        swap_noise=-math.log1p(-hardware.swap_error),
+        distil_noise=-math.log1p(-hardware.distillation_error),
+    )

@@ -1,0 +1,219 @@
+"""Warnings about what a valid schedule will not deliver on real hardware."""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
+from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
+from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
+from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED, TELECOM_LOSS
+from planner.models.entanglement_scheduling.input.workload import Random
+from planner.models.entanglement_scheduling.plan import Link, Protocol, Swap
+from planner.models.entanglement_scheduling.protocols.physics import reaches
+from planner.models.entanglement_scheduling.protocols.quality import Quality, link_success
+from planner.models.entanglement_scheduling.view import View
+
+WARNINGS = {
+    "fidelity-missed": (
+        "Pairs decohere below the requested fidelity while they wait.",
+        "0.64 of 0.75 with `fidelity: ideal`",
+        "Set `protocols.fidelity: decohered`.",
+    ),
+    "success-low": (
+        "So many attempts fail that a demand gets less than 90 % of its requested rate.",
+        "a link that succeeds with probability 0.63",
+        "Set `protocols.fidelity: decohered`, under which rates count delivered pairs.",
+    ),
+    "fibre-loss-ignored": (
+        "The rate of a long link comes from a model without fibre loss.",
+        "200 km with `links: nv`",
+        "Give the link's `capabilities`, or use `single_click` with `loss_db_per_km`.",
+    ),
+    "heralding-too-slow": (
+        "A generation ends before its heralding signal can arrive.",
+        "a slot of 100 us on 100 km",
+        "Lengthen `hardware.slot`, or correct the link's length or rate.",
+    ),
+}
+
+LOW_SHARE = 0.9
+"""Share of the requested rate below which the expected rate of a demand is a warning."""
+NOTED_SHARE = 0.99
+"""The share below which it is a note."""
+SEPARABLE = 0.5
+"""Fidelity up to which a Werner state is not entangled."""
+LOSSLESS_REACH = 30_000.0
+"""Metres of a link beyond which such fibre loses half of the photons on the way to its midpoint."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServedDemand:
+    """An admitted demand and what its protocol delivers."""
+
+    spec: DemandSpec
+    protocol: Protocol
+    quality: Quality
+    expected_rate: float
+    """Scheduled rate times success probability, in pairs per second."""
+
+    @property
+    def share(self) -> float:
+        """Share of the requested rate that failed attempts leave."""
+        # A stored schedule may also hold too few attempts; that is the violation `rate-missed`.
+        return max(self.expected_rate / self.spec.requested_rate, self.quality.success)
+
+    @property
+    def min_fidelity(self) -> float:
+        """The requested fidelity, which only rigid tasks may omit."""
+        assert self.spec.min_fidelity is not None
+        return self.spec.min_fidelity
+
+
+def served_demands(
+    view: View, rows: Timetable, protocols: Sequence[Protocol], qualities: Sequence[Quality]
+) -> list[ServedDemand]:
+    """Return one record per row of a schedule; none for rigid tasks, whose physics is unknown."""
+    if view.is_rigid:
+        return []
+    rates = scheduled_rates(view, rows).tolist()
+    columns = zip(rows.demand.tolist(), protocols, qualities, rates, strict=True)
+    return [
+        ServedDemand(view.demands[demand], protocol, quality, rate * quality.success)
+        for demand, protocol, quality, rate in columns
+    ]
+
+
+def shortfall_warnings(view: View, served: Sequence[ServedDemand]) -> tuple[PlanWarning, ...]:
+    """Return at most one warning of each code, with the values of the worst case."""
+    generations = [link for demand in served for link in _generations(demand.protocol)]
+    return (
+        *_missed_fidelity(view, served),
+        *_low_success(view, served),
+        *_ignored_loss(view, generations),
+        *_slow_heralding(view, generations),
+    )
+
+
+def shortfall_notes(served: Sequence[ServedDemand]) -> tuple[str, ...]:
+    """Return a sentence on failed attempts where they cost too little for a warning."""
+    worst = min(served, key=lambda demand: demand.share, default=None)
+    if worst is None or not LOW_SHARE <= worst.share < NOTED_SHARE:
+        return ()
+    return (f"Throughput counts attempts; goodput counts successes: {_expectation(worst)}.",)
+
+
+def _generations(protocol: Protocol) -> list[Link]:
+    return [operation for operation in protocol.operations if isinstance(operation, Link)]
+
+
+def _expectation(served: ServedDemand) -> str:
+    return (
+        f"{served.spec.name} can expect {served.expected_rate:.3g} of "
+        f"{served.spec.requested_rate:g} pairs per second"
+    )
+
+
+def _missed_fidelity(view: View, served: Sequence[ServedDemand]) -> Iterator[PlanWarning]:
+    missed = [
+        demand for demand in served if not reaches(demand.quality.decohered, demand.min_fidelity)
+    ]
+    # Under `decohered` a missed fidelity is a violation.
+    if not missed or view.instance.protocols.fidelity == "decohered":
+        return
+    worst = max(missed, key=lambda demand: demand.min_fidelity - demand.quality.decohered)
+    remark = ", which is not entangled" if worst.quality.decohered <= SEPARABLE else ""
+    yield PlanWarning(
+        code="fidelity-missed",
+        field="protocols.fidelity",
+        message=f"Decoherence takes {len(missed)} of {len(served)} admitted demands below the "
+        f"requested fidelity: {worst.spec.name} requests {worst.min_fidelity:g} and gets "
+        f"{worst.quality.decohered:.4g}{remark}. Set `protocols.fidelity: decohered`.",
+    )
+
+
+def _low_success(view: View, served: Sequence[ServedDemand]) -> Iterator[PlanWarning]:
+    low = [demand for demand in served if demand.share < LOW_SHARE]
+    if not low:
+        return
+    worst = min(low, key=lambda demand: demand.share)
+    field, fix = _main_loss(view, worst)
+    yield PlanWarning(
+        code="success-low",
+        field=field,
+        message=f"Failed attempts leave {len(low)} of {len(served)} admitted demands with less "
+        f"than {100 * LOW_SHARE:g} % of the requested rate: {_expectation(worst)}. {fix}",
+    )
+
+
+def _main_loss(view: View, served: ServedDemand) -> tuple[str, str]:
+    """Return the field and the fix for the kind of operation that loses most attempts."""
+    generating = math.prod(link_success(view.network, op) for op in _generations(served.protocol))
+    swaps = sum(isinstance(operation, Swap) for operation in served.protocol.operations)
+    swapping = view.network.physics.swap_success**swaps
+    both = generating * swapping
+    distilling = served.quality.success / both if both else 1.0
+    if generating <= min(swapping, distilling):
+        field = "hardware.link_success"
+        return field, f"Set `{field}` closer to 1, so that links keep trying for longer."
+    if swapping <= distilling:
+        field = "hardware.swap_success"
+        return field, f"Most fail at swaps (`{field}`); `limits.rates: delivered` adds attempts."
+    owner = "workload" if isinstance(view.instance.workload, Random) else served.spec.field
+    field = f"{owner}.min_fidelity"
+    return field, f"Most fail in distillation; lower `{field}`."
+
+
+def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
+    hardware = view.instance.hardware
+    has_loss = hardware.links == "single_click" and hardware.single_click.loss_db_per_km > 0
+    if has_loss or hardware.capabilities is not None:
+        return
+    links = view.instance.topology.graph().links
+    modelled = [
+        generation.link for generation in generations if links[generation.link].capabilities is None
+    ]
+    longest = max(modelled, key=lambda link: view.network.length[link], default=None)
+    if longest is None or view.network.length[longest] <= LOSSLESS_REACH:
+        return
+    kilometres = view.network.length[longest] / 1e3
+    transmission = 10 ** (-TELECOM_LOSS * kilometres / 2 / 10)
+    loss_field = "hardware.single_click.loss_db_per_km"
+    is_nv = hardware.links == "nv"
+    switch = "`hardware.links: single_click` and " if is_nv else ""
+    yield PlanWarning(
+        code="fibre-loss-ignored",
+        field="hardware.links" if is_nv else loss_field,
+        message=f"The rate of link {link_name(view, longest)} ignores fibre loss, which at "
+        f"{TELECOM_LOSS} dB/km would multiply it by {transmission:.2g}. "
+        f"Set {switch}`{loss_field}`, or give measured `capabilities`.",
+    )
+
+
+def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
+    # A photon travels to the midpoint and the herald returns: one link length in all.
+    delay = view.network.length / FIBRE_SPEED
+    worst = max(
+        generations,
+        key=lambda generation: delay[generation.link] / generation.duration,
+        default=None,
+    )
+    if worst is None or delay[worst.link] <= worst.duration * view.slot:
+        return
+    yield PlanWarning(
+        code="heralding-too-slow",
+        field="hardware.slot",
+        message=f"A generation on link {link_name(view, worst.link)} lasts "
+        f"{readable(worst.duration * view.slot, DURATION)}, but its heralding signal needs "
+        f"{readable(float(delay[worst.link]), DURATION)}. Lengthen `hardware.slot`, or correct "
+        "the link's length or rate.",
+    )
+
+
+def link_name(view: View, link: int) -> str:
+    """Return the ends and the length of a link."""
+    ends = "-".join(view.network.names[node] for node in view.network.ends[link].tolist())
+    return f"{ends} ({view.network.length[link] / 1e3:g} km)"

@@ -1,0 +1,119 @@
+"""The defaults of version 2: delivered pairs, lossy fibre, and timing that follows the hardware."""
+
+from planner.models.base.defaults import Default
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.link_settings import TELECOM_LOSS
+from planner.models.entanglement_scheduling.input.slot import (
+    FINE_RESOLUTION,
+    MAX_DEMANDS,
+    derived_slot,
+)
+
+SWAP_TIME = 1e-3
+"""Seconds for gates, readout and signalling in a metropolitan network."""
+MAX_ROUTED_LINKS = 200
+MAX_ROUTING_WORK = 200_000
+"""Demands times links up to which reservations get alternative routes."""
+
+
+def _never(_: Fields) -> bool:
+    """Leave the warning to `fibre-loss-ignored`, `success-low`, the headline or another default."""
+    return False
+
+
+def _meshed_links(instance: Fields) -> int:
+    """Return the number of links if they outnumber a tree's, and otherwise zero."""
+    links = instance.topology.graph().links
+    linked = {node for link in links for node in (link.a, link.b)}
+    return len(links) if len(linked) <= len(links) else 0
+
+
+def _has_alternative_routes(instance: Fields) -> bool:
+    workload = instance.workload
+    has_few_demands = workload.kind == "demands" and len(workload.demands) <= MAX_DEMANDS
+    return has_few_demands and 0 < _meshed_links(instance) <= MAX_ROUTED_LINKS
+
+
+def _reservation_routes(instance: Fields) -> str | None:
+    is_decided = "routes" in instance.protocols.model_fields_set
+    if is_decided or instance.workload.kind != "demands" or _has_alternative_routes(instance):
+        return None
+    work = len(instance.workload.demands) * _meshed_links(instance)
+    return "auto" if 0 < work <= MAX_ROUTING_WORK else None
+
+
+def _fine_slot(instance: Fields) -> float | None:
+    is_free = "slot" not in instance.hardware.model_fields_set and instance.corrected()._is_tunable
+    return derived_slot(instance, FINE_RESOLUTION) if is_free else None
+
+
+DEFAULTS = (
+    Default(
+        path="mode",
+        value=lambda instance: (
+            "timetable" if instance.limits.periods or instance.limits.wrap else "auto"
+        ),
+        meaning="the better of a timetable and standing reservations",
+        matters=_never,
+    ),
+    Default(
+        path="protocols.reservation_routes",
+        value=_reservation_routes,
+        meaning="alternative routes for reservations and fitted timetables in a large mesh",
+        matters=_never,
+    ),
+    Default(
+        path="protocols.routes",
+        value=lambda instance: "auto" if _has_alternative_routes(instance) else 1,
+        meaning="alternative routes in a small meshed network",
+        matters=_has_alternative_routes,
+    ),
+    Default(
+        path="protocols.fidelity",
+        value=lambda instance: "ideal" if instance.workload.kind == "tasks" else "decohered",
+        meaning="the rates and fidelities of delivered pairs",
+        matters=lambda old: old.workload.kind != "requests",
+    ),
+    Default(
+        path="hardware.links",
+        value=lambda instance: "nv" if instance.hardware.nv_profile else "single_click",
+        meaning="links with fibre loss",
+        matters=_never,
+    ),
+    Default(
+        path="hardware.single_click.loss_db_per_km",
+        value=lambda _: TELECOM_LOSS,
+        meaning="telecom fibre",
+        matters=_never,
+    ),
+    Default(
+        path="hardware.swap",
+        value=lambda _: SWAP_TIME,
+        meaning="a swap in a metropolitan network",
+        matters=lambda old: old.workload.kind != "tasks" and old.hardware.slot < old.hardware.swap,
+    ),
+    Default(
+        path="hardware.distillation",
+        value=lambda instance: instance.hardware.swap,
+        meaning="a distillation as fast as a swap",
+        matters=_never,
+    ),
+    Default(
+        path="hardware.fine_slot",
+        value=_fine_slot,
+        meaning="a shorter slot where rounding rejects demands",
+        matters=_never,
+    ),
+    Default(
+        path="hardware.slot",
+        value=derived_slot,
+        meaning="a slot that resolves generations and swaps",
+        matters=lambda old: old.mode != "reservations" and derived_slot(old) < old.hardware.slot,
+    ),
+    Default(
+        path="hardware.link_success",
+        value=lambda instance: "auto" if instance.corrected()._is_tunable else None,
+        meaning="generations that suit the routes and memories",
+        matters=_never,
+    ),
+)

@@ -1,0 +1,121 @@
+"""Messages for infeasibility certificates: the cause, the input field and a suggested fix."""
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.evaluation import Reason
+from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
+from planner.models.entanglement_scheduling.evaluation.rates import period_notes
+from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
+from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import (
+    candidate_hint,
+    why_unserved,
+)
+from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of
+from planner.models.entanglement_scheduling.view import View
+
+REASONS = {
+    "unserved": (
+        "No candidate protocol serves a mandatory demand; the message gives the best "
+        "fidelity or rate.",
+        "fidelity 0.99 over five hops",
+    ),
+    "demands-conflict": (
+        "Two mandatory demands exclude each other.",
+        "3 of 8 and 3 of 12 slots, `jitter: zero`",
+    ),
+    "pools-overloaded": (
+        "Mandatory demands need more qubit time than is available.",
+        "13 of 12 slots",
+    ),
+    "mandatory-unschedulable": (
+        "No start times of the mandatory demands satisfy all constraints; all were enumerated.",
+        "an overloaded qubit, `jitter: zero`",
+    ),
+}
+
+_SHOWN = 8
+
+
+def _period_hint(view: View) -> str:
+    return "".join(f" {note}" for note in period_notes(view))
+
+
+def _hints(view: View) -> str:
+    return _period_hint(view) + candidate_hint(view)
+
+
+def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
+    """Return the reason for a mandatory demand without a usable candidate protocol."""
+    demand = view.demands[certificate.demand]
+    # Certificates without a period come from versions that rounded the suggested rate to nearest.
+    message = why_unserved(view, certificate.demand, round_down=certificate.period is not None)
+    message += _period_hint(view)
+    where = view.described(certificate.demand)
+    return (Reason(code="unserved", constraint=demand.field, where=where, message=message),)
+
+
+def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
+    """Return the reason where two demands exclude each other."""
+    one, other = view.demands[first], view.demands[second]
+    is_strict = one.jitter == 0 and other.jitter == 0
+    how = (
+        (
+            "Strictly periodic starts always collide on a qubit that both need. Allow jitter "
+            "(`limits.jitter: windows`)"
+        )
+        if is_strict
+        else "A repetition of one blocks every start in a window of the other. Change a rate"
+    )
+    return (
+        Reason(
+            code="demands-conflict",
+            constraint="limits.jitter" if is_strict else one.field,
+            where=f"{view.described(first)} and {view.described(second)}",
+            message=(
+                f"Both are mandatory, and no schedule contains both. {how}, or make one optional."
+                f"{_hints(view)}"
+            ),
+        ),
+    )
+
+
+def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
+    """Return the reason for mandatory demands that overload the pools with positive duals."""
+    pools = sorted(
+        (pool for pool in range(len(duals)) if duals[pool] > 0), key=lambda pool: -duals[pool]
+    )
+    if not pools:
+        return ()
+    table = alternatives_of(view)
+    cost = table.cost(duals)
+    users = {int(j) for j, dual_cost in zip(table.demand, cost, strict=True) if dual_cost > 0}
+    names = [view.described(j) for j in sorted(users) if view.demands[j].mandatory]
+    shown = ", ".join(names[:_SHOWN]) + (", ..." if len(names) > _SHOWN else "")
+    return (
+        Reason(
+            code="pools-overloaded",
+            constraint=pool_field(view, pools[0]),
+            where=", ".join(view.pools[pool] for pool in pools[:_SHOWN]),
+            message=(
+                f"The mandatory demands {shown} need more slots than these qubits have. "
+                f"Add qubits, lower rates, or make some of them optional.{_hints(view)}"
+            ),
+        ),
+    )
+
+
+def exhausted_reasons(view: View) -> tuple[Reason, ...]:
+    """Return the reason for infeasibility that was proved by enumeration."""
+    names = [view.described(j) for j, demand in enumerate(view.demands) if demand.mandatory]
+    shown = ", ".join(names[:_SHOWN]) + (", ..." if len(names) > _SHOWN else "")
+    return (
+        Reason(
+            code="mandatory-unschedulable",
+            constraint="limits.jitter",
+            where=shown,
+            message=(
+                "No start times of these mandatory demands satisfy all window, jitter and qubit "
+                "limits. Allow more jitter, lower a rate, add qubits, or make one optional."
+                f"{_hints(view)}"
+            ),
+        ),
+    )

@@ -1,0 +1,111 @@
+"""The cause of a rejection in one line: competitors for some qubits, or a target beyond reach."""
+
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.readable import counted
+from planner.models.entanglement_scheduling.costs.reservations import (
+    candidates_of,
+    memories_held,
+)
+from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
+from planner.models.entanglement_scheduling.evaluation.warnings import link_name
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
+from planner.models.entanglement_scheduling.proofs.diagnosis.alone import (
+    Attainable,
+    attainable,
+    in_words,
+)
+from planner.models.entanglement_scheduling.protocols.chain import nodes_on
+from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
+from planner.models.entanglement_scheduling.view import View
+
+NAMED_RIVALS = 3
+CUT_SHORT = "the search ended before it tried detours and distillation; allow it more time"
+
+
+class Contention(NamedTuple):
+    """A pool, its utilisation, and the admitted demands that hold it, the heaviest first."""
+
+    pool: int
+    utilisation: float
+    rivals: list[int]
+    has_capacity: bool
+    """Whether the rejected demand would fit on average."""
+
+
+def mean_use(view: View, plan: EntanglementPlan | ReservationPlan) -> FloatArray:
+    """Return the mean number of qubits that a valid plan holds, (demands, pools)."""
+    use = np.zeros((len(view.demands), len(view.pools)))
+    if isinstance(plan, ReservationPlan):
+        for each in plan.reservations:
+            use[each.demand, ::2] += memories_held(view, [each])
+    elif (rows := parse_plan(view, plan).rows) is not None:
+        share = (rows.held.end - rows.held.begin) / view.hyperperiod
+        np.add.at(use, (rows.demand[rows.held.row], rows.held.pool), share)
+    return use
+
+
+def _needs(view: View, demand: int) -> list[FloatArray]:
+    """Return the mean qubits (pools,) of each candidate of a demand."""
+    if view.instance.mode == "reservations":
+        return [np.kron(each.held, [1, 0]).astype(float) for each in candidates_of(view, demand)]
+    period = view.demands[demand].period
+    return [each.shape.busy(len(view.pools)) / period for each in view.candidates_of(demand)]
+
+
+def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Contention:
+    """Return the fullest shared pool of the candidate that comes nearest to fitting."""
+    used, size = use.sum(axis=0), np.maximum(view.capacity, 1)
+    loads = (np.where(need * used > 0, (used + need) / size, 0) for need in needs)
+    load = min(loads, key=np.max)
+    pool = int(load.argmax())
+    rivals = [j for j in np.argsort(-use[:, pool], kind="stable").tolist() if use[j, pool]]
+    return Contention(pool, used[pool] / size[pool], rivals if load[pool] else [], load[pool] <= 1)
+
+
+def _limit(view: View, path: tuple[int, ...], found: list[Attainable], demand: int) -> str:
+    """Return a clause on an unfinished search, or on the slowest link if the rate is the limit."""
+    instance = view.instance
+    is_final = instance.protocols.widened or instance._is_written("limits.periods")
+    if view.is_fitted and instance.limits.periods and not is_final:
+        return f"; {CUT_SHORT}"
+    if any(each.rate == view.demands[demand].requested_rate for each in found):
+        return ""
+    rate, link = min((max(each.rate for each in view.network.settings[k]), k) for k in path)
+    return f"; the link {link_name(view, link)} generates {float(f'{rate:.3g}'):g} Hz per qubit"
+
+
+def cause_of(view: View, use: FloatArray, demand: int) -> str:
+    """Return why a plan with this `mean_use` rejects a demand, without a full stop."""
+    spec, network = view.demands[demand], view.network
+    source, target, fidelity = spec.ends_and_fidelity
+    if not (paths := shortest_paths(network, source, target, 1)):
+        return "no links join its nodes"
+    if not (needs := _needs(view, demand)):
+        nodes = np.array(nodes_on(network, list(paths[0]), source))
+        found = attainable(view, spec)
+        stuck = [v for v in nodes[1:-1] if network.communication[v] + network.storage[v] < 2]
+        if stuck and not found:
+            return f"a swap needs two qubits, and {network.names[stuck[0]]} has one"
+        if found != [Attainable(spec.requested_rate, fidelity, "")]:
+            return in_words(view, found) + _limit(view, paths[0], found, demand)
+        # It needs a period that does not suit the other demands.
+        needs = [np.where(np.isin(range(len(view.pools)), 2 * nodes), 1e-9, 0)]
+    pool, utilisation, rivals, has_capacity = _contention(view, use, needs)
+    if network.spare and use.any() and not pool % 2:
+        return "competes with all admitted demands for `topology.qubit_budget`"
+    if not rivals:
+        return "it can be served alone, but this search found no place for it"
+    names = ", ".join(map(view.described, rivals[:NAMED_RIVALS]))
+    more = f" and {len(rivals) - NAMED_RIVALS:,} more" if len(rivals) > NAMED_RIVALS else ""
+    qubits = counted(
+        int(view.capacity[pool]), "storage qubit" if pool % 2 else "communication qubit"
+    )
+    node = network.names[pool // 2]
+    busy = f"{100 * utilisation:.0f} % busy"
+    if has_capacity and view.instance.mode != "reservations":
+        busy += "; no gaps were found that are long enough along its whole route"
+    return f"competes with {names}{more} for the {qubits} of {node}, {busy}"

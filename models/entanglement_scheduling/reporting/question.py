@@ -1,0 +1,191 @@
+"""The question that an instance asks, and the fields that its model ignores."""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import Aside, counted, readable
+from planner.models.entanglement_scheduling.compiled.network import Network, qubit_counts
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.workload import Callers, Requests
+from planner.models.entanglement_scheduling.view import View
+
+_GOALS = {
+    "throughput": "the highest total rate",
+    "goodput": "the most delivered pairs",
+    "latency": "the lowest total latency",
+    "demands": "as many as possible",
+    "weight": "the highest total weight",
+}
+
+
+class Setting(NamedTuple):
+    """A value in words, and the fields with which the user can give it."""
+
+    text: str
+    paths: tuple[str, ...]
+
+
+def question(view: View) -> Iterator[tuple[str, str]]:
+    """Yield the network and the workload, then the settings that were given and those assumed."""
+    instance, network = view.instance, view.network
+    workload = instance.workload
+
+    nodes = counted(len(network.names), "node")
+    if network.spare:
+        nodes += f" with {counted(network.spare, 'more qubit')} to allocate"
+    has_physics = workload.kind not in ("requests", "tasks")
+    yield "network", f"{nodes}; {_links(instance, network)}" if has_physics else nodes
+
+    if workload.kind == "requests":
+        yield from (("callers", _callers(group)) for group in workload.callers)
+    elif workload.kind == "tasks":
+        yield "tasks", f"{len(view.demands):,}; the goal is {_GOALS[instance.objective]}"
+    else:
+        yield "demands", _demands(view)
+
+    rows: dict[str, list[str]] = {"given": [], "assumed": []}
+    for setting in _settings(view):
+        is_given = any(map(instance._is_written, setting.paths))
+        rows["given" if is_given else "assumed"].append(setting.text)
+    yield from ((label, ", ".join(texts)) for label, texts in rows.items() if texts)
+
+    if has_physics:
+        yield _generation(view)
+
+
+def _demands(view: View) -> str:
+    instance = view.instance
+    rates = "pairs" if instance.limits.rates == "delivered" else "attempts"
+    total = span([sum(demand.requested_rate for demand in view.demands)])
+    goal = _GOALS[instance.objective]
+    return f"{len(view.demands):,}, for {total} {rates}/s in all; the goal is {goal}"
+
+
+def _settings(view: View) -> Iterator[Setting]:
+    """Yield the settings that decide a plan for this kind of workload."""
+    instance, network = view.instance, view.network
+    hardware, kind = instance.hardware, instance.workload.kind
+
+    def qubits(use: str, counts: Iterable[int]) -> Setting:
+        count = span(counts)
+        noun = "qubit" if count == "1" else "qubits"
+        paths = f"topology.{use}_qubits", f"topology.nodes[*].{use}_qubits"
+        return Setting(f"{count} {use} {noun} per node", paths)
+
+    def duration(words: str, field: str) -> Setting:
+        text = words.format(readable(getattr(hardware, field), DURATION))
+        return Setting(text, (f"hardware.{field}",))
+
+    yield qubits("communication", network.minimum)
+    if kind == "requests":
+        return
+    # Reservations hold only communication qubits, and have no slots.
+    is_timetable = instance.mode != "reservations"
+    if is_timetable:
+        yield qubits("storage", network.storage)
+        yield duration("slots of {}", "slot")
+    if kind == "tasks":
+        return
+
+    yield duration("coherence time {}", "communication_time")
+    if is_timetable:
+        yield duration("coherence time {} in storage", "storage_time")
+    yield duration("swaps of {}", "swap")
+    yield Setting(f"swap success {100 * hardware.swap_success:g} %", ("hardware.swap_success",))
+    yield Setting(f"swap error {hardware.swap_error:g}", ("hardware.swap_error",))
+
+    most = instance.protocols.routes
+    if view.is_fitted or not is_timetable:
+        most = instance.protocols.reservation_routes or most
+    routes = "alternative routes" if most == "auto" else f"{counted(most, 'route')} per demand"
+    yield Setting(routes, ("protocols.routes",))
+    if instance.protocols.fidelity != "decohered":
+        yield Setting("fidelity targets without decoherence", ("protocols.fidelity",))
+
+
+def _generation(view: View) -> tuple[str, str]:
+    """Return the row on how links generate pairs, or on what the fidelity of a reservation is."""
+    if view.instance.mode == "reservations":
+        return "fidelity", "a mean; give SeQUeNCe's RequestApp a low target, or it can stall"
+
+    if view.is_fitted:
+        length = "as long as suits the period of its demand"
+    elif success := view.instance.hardware.link_success:
+        length = f"until it succeeds with probability {success}"
+    else:
+        length = "for its mean waiting time"
+    return "generation", Aside(
+        f"A link tries to generate a pair {length} (`hardware.link_success`)."
+    )
+
+
+def _callers(group: Callers) -> str:
+    lead, held, retry = (readable(s, DURATION) for s in (group.lead, group.duration, group.retry))
+    timing = f"{lead} ahead, retried after {retry}"
+    if group.arrival_rate:
+        timing = f"arriving at {group.arrival_rate:g} Hz, lost if refused"
+    sources, targets = (", ".join(own or ["all"]) for own in (group.sources, group.targets))
+    return f"{sources} to {targets}: {span(group.size)} memories for {held}, {timing}"
+
+
+def span(values: Iterable[float]) -> str:
+    """Return `2 to 5`, or one number if all are equal in four digits."""
+    ordered = sorted(values) or [0]
+    ends = (f"{float(f'{value:.4g}'):,g}" for value in (ordered[0], ordered[-1]))
+    return " to ".join(dict.fromkeys(ends))
+
+
+def _links(instance: Fields, network: Network) -> str:
+    hardware, links = instance.hardware, instance.topology.graph().links
+    settings = [setting for own in network.settings for setting in own]
+    rates, fidelities = span(s.rate for s in settings), span(s.fidelity for s in settings)
+    quality = f"{rates} Hz at fidelity {fidelities}"
+    fixed = sum(bool(link.capabilities or hardware.capabilities) for link in links)
+    if fixed == len(links):
+        return f"{counted(len(links), 'link')} with {quality}, whatever their length"
+    model = f"`{hardware.links}`"
+    if hardware.links == "single_click":
+        model += f", {hardware.single_click.loss_db_per_km:g} dB/km"
+    others = f"; {fixed:,} with given rates, whatever their length" if fixed else ""
+    lengths = f"{counted(len(links), 'link')} of {span(network.length / 1e3)} km"
+    return f"{lengths} ({model}) with {quality}{others}"
+
+
+def unused(instance: Fields) -> Iterator[tuple[str, str]]:
+    """Yield the fields that other fields override, each with the reason."""
+    hardware, graph = instance.hardware, instance.topology.graph()
+    if instance.objective != "weight" and instance.workload.kind != "random":
+        yield f"workload.{instance.workload.kind}[*].weight", "the `objective` is not `weight`"
+    if instance.workload.kind == "tasks":
+        physics = [f"hardware.{name}" for name in type(hardware).model_fields if name != "slot"]
+        for path in (*physics, "topology.length"):
+            yield path, "rigid tasks state their own use of qubits"
+        return
+    if all(link.capabilities or hardware.capabilities for link in graph.links):
+        paths = ["hardware.links", "hardware.single_click"]
+        if not (instance._allows_reservations or instance._is_fitted):  # Their signals take time.
+            paths.insert(0, "topology.length")
+            # Where links form a cycle, their own lengths still select the routes.
+            paths += ["topology.links[*].length"] if len(graph.links) < len(graph.nodes) else []
+        for path in paths:
+            yield path, "the links have given rates (`capabilities`), whatever their length"
+    else:
+        other_model = "single_click" if hardware.links == "nv" else "nv_profile"
+        yield f"hardware.{other_model}", f"`hardware.links` is `{hardware.links}`"
+        if all(link.length is not None or link.capabilities for link in graph.links):
+            yield "topology.length", "every link has its own length or rate"
+    if all(link.capabilities for link in graph.links):
+        yield "hardware.capabilities", "every link has its own"
+    if not qubit_counts(graph, "storage_qubits").any():
+        yield "hardware.storage_time", "no node has storage qubits; see `communication_time`"
+
+
+def unused_by_requests(workload: Requests) -> Iterator[tuple[str, str]]:
+    """Yield the fields that do not affect which random requests are granted."""
+    topology = "topology.storage_qubits", "topology.links[*].capabilities"
+    for path in (*topology, "hardware", "protocols", "limits", "objective"):
+        yield path, "a request is granted if its shortest route has free communication qubits"
+    for index, group in enumerate(workload.callers):
+        for name in ("lead", "retry") if group.arrival_rate else ():
+            yield f"workload.callers[{index}].{name}", "requests have an `arrival_rate`"

@@ -1,0 +1,318 @@
+"""What-if analysis of rejected demands: the bottleneck, and single changes that admit each.
+
+The schedule stays fixed. A lower rate, a lower fidelity, one more qubit and other protocol settings
+are each tested by first-fit insertion into the free slots.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.evaluation import Reason
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
+from planner.models.entanglement_scheduling.compiled.network import apportion
+from planner.models.entanglement_scheduling.compiled.periods import divisors_of, rate_to_request
+from planner.models.entanglement_scheduling.compiled.shape import Shape
+from planner.models.entanglement_scheduling.costs.lane_periods import (
+    cheapest_period,
+    choose_periods,
+)
+from planner.models.entanglement_scheduling.evaluation.allocation import (
+    budget_to_admit,
+    with_allocation,
+)
+from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
+from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
+from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
+from planner.models.entanglement_scheduling.evaluation.timetable import occupation
+from planner.models.entanglement_scheduling.input.hardware import Protocols
+from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
+from planner.models.entanglement_scheduling.proofs.diagnosis.alone import is_thorough
+from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
+    highest_rate,
+    longer_periods,
+    lower_fidelities,
+    more_protocols,
+)
+from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why_unserved
+from planner.models.entanglement_scheduling.protocols.fitted.options import options_of
+from planner.models.entanglement_scheduling.reporting.causes import cause_of, mean_use
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.entanglement_scheduling.search.timing.period_search import reference_for
+
+MAX_TABLE_CELLS = 20_000_000
+"""Largest table of pools by slots; larger schedules are not analysed."""
+
+
+@dataclass(frozen=True, slots=True)
+class InsertionProbe:
+    """Tests whether variants of one demand fit into the free slots of a schedule."""
+
+    view: View
+    free: IntArray
+    """(P, H): free qubits of each pool in each slot; every method leaves it unchanged."""
+    spec: DemandSpec
+    shapes: Sequence[Shape]
+    """Qubit reservations of the demand's usable protocols."""
+
+    def fits(self, shapes: Sequence[Shape], period: int | None = None) -> bool:
+        """Return whether some shape fits into every period, by default the demand's own."""
+        period = self.spec.period if period is None else period
+        free = self.free
+        slots = math.lcm(free.shape[1], period)
+        if len(free) * slots > MAX_TABLE_CELLS:
+            return False
+        if slots > free.shape[1]:
+            free = np.tile(free, slots // free.shape[1])
+        attempts = (
+            find_starts(self.view, free, shape, period, self.spec.jitter) for shape in shapes
+        )
+        return any(starts is not None for starts in attempts)
+
+    def admits(self, demand: DemandSpec, rules: Protocols | None = None) -> bool:
+        """Return whether the demand would fit if it or the rules were changed."""
+        view = self.view
+        rules = rules or view.instance.protocols
+        if view.is_rigid:
+            return self.fits(view.shapes[view.demands.index(self.spec)], demand.period)
+        if view.is_fitted:
+            options = options_of(view.network, demand, rules, divisors_of(view.hyperperiod))
+            return any(self.fits([own.shape.with_lanes(own.lanes)], own.period) for own in options)
+        if view.counts_pairs:
+            # As in a new solve, the period follows from the demand.
+            if (reference := reference_for(view, demand, rules)) is None:
+                return False
+            period = cheapest_period(reference, np.array(divisors_of(view.hyperperiod)))
+            period = period or choose_periods([reference], view.instance.limits.hyperperiod)[0]
+            demand = replace(demand, period=period)
+        return self.fits(
+            [candidate.shape for candidate in view.candidates_for(demand, rules)], demand.period
+        )
+
+    def lower_rate(self) -> tuple[int | None, float | None]:
+        """Return the period, if it alone sets the rate, and the highest rate at which it fits."""
+        view, demand = self.view, self.spec
+        if view.counts_pairs:
+            # If it has no protocol, the reason already says which rate has one.
+            return None, highest_rate(demand, self.admits) if self.shapes else None
+        for period in longer_periods(view, demand):
+            if self.admits(replace(demand, period=period)):
+                return period, 1 / (period * view.slot)
+        return None, None
+
+    def lower_fidelity(self) -> float | None:
+        """Return the highest of the lower fidelities tried at which it would fit."""
+        if self.view.is_rigid:
+            return None
+        for fidelity in lower_fidelities(self.spec):
+            if self.admits(replace(self.spec, min_fidelity=fidelity)):
+                return fidelity
+        return None
+
+    def pool_to_enlarge(self, first: int) -> int | None:
+        """Return a pool in which one more qubit admits the demand, trying `first` first."""
+        others = {int(pool) for shape in self.shapes for pool in shape.pool} - {first}
+        for pool in (first, *sorted(others)):
+            self.free[pool] += 1
+            fits = self.fits(self.shapes)
+            self.free[pool] -= 1
+            if fits:
+                return pool
+        return None
+
+    def helpful_settings(self) -> tuple[str, ...]:
+        """Return, as text, settings of `protocols` that each admit the demand."""
+        view, demand = self.view, self.spec
+        if view.is_rigid:
+            return ()
+        more = more_protocols(view.instance.protocols)
+        return tuple(text for text, rules in more if self.admits(demand, rules))
+
+
+REASONS = {
+    "demand-rejected": (
+        "Why a demand was rejected, and what would admit it (`planner explain`).",
+        "97 % of a qubit in use",
+    ),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rejection:
+    """What keeps one demand out of a schedule; every other demand stays as it is.
+
+    A relaxation is `None` where none of those tried admits the demand.
+    """
+
+    demand: int
+    pool: int | None = None
+    """The busiest pool among those that it needs; `None` where nothing serves the demand."""
+    utilisation: float | None = None
+    """Share of that pool's qubit-slots that the schedule holds."""
+    with_demand: float | None = None
+    """The same with the demand, by the protocol that needs least of the pool."""
+    fits: bool = False
+    """Whether it was found to fit into the free slots as it is."""
+    period: int | None = None
+    """Shortest of the longer periods tried at which it would fit, in slots."""
+    rate: float | None = None
+    """Highest of the lower rates tried at which it would fit, in pairs per second."""
+    min_fidelity: float | None = None
+    """Highest of the lower fidelities, by steps of 0.05, at which it would fit."""
+    qubit: int | None = None
+    """A pool in which one more qubit would admit it."""
+    rules: tuple[str, ...] = ()
+    """Settings of `protocols` and `topology` that would each admit it."""
+    message: str = ""
+
+
+def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
+    """Return one record per demand that a plan does not admit, in their order.
+
+    The list is empty if the plan is malformed or exceeds `MAX_TABLE_CELLS`.
+    """
+    rows = parse_plan(view, plan).rows
+    if rows is None or len(view.capacity) * view.hyperperiod > MAX_TABLE_CELLS:
+        return []
+    rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
+    held, fixed = occupation(view, rows), view
+    if budget := view.instance.topology.qubit_budget:
+        # As if the allocation were given, with the unused qubits shared out in proportion.
+        used = with_allocation(view, rows).network.communication
+        fixed = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
+    free, oracle = fixed.capacity[:, None] - held, ConflictOracle(fixed)
+    analysed = [_analyse_rejection(fixed, oracle, free, demand) for demand in rejected]
+    return [_with_budget(view, held, rejection) for rejection in analysed] if budget else analysed
+
+
+def _with_budget(view: View, held: IntArray, rejection: Rejection) -> Rejection:
+    """Extend a rejection under the plan's allocation by the qubit budget that would admit it."""
+    if not view.shapes[rejection.demand]:
+        return replace(rejection, message=why_unserved(view, rejection.demand))
+    if rejection.fits or (needed := budget_to_admit(view, held, rejection.demand)) is None:
+        return rejection
+    rule = f"`topology.qubit_budget` {needed}"
+    rejection = replace(rejection, rules=(*rejection.rules, rule))
+    fixes = _describe_fixes(view, view.demands[rejection.demand], rejection)
+    return replace(rejection, message=f"The budget has too few qubits for it.{fixes}")
+
+
+def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
+    """Return why each demand was not admitted, in words."""
+    if is_thorough(view):
+        found = rejections(view, plan)
+    else:
+        use = mean_use(view, plan)
+        rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
+        found = [Rejection(demand=j, message=f"{cause_of(view, use, j)}.") for j in rejected]
+    return [
+        Reason(
+            code="demand-rejected",
+            constraint=view.demands[rejection.demand].field
+            if rejection.pool is None
+            else pool_field(view, rejection.pool),
+            where=view.described(rejection.demand),
+            message=rejection.message,
+        )
+        for rejection in found
+    ]
+
+
+def _analyse_rejection(
+    view: View, oracle: ConflictOracle, free: IntArray, demand: int
+) -> Rejection:
+    spec = view.demands[demand]
+    shapes = [view.shapes[demand][index] for index in oracle.usable(demand)]
+    probe = InsertionProbe(view, free, spec, shapes)
+    rejection = Rejection(demand=demand, fits=probe.fits(shapes))
+    if not rejection.fits:
+        period, rate = probe.lower_rate()
+        rejection = replace(
+            rejection, period=period, rate=rate, min_fidelity=probe.lower_fidelity()
+        )
+    if not shapes:
+        return replace(
+            rejection, message=why_unserved(view, demand) + _describe_fixes(view, spec, rejection)
+        )
+    pool, least = _bottleneck(view, free, shapes, spec.period)
+    available = float(view.capacity[pool] * view.hyperperiod)
+    used = (available - float(free[pool].sum())) / available
+    rejection = replace(
+        rejection,
+        pool=pool,
+        utilisation=used,
+        with_demand=used + least / float(view.capacity[pool]),
+        qubit=None if rejection.fits else probe.pool_to_enlarge(pool),
+        rules=() if rejection.fits else probe.helpful_settings(),
+    )
+    return replace(rejection, message=_message(view, spec, rejection))
+
+
+def _bottleneck(
+    view: View, free: IntArray, shapes: Sequence[Shape], period: int
+) -> tuple[int, float]:
+    """Return the tightest pool that all shapes need, and their least mean use of it."""
+    busy = np.stack([shape.busy(len(view.capacity)) for shape in shapes]) / period
+    needed = busy.min(axis=0)
+    if not (needed > 0).any():
+        needed = busy[0]
+    remaining = free.mean(axis=1) - needed
+    pool = int(np.argmin(np.where(needed > 0, remaining / np.maximum(view.capacity, 1), np.inf)))
+    return pool, float(needed[pool])
+
+
+def _message(view: View, demand: DemandSpec, rejection: Rejection) -> str:
+    """Return the bottleneck and what would admit the demand, in words."""
+    assert rejection.pool is not None
+    assert rejection.utilisation is not None
+    assert rejection.with_demand is not None
+    bottleneck = (
+        f"The plan uses {100 * rejection.utilisation:.1f} % of the time of "
+        f"{pool_words(view, rejection.pool)}; with this demand it would use "
+        f"{100 * rejection.with_demand:.1f} %."
+    )
+    if rejection.fits:
+        return f"It fits into the slots that the schedule leaves free. {bottleneck}"
+    message = bottleneck + _describe_fixes(view, demand, rejection)
+    if rejection.qubit is not None or view.is_rigid:
+        return message
+    # A trial in the fixed schedule cannot rule an upgrade out: protocols and periods change too.
+    topology, field = view.instance.topology, pool_field(view, rejection.pool)
+    count = view.capacity[rejection.pool]
+    if field == "topology.qubit_budget":
+        count = topology.qubit_budget
+    elif topology.kind == "graph":
+        field = f"topology.nodes[{view.pool_node[rejection.pool]}].{field.rpartition('.')[2]}"
+    return f"{message} To test one more qubit, solve again with `--set '{field}={count + 1}'`."
+
+
+def _one_more(view: View, pool: int) -> str:
+    if view.is_rigid:
+        return f"one more qubit like {view.pools[pool]}"
+    use = "storage" if pool % 2 else "communication"
+    return f"one more {use} qubit at {view.network.names[pool // 2]}"
+
+
+def _describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str:
+    """Return the relaxations in one sentence, empty where there are none."""
+    fixes = []
+    if rejection.period is not None:
+        rate = f"{rate_to_request(rejection.period, view.slot):.6g} pairs per second"
+        fixes.append(f"with a period of {rejection.period} slots ({rate})" if view.is_rigid
+                    else f"at {rate}")  # fmt: skip
+    elif rejection.rate is not None:
+        fixes.append(f"at {rejection.rate:g} pairs per second")
+    if rejection.min_fidelity is not None:
+        fixes.append(f"with `min_fidelity` {rejection.min_fidelity:g}")
+    if rejection.qubit is not None:
+        fixes.append(f"with {_one_more(view, rejection.qubit)}")
+    fixes += [f"with {text}" for text in rejection.rules]
+    if not fixes:
+        return ""
+    is_periodic = demand.jitter or view.network.spare
+    tried = "strictly periodic starts" if is_periodic else "all starts"
+    return f" With the other demands unchanged, it fits {' or '.join(fixes)} ({tried} were tried)."

@@ -1,0 +1,154 @@
+"""Quality-of-service report of a schedule, as plain records for JSON and CSV."""
+
+import math
+from dataclasses import asdict
+from typing import Any
+
+from planner.models.entanglement_scheduling.evaluation.delivery import (
+    confidences,
+    delivered_qualities,
+)
+from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
+from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
+from planner.models.entanglement_scheduling.evaluation.regularity import regularity
+from planner.models.entanglement_scheduling.evaluation.reservations import (
+    by_demand,
+    delivered,
+    route_violations,
+)
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.kinds import by_kind
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
+from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import rejected_demands
+from planner.models.entanglement_scheduling.protocols.quality import Quality
+from planner.models.entanglement_scheduling.reporting.rejected import rejections
+from planner.models.entanglement_scheduling.view import View
+
+Cell = str | int | float | bool | None
+
+
+def _reservation_report(instance: EntanglementScheduling, plan: ReservationPlan) -> dict[str, Any]:
+    view = instance.view
+    rejected = [
+        {"demand": view.demands[demand].name, "message": reason.message}
+        for demand, reason in rejected_demands(view, plan).items()
+    ]
+    return {"quality": quality_table(view, plan), "rejected": rejected}
+
+
+@by_kind(reservations=_reservation_report, allocation=lambda *_: {})
+def report(instance: EntanglementScheduling, plan: EntanglementPlan) -> dict[str, Any]:
+    """Return the quality of service of every demand, and why demands were rejected.
+
+    Keys are `quality` (see `quality_table`) and `rejected`. The latter has one `Rejection` per
+    rejected demand, with names in place of indices.
+    """
+    view = instance.view
+    rejected = []
+    for rejection in rejections(view, plan):
+        record = asdict(rejection)
+        record["demand"] = view.demands[rejection.demand].name
+        record["rules"] = list(rejection.rules)
+        for key in ("pool", "qubit"):
+            record[key] = None if record[key] is None else view.pools[record[key]]
+        rejected.append(record)
+    return {"quality": quality_table(view, plan), "rejected": rejected}
+
+
+def quality_table(view: View, plan: EntanglementPlan | ReservationPlan) -> list[dict[str, Cell]]:
+    """Return one record per demand of the instance, in its order.
+
+    Keys are `demand`, `from`, `to`, `min_fidelity`, `rate` (pairs/s), `admitted`, and for admitted
+    demands `protocol_slots`, `repetitions`, `start_jitter`, `delivery_jitter`, `response_time` (s),
+    and, where protocols are known, `fidelity`, `fidelity_decohered`, `margin` (what the latter is
+    above `min_fidelity`), `success`, `delivered_rate` (pairs/s) and `repetitions_for_90_percent`,
+    how many bring a pair with that probability. What is unknown is `None`. Of a plan that cannot be
+    read no demand is admitted. `rate` is the request; `scheduled_rate` counts attempts, of which
+    a repetition makes `lanes`. `confidence` is the probability that a `window` brings its pairs.
+    """
+    rows = _admitted_records(view, plan)
+    names = view.network.names
+    return [
+        {
+            "demand": demand.name,
+            "from": None if demand.source is None else names[demand.source],
+            "to": None if demand.target is None else names[demand.target],
+            "min_fidelity": demand.min_fidelity,
+            "rate": demand.requested_rate,
+            "admitted": index in rows,
+            **(rows.get(index) or dict.fromkeys(_COLUMNS)),
+        }
+        for index, demand in enumerate(view.demands)
+    ]
+
+
+_PAIR_COLUMNS = (
+    "fidelity", "fidelity_decohered", "margin", "success", "delivered_rate",
+    "repetitions_for_90_percent",
+)  # fmt: skip
+_COLUMNS = (
+    "protocol_slots", "repetitions", "start_jitter", "delivery_jitter", "response_time",
+    *_PAIR_COLUMNS, "scheduled_rate", "lanes", "confidence",
+)  # fmt: skip
+
+
+def _reserved_records(view: View, plan: ReservationPlan) -> dict[int, dict[str, Cell]]:
+    records: dict[int, dict[str, Cell]] = {}
+    for demand, own in () if any(route_violations(view, plan)) else by_demand(plan).items():
+        rate, fidelity = delivered(view, own)
+        margin = fidelity - view.demands[demand].ends_and_fidelity[2]
+        known = {"fidelity_decohered": fidelity, "margin": margin, "delivered_rate": rate}
+        records[demand] = dict.fromkeys(_COLUMNS) | known
+    return records
+
+
+@by_kind(reservations=_reserved_records)
+def _admitted_records(view: View, plan: EntanglementPlan) -> dict[int, dict[str, Cell]]:
+    parsed = parse_plan(view, plan)
+    if parsed.rows is None:
+        return {}
+    rows, timing = parsed.rows, regularity(view, parsed.rows)
+    qualities, unknown = delivered_qualities(view, plan, parsed), (None,) * len(rows.demand)
+    confidence = confidences(view, rows, qualities) if qualities else unknown
+    rates, lanes = scheduled_rates(view, rows).tolist(), rows.lanes.tolist()
+    return {
+        demand: {
+            "protocol_slots": int(rows.shapes[row].length),
+            "repetitions": int(rows.count[row]),
+            "start_jitter": float(timing.start_jitter[row] * view.slot),
+            "delivery_jitter": float(timing.delivery_jitter[row] * view.slot),
+            "response_time": float(timing.response[row] * view.slot),
+            **_pair_quality(view, demand, rates[row], lanes[row], (qualities or unknown)[row]),
+            "scheduled_rate": rates[row],
+            "lanes": lanes[row],
+            "confidence": confidence[row],
+        }
+        for row, demand in enumerate(rows.demand.tolist())
+    }
+
+
+def _pair_quality(
+    view: View, demand: int, rate: float, lanes: int, quality: Quality | None
+) -> dict[str, Cell]:
+    spec = view.demands[demand]
+    if quality is None:
+        return dict.fromkeys(_PAIR_COLUMNS)
+    min_fidelity, attempts = spec.min_fidelity, repetitions_for(quality.success)
+    return {
+        "fidelity": quality.fidelity,
+        "fidelity_decohered": quality.decohered,
+        "margin": None if min_fidelity is None else quality.decohered - min_fidelity,
+        "success": quality.success,
+        "delivered_rate": rate * quality.success,
+        "repetitions_for_90_percent": None if attempts is None else math.ceil(attempts / lanes),
+    }
+
+
+def repetitions_for(success: float, chance: float = 0.9) -> int | None:
+    """Return the fewest attempts that yield a pair with probability `chance`; `None` if none do."""
+    if success <= 0.0:
+        return None
+    if success >= 1.0:
+        return 1
+    # The tolerance keeps a rounding error from adding an attempt.
+    return max(1, math.ceil(math.log1p(-chance) / math.log1p(-success) - 1e-9))

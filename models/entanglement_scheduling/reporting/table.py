@@ -1,0 +1,62 @@
+"""A schedule as a table of repetitions, with their times, fidelities and success probabilities."""
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.table import Column, Table, pick
+from planner.models.entanglement_scheduling.evaluation.delivery import delivered_qualities
+from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
+from planner.models.entanglement_scheduling.evaluation.requests import allocation_table
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.kinds import by_kind
+from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import reservation_table
+
+_QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
+_HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "at delivery"}
+
+
+@by_kind(reservations=reservation_table, allocation=allocation_table)
+def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
+    """Return one row per repetition of an admitted demand, in the order of starts.
+
+    Slots count from 0 and repeat with the hyperperiod; `end` is the slot behind the last one.
+    Where protocols are known, `fidelity` is without decoherence and gate noise, `after waiting`
+    that at delivery, and `success` the chance that an attempt brings a pair. Where rates count
+    delivered pairs, a repetition makes `lanes` attempts at once.
+    """
+    view = instance.view
+    parsed = parse_plan(view, plan)
+    rows = parsed.rows
+    if rows is None:
+        return Table("repetitions", 0, lambda _: [])
+    qualities = delivered_qualities(view, plan, parsed)
+    ends = np.array([(spec.source, spec.target) for spec in view.demands], dtype=object)
+    order, row_of = np.argsort(rows.start, kind="stable"), rows.row
+    node_names = view.network.names
+
+    def make(selected: IntArray) -> list[Column]:
+        repetition = order[selected]
+        row = row_of[repetition]
+        demand = rows.demand[row]
+        columns = [
+            Column("start", rows.start[repetition], "slots"),
+            Column("end", rows.end[repetition], "slots"),
+            Column(
+                "demand",
+                pick([spec.name for spec in view.demands], demand),
+                is_shown=view.has_names,
+            ),
+        ]
+        for name, nodes in zip(("from", "to"), ends[demand].T, strict=True):
+            if all(node is not None for node in nodes):
+                columns.append(Column(name, pick(node_names, nodes.astype(np.int64))))
+        if qualities:
+            for name, field in _QUALITIES.items():
+                values = np.array([getattr(quality, field) for quality in qualities])
+                columns.append(Column(name, values[row], label=_HEADINGS.get(name, "")))
+        if view.counts_pairs:
+            columns.append(Column("lanes", rows.lanes[row]))
+        return columns
+
+    return Table("repetitions", len(rows.start), make)

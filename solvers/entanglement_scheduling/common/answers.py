@@ -1,0 +1,159 @@
+"""Conversion between the searches' start times and plans, and assembly of a method's answer."""
+
+import math
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.artefacts import Plan
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.rounding import agrees
+from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import Protocol, SchedulePlan
+from planner.models.entanglement_scheduling.proofs.certificate import EnumerationCertificate
+from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
+from planner.models.entanglement_scheduling.proofs.node_use import demand_values
+from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.engines.outcome import CLOSED, is_closed
+from planner.solvers.entanglement_scheduling.common.sizes import refuses_operations, refusing_budget
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+    CertifiedBound,
+    any_protocol_bound,
+)
+from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
+
+CPSAT = "CP-SAT"
+
+
+def tile_starts(view: View, demand: int, times: tuple[int, ...]) -> IntArray:
+    """Return a demand's starts within a shorter hyperperiod, repeated over the whole one."""
+    cycle = len(times) * int(view.period[demand])
+    offsets = np.arange(0, view.hyperperiod, cycle)
+    return (offsets[:, None] + np.array(times, dtype=np.int64)).ravel()
+
+
+def plan_of(view: View, starts: Starts) -> SchedulePlan:
+    """Return the plan of a schedule, tiling starts of a shorter cycle over the hyperperiod."""
+    admitted = sorted(starts)
+    times = [
+        np.zeros(0, np.int64),
+        *(tile_starts(view, demand, starts[demand][1]) for demand in admitted),
+    ]
+    protocol, protocols = None, tuple[Protocol, ...]()
+    if not view.is_rigid:
+        index_of: dict[Protocol, int] = {}
+        chosen = [view.candidates[demand][starts[demand][0]].protocol for demand in admitted]
+        protocol = np.array([index_of.setdefault(used, len(index_of)) for used in chosen], np.int64)
+        protocols = tuple(index_of)
+    return SchedulePlan(
+        demand=np.array(admitted, dtype=np.int64),
+        start=np.concatenate(times),
+        protocol=protocol,
+        protocols=protocols,
+    )
+
+
+def starts_of(view: View, plan: Plan | None) -> Starts | None:
+    """Return the starts of a feasible plan; `None` if it pauses or uses other protocols."""
+    if not isinstance(plan, SchedulePlan):
+        return None
+    ends = np.cumsum(view.hyperperiod // view.period[plan.demand])
+    starts: Starts = {}
+    for row, times in enumerate(np.split(plan.start, ends)[:-1]):
+        demand, alternative = int(plan.demand[row]), 0
+        if plan.protocol is not None:
+            protocols = [candidate.protocol for candidate in view.candidates_of(demand)]
+            if (protocol := plan.protocols[plan.protocol[row]]) not in protocols:
+                return None
+            alternative = protocols.index(protocol)
+        starts[demand] = (alternative, tuple(times.tolist()))
+    return starts
+
+
+def schedule_value(view: View, starts: Starts) -> float:
+    """Return the objective value of a schedule."""
+    value = alternative_values(view)
+    return math.fsum(float(value[demand][starts[demand][0]]) for demand in sorted(starts))
+
+
+def answer_for(view: View, starts: Starts | None, proof: CertifiedBound, **fields: Any) -> Answer:
+    """Return an answer with a schedule, a certificate and further `fields` of `Answer`.
+
+    It has no plan if `starts` is `None` or omits a mandatory demand.
+    """
+    if starts is not None and not admits_mandatory(view, starts):
+        starts = None
+    return Answer(
+        plan=None if starts is None else plan_of(view, starts),
+        objective=None if starts is None else schedule_value(view, starts),
+        certificate=proof.certificate,
+        **fields,
+    )
+
+
+def widen_scope(view: View, starts: Starts, proof: CertifiedBound, run: Run) -> CertifiedBound:
+    """Return a proof that is valid for all plans, if one also shows the schedule to be optimal.
+
+    Otherwise, or if the run must stop, return `proof`, which may cover only candidate protocols.
+    """
+    certificate = proof.certificate
+    if certificate is not None and scope_of_bound(view, certificate) is None:
+        return proof
+    if run.stopping() is not None or not admits_mandatory(view, starts):
+        return proof
+    general, gap = any_protocol_bound(view, run), min(run.budget.gap, CLOSED)
+    if general.bound is None or not is_closed(schedule_value(view, starts), general.bound, gap):
+        return proof
+    return replace(proof, certificate=general.certificate, bound=general.bound)
+
+
+def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
+    """Suggest the method `operations` if demands are rejected and its plans may beat the bound."""
+    view, plan, certificate = instance.view, answer.plan, answer.certificate
+    admitted = set(plan.demand.tolist()) if isinstance(plan, SchedulePlan) else None
+    # Retiming operations resolves contention; it rarely serves a demand that has no protocol.
+    servable = {index for index, candidates in view.known_candidates.items() if candidates}
+    refuses_some = admitted is not None and bool(servable - admitted)
+    is_scoped = certificate is not None and scope_of_bound(view, certificate) is not None
+    if (
+        not (refuses_some and is_scoped)
+        or view.is_fitted
+        or refusing_budget(refuses_operations)(instance) is not None
+    ):
+        return answer
+    note = (
+        "The method `operations` is not limited to the candidate protocols, and may admit more "
+        "if one lane per demand is enough."
+    )
+    return replace(answer, notes=(*answer.notes, note))
+
+
+def admits_mandatory(view: View, starts: Collection[int] | IntArray) -> bool:
+    """Return whether every mandatory demand is admitted."""
+    return all(index in starts for index, demand in enumerate(view.demands) if demand.mandatory)
+
+
+def enumeration_certificate(instance: EntanglementScheduling) -> EnumerationCertificate | None:
+    """Return the brute-force certificate of a tiny instance, or `None` if it is too large."""
+    optimum = enumerate_all(instance)
+    return None if optimum is None else EnumerationCertificate(value=optimum.value)
+
+
+def other_mode_warnings(
+    instance: EntanglementScheduling, planned: str, other_kind: str, value: float | None
+) -> tuple[PlanWarning, ...]:
+    """Warn that a solver model plans one of two modes, unless its value serves every demand."""
+    is_open = instance.mode == "auto" and instance._allows_reservations
+    if not is_open or agrees(value or 0.0, demand_values(instance.view).sum()):
+        return ()
+    message = (
+        f"This model plans only {planned}, and `mode: auto` allows another mode that may serve "
+        f"more. Also solve the model of the kind `{other_kind}`."
+    )
+    return (PlanWarning(code="model-restricted", field="mode", message=message),)

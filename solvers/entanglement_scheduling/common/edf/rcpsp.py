@@ -1,0 +1,153 @@
+"""Serial schedule generation in earliest-deadline-first order, with qubits as resources.
+
+Each repetition is placed, without preemption, in the earliest slot from its release at which its
+qubits are free. RCPSP-NP-EDF reserves a qubit only while the protocol holds it, RCPSP-NP-FPR for
+the full protocol (arXiv 2111.13124).
+"""
+
+import heapq
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from planner.solvers.entanglement_scheduling.common.edf.admission import Tick, hyperperiod
+from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask, Span
+
+Spans = Iterable[tuple[int, int, int]]
+"""(qubit, first slot, slot after the last), counted from the start of a protocol."""
+
+
+class QubitCalendar:
+    """One bit set per qubit, in which bit t says that slot t is reserved.
+
+    A start is blocked if any slot of a span is reserved. The blocked starts are therefore the
+    reserved slots dilated by the span's length, which takes logarithmically many shifts.
+    """
+
+    def __init__(self) -> None:
+        """Begin with every slot free."""
+        self._taken: defaultdict[int, int] = defaultdict(int)
+
+    def take(self, spans: Spans, start: int) -> None:
+        """Reserve the spans of a protocol that starts in slot `start`."""
+        taken = self._taken
+        for qubit, begin, end in spans:
+            taken[qubit] |= ((1 << (end - begin)) - 1) << (start + begin)
+
+    def earliest(self, spans: Spans, first: int, last: int) -> int | None:
+        """Return the earliest start in first..last at which all spans are free, if any."""
+        count = last - first + 1
+        if count <= 0:
+            return None
+        taken, blocked = self._taken, 0
+        for qubit, begin, end in spans:
+            length = end - begin
+            busy = (taken[qubit] >> (first + begin)) & ((1 << (count + length - 1)) - 1)
+            if not busy:
+                continue
+            dilated = 1
+            while dilated < length:
+                step = min(dilated, length - dilated)
+                busy |= busy >> step
+                dilated += step
+            blocked |= busy
+        free = ~blocked & ((1 << count) - 1)
+        return first + (free & -free).bit_length() - 1 if free else None
+
+    def last_taken(self, qubit: int, first: int, end: int) -> int | None:
+        """Return the slot after the last taken one of a qubit in [first, end), if any."""
+        if end <= first:
+            return None
+        busy = (self._taken[qubit] >> first) & ((1 << (end - first)) - 1)
+        return first + busy.bit_length() if busy else None
+
+
+class ReleaseQueue:
+    """The queue of released repetitions of some tasks, as the published code fills it.
+
+    Schedules are built repetition by repetition, so there is no clock. A repetition counts as
+    released once a scheduled one holds a shared qubit up to its release time or later. If the queue
+    is empty, the next releases are taken. Ties are broken by `PeriodicTask.rank`.
+    """
+
+    def __init__(self, tasks: Sequence[PeriodicTask]) -> None:
+        """Begin before anything is released."""
+        self._tasks = tasks
+        horizon = hyperperiod(tasks)
+        self._count = [horizon // task.period for task in tasks]
+        self._next = [0] * len(tasks)
+        self._queue: list[tuple[int, tuple[str, int], int, int]] = []
+        # Heaps of future (release, task, repetition), for all tasks and per qubit. Entries that
+        # were released through another heap are deleted lazily.
+        self._coming = [(0, index, 0) for index in range(len(tasks))]
+        self._users: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)
+        for index, task in enumerate(tasks):
+            for qubit in task.qubits:
+                self._users[qubit].append((0, index, 0))
+
+    def pop(self) -> tuple[int, int] | None:
+        """Return the next (task index, repetition), or `None` after the last."""
+        while not self._queue and self._coming:
+            self._release(self._pop_due(self._coming, self._coming[0][0]))
+        if not self._queue:
+            return None
+        _, _, index, repetition = heapq.heappop(self._queue)
+        return index, repetition
+
+    def held(self, until: Iterable[tuple[int, int]]) -> None:
+        """Release at most one repetition per task, given (qubit, end) of new reservations."""
+        touched: set[int] = set()
+        for qubit, end in until:
+            users = self._users[qubit]
+            if users and users[0][0] <= end:
+                touched |= self._pop_due(users, end)
+        self._release(touched)
+
+    def _pop_due(self, coming: list[tuple[int, int, int]], until: int) -> set[int]:
+        """Pop a heap's entries up to a slot, and return the tasks of those not yet released."""
+        due = set()
+        while coming and coming[0][0] <= until:
+            _, index, repetition = heapq.heappop(coming)
+            if self._next[index] == repetition:
+                due.add(index)
+        return due
+
+    def _release(self, indices: Iterable[int]) -> None:
+        for index in indices:
+            task, repetition = self._tasks[index], self._next[index]
+            release = (repetition + 1) * task.period
+            heapq.heappush(self._queue, (release, task.rank, index, repetition))
+            self._next[index] += 1
+            if self._next[index] < self._count[index]:
+                entry = (release, index, repetition + 1)
+                heapq.heappush(self._coming, entry)
+                for qubit in task.qubits:
+                    heapq.heappush(self._users[qubit], entry)
+
+
+def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:
+    """Return the starts of each repetition, or `None` where one misses its deadline."""
+    return _serial_schedule(tasks, [task.spans for task in tasks], tick)
+
+
+def np_fpr(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:
+    """Return the starts with every qubit reserved for the whole length, or `None`."""
+    return _serial_schedule(tasks, [task.whole_length for task in tasks], tick)
+
+
+def _serial_schedule(
+    tasks: Sequence[PeriodicTask], spans: Sequence[tuple[Span, ...]], tick: Tick
+) -> dict[int, list[int]] | None:
+    occupation, releases = QubitCalendar(), ReleaseQueue(tasks)
+    starts: dict[int, list[int]] = {task.index: [] for task in tasks}
+    while (job := releases.pop()) is not None:
+        tick()
+        index, repetition = job
+        task, release = tasks[index], repetition * tasks[index].period
+        last = release + task.period - task.length
+        start = occupation.earliest(spans[index], release, last)
+        if start is None:
+            return None
+        occupation.take(spans[index], start)
+        starts[task.index].append(start)
+        releases.held([(qubit, start + end) for qubit, _, end in spans[index]])
+    return starts

@@ -1,0 +1,240 @@
+"""Branch and cut over admissions, to turn a solver-reported bound into a certificate.
+
+Each node solves the utilisation LP, and branches on a fractionally admitted demand. An integral
+solution that cannot be scheduled yields a cut: a conflict set of demands that cannot all be
+admitted. CP-SAT shrinks the set with a deletion filter (Chinneck and Dravnieks 1991), and it is
+used only if the verifier's own exhaustive search confirms it.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.proofs.branching import tree_bound
+from planner.models.entanglement_scheduling.proofs.certificate import BranchingCertificate
+from planner.models.entanglement_scheduling.proofs.conflict_sets import ConflictSetOracle
+from planner.models.entanglement_scheduling.proofs.utilisation import (
+    Alternatives,
+    alternatives_of,
+    dual_bound,
+)
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.contract import Run
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet, jobs_of
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+    Cliques,
+    pool_matrix,
+    solve_pool_lp,
+)
+from planner.solvers.entanglement_scheduling.formulation.timetable import build_model
+
+MAX_LEAVES = 400
+"""Most leaves of a certificate."""
+MAX_VERIFICATION_STEPS = 200_000
+"""Most starts that verification has to try, over all conflict sets of a certificate."""
+RANDOM_ORDERS = 4
+"""Random orders for the deletion filter, tried after the two orders by period."""
+INTEGRALITY_TOLERANCE = 1e-6
+BOUND_TOLERANCE = 1e-9
+BRANCHING_FRACTION = 0.6
+"""The demand whose LP value is closest to this is branched on."""
+FEASIBILITY_SECONDS = 2.0
+"""Time limit of one CP-SAT test."""
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """The branching decisions that lead to a node."""
+
+    admitted: tuple[int, ...] = ()
+    left_out: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Leaf:
+    """A node with the dual solution of its LP."""
+
+    node: Node
+    duals: FloatArray
+    clique_duals: FloatArray
+    conflict_duals: FloatArray
+    """One per conflict set that was known when the LP was solved."""
+
+
+@dataclass(slots=True)
+class BranchAndCutTree:
+    """The state of the search: its limits, the cuts and the pruned leaves."""
+
+    view: View
+    target: float
+    cliques: Cliques
+    run: Run
+    deadline: float
+    """Seconds of the run at which to give up."""
+    jobs: JobSet
+    table: Alternatives
+    oracle: ConflictSetOracle
+    rng: np.random.Generator
+    conflict_sets: list[tuple[int, ...]] = field(default_factory=list)
+    leaves: list[Leaf] = field(default_factory=list)
+
+
+def branch_and_cut(
+    view: View, target: float, cliques: Cliques, run: Run, seconds: float
+) -> BranchingCertificate | None:
+    """Return a certificate that no schedule exceeds `target`, if one is found in time."""
+    tree = BranchAndCutTree(
+        view, target, cliques, run, run.elapsed() + seconds,
+        jobs_of(view), alternatives_of(view), ConflictSetOracle(view),
+        run.rng("branching"),
+    )  # fmt: skip
+    stack = [Node()]
+    while stack:
+        if len(tree.leaves) + len(stack) > MAX_LEAVES or _must_stop(tree):
+            return None
+        node = stack.pop()
+        children = _process_node(tree, node)
+        if children is None:
+            return None
+        stack += children
+    return _certificate(tree)
+
+
+def _must_stop(tree: BranchAndCutTree) -> bool:
+    late = tree.run.elapsed() > tree.deadline or tree.run.stopping() is not None
+    return late or tree.oracle.spent > MAX_VERIFICATION_STEPS
+
+
+def _process_node(tree: BranchAndCutTree, node: Node) -> list[Node] | None:
+    """Add cuts until a node is pruned or branches; return its children, or `None` on failure."""
+    while not _must_stop(tree):
+        leaf, admitted = _solve_node_lp(tree, node)
+        if leaf is None:
+            return None
+        bound = dual_bound(
+            tree.view, leaf.duals, tree.cliques, leaf.clique_duals, tree.table,
+            conflict_sets=tree.conflict_sets, conflict_duals=leaf.conflict_duals,
+            admitted=node.admitted, left_out=node.left_out,
+        )  # fmt: skip
+        if bound <= tree.target * (1 + BOUND_TOLERANCE):
+            tree.leaves.append(leaf)
+            return []
+        fractional = [
+            demand
+            for demand, value in admitted.items()
+            if INTEGRALITY_TOLERANCE < value < 1 - INTEGRALITY_TOLERANCE
+        ]
+        if fractional:
+            demand = min(fractional, key=lambda j: (abs(admitted[j] - BRANCHING_FRACTION), j))
+            return [
+                Node((*node.admitted, demand), node.left_out),
+                Node(node.admitted, (*node.left_out, demand)),
+            ]
+        conflict_set = _find_conflict_set(
+            tree, [demand for demand, value in admitted.items() if value > 0.5]
+        )
+        if conflict_set is None:
+            return None
+        tree.conflict_sets.append(conflict_set)
+    return None
+
+
+def _solve_node_lp(tree: BranchAndCutTree, node: Node) -> tuple[Leaf | None, dict[int, float]]:
+    """Return the duals of a node's LP, and the admitted fraction of each demand.
+
+    Required demands have a slack variable with a big-M penalty, so the LP is always feasible.
+    """
+    from scipy import sparse
+
+    view, table = tree.view, tree.table
+    pools, count = len(view.pools), len(view.demands)
+    required = np.array([demand.mandatory for demand in view.demands])
+    required[list(node.admitted)] = True
+    free = ~np.isin(table.demand, node.left_out)
+    usage = pool_matrix(view, table, (*tree.cliques, *tree.conflict_sets))
+    matrix = sparse.hstack([usage, sparse.eye_array(usage.shape[0], count, k=-pools)], format="csc")
+    allowed = [1.0] * (count + len(tree.cliques)) + [
+        len(conflict_set) - 1.0 for conflict_set in tree.conflict_sets
+    ]
+    row_upper = np.concatenate([view.capacity, allowed])
+    row_lower = np.full(len(row_upper), -np.inf)
+    row_lower[pools : pools + count][required] = 1.0
+    penalty = 2.0 * float(np.abs(table.value).sum()) + 1.0
+    cost = np.concatenate([-table.value, np.where(required, penalty, 0.0)])
+    column_upper = np.concatenate([free.astype(np.float64), required.astype(np.float64)])
+    outcome = solve_pool_lp(view, cost, matrix, (row_lower, row_upper), column_upper, tree.run)
+    if outcome.duals is None or outcome.values is None:
+        return None, {}
+    duals = np.maximum(0.0, -outcome.duals)
+    cliques = pools + count + len(tree.cliques)
+    leaf = Leaf(node, duals[:pools], duals[pools + count : cliques], duals[cliques:])
+    taken = np.bincount(table.demand, outcome.values[: len(table.demand)], minlength=count)
+    return leaf, dict(enumerate(taken.tolist()))
+
+
+def _find_conflict_set(tree: BranchAndCutTree, demands: Sequence[int]) -> tuple[int, ...] | None:
+    """Return a subset of the demands that the verifier can prove infeasible, if one is found."""
+    if _is_schedulable(tree, demands) is not False:
+        return None
+    period = tree.view.period
+    orders = [
+        sorted(demands, key=lambda j: (-int(period[j]), j)),
+        sorted(demands, key=lambda j: (int(period[j]), j)),
+    ]
+    orders += [tree.rng.permutation(orders[0]).tolist() for _ in range(RANDOM_ORDERS)]
+    for order in orders:
+        conflict_set = _deletion_filter(tree, order)
+        if _must_stop(tree):
+            return None
+        if tree.oracle.conflict(conflict_set):
+            return conflict_set
+    return None
+
+
+def _deletion_filter(tree: BranchAndCutTree, order: Sequence[int]) -> tuple[int, ...]:
+    """Drop each demand in turn if the rest stays infeasible, and return those that remain."""
+    members = list(order)
+    for demand in order:
+        if _must_stop(tree):
+            break
+        rest = [j for j in members if j != demand]
+        if _is_schedulable(tree, rest) is False:
+            members = rest
+    return tuple(sorted(members))
+
+
+def _is_schedulable(tree: BranchAndCutTree, members: Sequence[int]) -> bool | None:
+    """Return whether all these demands can be scheduled, or `None` if CP-SAT times out."""
+    from planner.solvers.engines.cpsat import solve_cpsat
+    from planner.solvers.engines.outcome import Status
+
+    chosen = [replace(job, mandatory=True) for job in tree.jobs.jobs if job.demand in members]
+    cp = build_model(tree.jobs.restricted_to(chosen))
+    cp.model.clear_objective()
+    outcome = solve_cpsat(
+        cp.model, run=tree.run, options={"max_time_in_seconds": FEASIBILITY_SECONDS}
+    )
+    if outcome.values is not None:
+        return True
+    return False if outcome.status is Status.INFEASIBLE else None
+
+
+def _certificate(tree: BranchAndCutTree) -> BranchingCertificate:
+    """Return the certificate of a finished tree, without the cuts that no leaf uses."""
+    conflict_duals = np.zeros((len(tree.leaves), len(tree.conflict_sets)))
+    for row, leaf in zip(conflict_duals, tree.leaves, strict=True):
+        row[: len(leaf.conflict_duals)] = leaf.conflict_duals
+    used = np.flatnonzero(conflict_duals.any(axis=0))
+    certificate = BranchingCertificate(
+        value=tree.target,
+        admitted=tuple(leaf.node.admitted for leaf in tree.leaves),
+        left_out=tuple(leaf.node.left_out for leaf in tree.leaves),
+        price=np.stack([leaf.duals for leaf in tree.leaves]),
+        cliques=tree.cliques,
+        clique_price=np.stack([leaf.clique_duals for leaf in tree.leaves]),
+        crowds=tuple(tree.conflict_sets[index] for index in used),
+        crowd_price=conflict_duals[:, used],
+    )
+    return certificate.model_copy(update={"value": tree_bound(tree.view, certificate)})

@@ -1,0 +1,162 @@
+"""Allocation of a qubit budget to the nodes, by logic-based Benders decomposition.
+
+An ILP proposes allocations, and a scheduling method solves each as a subproblem. The first
+allocation holds the peaks of all admitted demands at once; the second is even. Time sharing lets
+few qubits serve many more demands, so the decomposition (Hooker and Ottosson 2003) follows: a
+relaxed master problem proposes allocations, and each is cut off once it has been scheduled.
+"""
+
+import math
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from planner.models.base.arrays import IntArray
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.entanglement_scheduling.common.answers import (
+    admits_mandatory,
+    schedule_value,
+    starts_of,
+)
+from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
+from planner.solvers.entanglement_scheduling.formulation.pool_sizes import Proposal, propose
+from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
+from planner.solvers.entanglement_scheduling.search.timetable import exact, large_neighbourhoods
+from planner.solvers.entanglement_scheduling.search.timetable.certification import (
+    ComponentResult,
+    final_answer,
+    infeasible_answer,
+)
+from planner.solvers.entanglement_scheduling.search.timetable.incumbent import ScheduleIncumbent
+from planner.solvers.entanglement_scheduling.search.timetable.insertion import warm_start
+
+
+class Method(Protocol):
+    """A scheduling method for fixed pools of qubits."""
+
+    def __call__(
+        self, instance: EntanglementScheduling, run: Run, *, certify: bool = True
+    ) -> Answer:
+        """Solve an instance; `certify` asks for a certificate of the solver's bound."""
+
+
+class TimeShare(NamedTuple):
+    """The time that one step of the search gets."""
+
+    share: float
+    """Fraction of the remaining time."""
+    seconds: float
+    """Used instead if the run has no time limit."""
+
+    def of(self, run: Run) -> Run:
+        """Return the step's part of a run."""
+        return run.part(seconds=self.seconds) if run.remaining() is None else run.part(self.share)
+
+
+ILP = TimeShare(share=0.2, seconds=3.0)
+SCHEDULE = TimeShare(share=0.3, seconds=5.0)
+EVEN = TimeShare(share=0.7, seconds=40.0)
+"""The baseline gets most time, so that no gain over it comes from a shorter search."""
+BENDERS = TimeShare(share=1.0, seconds=10.0)
+
+
+class _BendersSearch:
+    """Scheduled allocations and the best schedule; `best` and bounds are negated for latency."""
+
+    def __init__(self, method: Method, instance: EntanglementScheduling, run: Run) -> None:
+        self.method = method
+        self.instance = instance
+        self.view = instance.view
+        self.incumbent = ScheduleIncumbent(self.view, run, root_bound(self.view, run), {})
+        self.jobs = jobs_of(self.view)
+        self.sign = -1 if self.jobs.minimises else 1
+        self.best = -math.inf
+        self.bounds: dict[tuple[int, ...], float] = {}
+        self.stopped_by: StopReason | None = None
+
+    def submit(self, starts: Starts | None) -> None:
+        """Make a schedule the incumbent if it is better."""
+        if starts is None or not admits_mandatory(self.view, starts):
+            return
+        if (value := self.sign * schedule_value(self.view, starts)) > self.best:
+            self.best, self.incumbent.starts = value, starts
+            self.incumbent.report("allocation")
+
+    def has_gap(self, bound: float) -> bool:
+        """Return whether a bound and the certificate both allow a better schedule."""
+        is_closed = self.best > -math.inf and self.incumbent.is_closed()
+        return not (is_closed or bound <= self.best or math.isclose(bound, self.best))
+
+    def schedule(self, allocation: IntArray, run: Run) -> Answer:
+        """Run the method on one allocation; its bound holds for no other, so is not certified."""
+        run.listener = lambda _, reported: self.submit(
+            starts_of(self.view, (reported or Answer()).plan)
+        )
+        view = self.view.with_qubits(allocation)
+        answer = self.method(self.instance.model_copy(update={"view": view}), run, certify=False)
+        self.submit(starts_of(view, answer.plan))
+        known = (answer.solver_bound, getattr(answer.certificate, "value", None))
+        bound = min((self.sign * value for value in known if value is not None), default=math.inf)
+        self.bounds[tuple(allocation)] = -math.inf if answer.infeasible else bound
+        self.stopped_by = self.stopped_by or answer.stopped_by
+        return answer
+
+    def propose(self, run: Run, *, is_relaxed: bool) -> Proposal:
+        """Return the ILP's best allocation among those not yet scheduled."""
+        return propose(self.view, self.jobs, self.bounds, ILP.of(run), is_relaxed=is_relaxed)
+
+    def decompose(self, run: Run) -> float:
+        """Schedule the relaxation's proposals while a gap remains; return a bound on all."""
+        bound = math.inf
+        while self.has_gap(bound) and not run.stopping():
+            proposal = self.propose(run, is_relaxed=True)
+            bound = min(bound, proposal.bound)
+            if self.has_gap(bound) and proposal.allocation is not None:
+                self.schedule(proposal.allocation, SCHEDULE.of(run))
+        self.stopped_by = run.stopping() or self.stopped_by
+        return max(bound, *self.bounds.values())
+
+
+def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer:
+    """Return the method's answer; under a qubit budget, its best over several allocations."""
+    if (even_network := instance.view.network.even) is None:
+        return method(instance, run)
+    search = _BendersSearch(method, instance, run)
+    if search.incumbent.proof.infeasible:
+        return Answer(infeasible=True, certificate=search.incumbent.proof.certificate)
+
+    search.submit(warm_start(instance.view, strict=method is exact.strict) or None)
+    for_peaks = search.propose(run, is_relaxed=False)
+    search.submit(for_peaks.starts)
+    if for_peaks.allocation is not None and search.has_gap(math.inf):
+        search.schedule(for_peaks.allocation, SCHEDULE.of(run))
+    even = search.schedule(even_network.communication, EVEN.of(run))
+    baselines = {}
+    if even.objective is not None and not run.stopping():
+        baselines["even_allocation"] = even.objective
+    bound = search.decompose(BENDERS.of(run))
+
+    stopped_by = search.stopped_by if search.has_gap(bound) else None
+    result = ComponentResult(
+        starts=None, bound=search.sign * bound, stopped_by=stopped_by, backends=dict(even.backends)
+    )
+    if bound == -math.inf:
+        return infeasible_answer(instance, result, exact=True)
+    answer = final_answer(
+        instance, search.incumbent, search.jobs, [result], complete=bound < math.inf
+    )
+    notes = answer.notes
+    if answer.plan is None and stopped_by is None:
+        notes += ("No schedule with all mandatory demands was found; `windows` may find one.",)
+    elif even.infeasible:
+        notes += ("An even allocation has no schedule with all mandatory demands.",)
+    elif even.stopped_by == "time":
+        notes += ("With more time, an even allocation may do better than reported.",)
+    return replace(answer, notes=notes, baselines=baselines, deterministic=False)
+
+
+windows = partial(_solve, exact.windows)
+strict = partial(_solve, exact.strict)
+lns = partial(_solve, large_neighbourhoods.solve)

@@ -1,0 +1,262 @@
+"""Exact search with CP-SAT, decomposed into components of demands that share no scarce pool.
+
+1. The utilisation LP gives a bound, and greedy insertion or the baseline an incumbent.
+2. CP-SAT solves each component, first strictly periodic and then with free starts in each window.
+   Components run smallest first, and pass on the time that they do not use.
+3. If a short run leaves a gap, admission control and a Lagrangian search improve the incumbent
+   and the bound, and CP-SAT resumes from there.
+4. With `certify`, CP-SAT's bound is replaced by a verifiable certificate if one is found quickly.
+
+At the default effort, a fitted timetable gets one run of CP-SAT, which `patience` ends.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.proofs.sequences import supports_sequence_bound
+from planner.solvers.contract import Answer, Run
+from planner.solvers.entanglement_scheduling.baselines.tuned import edf_starts
+from planner.solvers.entanglement_scheduling.common.answers import (
+    admits_mandatory,
+    answer_for,
+    widen_scope,
+    with_advice,
+)
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet, jobs_of
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
+from planner.solvers.entanglement_scheduling.formulation.scarce_pools import independent_components
+from planner.solvers.entanglement_scheduling.formulation.timetable import (
+    IntervalModel,
+    Starts,
+    build_model,
+)
+from planner.solvers.entanglement_scheduling.search.timetable.certification import (
+    ComponentResult,
+    backends_of,
+    final_answer,
+    infeasible_answer,
+)
+from planner.solvers.entanglement_scheduling.search.timetable.incumbent import (
+    ScheduleIncumbent,
+    is_better,
+)
+from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
+    best_schedule,
+    by_density,
+    greedy_schedule,
+    strictly_periodic,
+    warm_start,
+)
+from planner.solvers.entanglement_scheduling.search.timetable.patience import (
+    Patience,
+    concluded,
+    is_brief,
+)
+
+STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0
+"""Share of a component's time, and most seconds, for its strictly periodic warm start."""
+BRIEF_SHARE, BRIEF_SECONDS = 0.1, 3.0
+"""Share of the time, and most seconds, for CP-SAT before the Lagrangian search."""
+ADMISSION_SHARE, ADMISSION_SECONDS = 0.2, 5.0
+"""Share of the remaining time, and most seconds, for admitting refused demands one by one."""
+LAGRANGIAN_SHARE, LAGRANGIAN_SECONDS = 0.65, 120.0
+"""Share of the remaining time, and most seconds, for the Lagrangian search."""
+
+
+def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify: bool) -> Answer:
+    """Return the best schedule found, among the strictly periodic ones only if `strict`."""
+    view = instance.view
+    proof = root_bound(view, run)
+    if proof.infeasible:
+        return Answer(infeasible=True, certificate=proof.certificate)
+    jobs = jobs_of(view)
+    greedy = greedy_schedule(view, by_density(jobs.jobs), run.stopping)
+    baseline = edf_starts(instance, run)
+    if strict:
+        baseline = strictly_periodic(view, baseline)
+    known = filter(None, (warm_start(view, strict=strict), baseline))
+    incumbent = ScheduleIncumbent(view, run, proof, best_schedule(view, greedy, *known))
+    components = independent_components(jobs)
+    uses_lagrangian = (
+        not (strict or is_brief(instance, run))
+        and admits_mandatory(view, incumbent.starts)
+        and supports_sequence_bound(view)
+    )
+    brief = run.part(BRIEF_SHARE, BRIEF_SECONDS) if uses_lagrangian else run
+    results = _solve_components(components, incumbent, [], strict=strict, clock=brief)
+    if (
+        uses_lagrangian
+        and run.stopping() is None
+        and any(result.stopped_by == "time" for result in results)
+    ):
+        incumbent.admit_more(run.part(ADMISSION_SHARE, ADMISSION_SECONDS), components)
+        # The relaxation is weaker with several protocols, as each window may choose its own.
+        share = LAGRANGIAN_SHARE / (2 if any(len(job.modes) > 1 for job in jobs.jobs) else 1)
+        incumbent.run_lagrangian(run.part(share, LAGRANGIAN_SECONDS), components)
+        if incumbent.is_closed():
+            proof = widen_scope(view, incumbent.starts, incumbent.proof, run)
+            return answer_for(
+                view, incumbent.starts, proof, deterministic=False, backends=backends_of(results)
+            )
+        results = _solve_components(components, incumbent, results, strict=strict, clock=run)
+    if results and results[-1].infeasible:
+        return infeasible_answer(instance, results[-1], exact=not strict or jobs.is_periodic)
+    complete = len(results) == len(components) and (not strict or jobs.is_periodic)
+    answer = final_answer(instance, incumbent, jobs, results, complete=complete, certify=certify)
+    return concluded(instance, run, answer)
+
+
+def _solve_components(
+    components: list[JobSet],
+    incumbent: ScheduleIncumbent,
+    previous: list[ComponentResult],
+    *,
+    strict: bool,
+    clock: Run,
+) -> list[ComponentResult]:
+    """Solve the components that a `previous` pass left open, within the time of `clock`."""
+    run = incumbent.run
+    results: list[ComponentResult] = []
+    for index, component in enumerate(components):
+        if previous and previous[index].stopped_by != "time":
+            results.append(previous[index])
+            continue
+        remaining = clock.remaining()
+        repetitions_left = sum(later.repetitions for later in components[index:])
+        seconds = (
+            None if remaining is None else remaining * component.repetitions / repetitions_left
+        )
+        result = _solve_component(component, incumbent, run, strict=strict, seconds=seconds)
+        results.append(result)
+        if result.starts is not None:
+            incumbent.set_starts(component, result.starts)
+        if result.infeasible or run.stopping() is not None:
+            break
+    return results
+
+
+def _solve_component(
+    component: JobSet,
+    incumbent: ScheduleIncumbent,
+    run: Run,
+    *,
+    strict: bool,
+    seconds: float | None = None,
+) -> ComponentResult:
+    """Return the best schedule of one component, warm-started from the incumbent."""
+    known = incumbent.starts_in(component)
+    if len(component.jobs) == 1:
+        return _solve_single_job(component)
+    best = known if _has_mandatory_jobs(component, known) else None
+    stages = [True, False]
+    if strict or component.is_periodic:
+        stages = [True]
+    elif is_brief(incumbent.instance, run):
+        stages = [False]  # The fitted timetable is the warm start.
+    result = ComponentResult(best, None)
+    for index, is_strict in enumerate(stages):
+        is_last = index == len(stages) - 1
+        limit = seconds
+        if not is_last:
+            limit = (
+                STRICT_SECONDS if seconds is None else min(STRICT_SECONDS, STRICT_SHARE * seconds)
+            )
+        result = _run_model(
+            component, incumbent, run, result.starts, strict=is_strict, seconds=limit
+        )
+        if not is_last:
+            # The bound and infeasibility of a restriction say nothing about the full model.
+            result = replace(result, bound=None, infeasible=False)
+        if run.stopping() is not None:
+            break
+    return result
+
+
+def _run_model(
+    component: JobSet,
+    incumbent: ScheduleIncumbent,
+    run: Run,
+    hint: Starts | None,
+    *,
+    strict: bool,
+    seconds: float | None,
+) -> ComponentResult:
+    """Solve a component's CP-SAT model; keep the hint unless the solver improves on it."""
+    from planner.solvers.engines.cpsat import solve_cpsat
+    from planner.solvers.engines.outcome import Status
+
+    cp = build_model(component, strict=strict, conflicts=incumbent.proof.cliques)
+    if hint is not None:
+        cp.hint(hint)
+    options: dict[str, Any] = {}
+    if seconds is not None:
+        options["max_time_in_seconds"] = seconds
+    patience = Patience(incumbent.instance, run)
+    outcome = solve_cpsat(
+        cp.model,
+        run=patience,
+        scale=component.scale,
+        on_solution=_listener(
+            cp, component, incumbent, patience, "strict" if strict else "windows"
+        ),
+        options=options,
+    )
+    if outcome.status is Status.INFEASIBLE:
+        return ComponentResult(None, None, infeasible=True, backends=outcome.backends)
+    starts = hint
+    if outcome.values is not None:
+        new = cp.starts(outcome.values)
+        if hint is None or is_better(component, incumbent.view, new, hint):
+            starts = new
+    return ComponentResult(
+        starts, outcome.bound, stopped_by=outcome.stopped_by, backends=outcome.backends
+    )
+
+
+def _listener(
+    cp: IntervalModel,
+    component: JobSet,
+    incumbent: ScheduleIncumbent,
+    patience: Patience,
+    phase: str,
+) -> Callable[[FloatArray, float, float | None], None]:
+    def on_solution(values: FloatArray, objective: float, bound: float | None) -> None:
+        new = cp.starts(values)
+        old = incumbent.starts_in(component)
+        if not _has_mandatory_jobs(component, old) or is_better(
+            component, incumbent.view, new, old
+        ):
+            incumbent.set_starts(component, new)
+            incumbent.report(phase)
+            patience.renew()
+
+    return on_solution
+
+
+def _has_mandatory_jobs(component: JobSet, starts: Starts) -> bool:
+    return all(job.demand in starts for job in component.jobs if job.mandatory)
+
+
+def _solve_single_job(component: JobSet) -> ComponentResult:
+    """Admit the only job of a component in its best mode, at the start of each period."""
+    job = component.jobs[0]
+    sign = -1 if component.minimises else 1
+    best = max(job.modes, key=lambda mode: sign * mode.value)
+    times = tuple(range(0, component.hyperperiod, job.period))
+    return ComponentResult({job.demand: (best.alternative, times)}, best.value / component.scale)
+
+
+def windows(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
+    """Return the best schedule, beginning at the best strictly periodic one."""
+    return with_advice(instance, _solve(instance, run, strict=False, certify=certify))
+
+
+def strict(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
+    """Return the best strictly periodic schedule, which satisfies every jitter limit.
+
+    The model has only one phase per demand, so it is fast. It is exact if jitter must be zero.
+    """
+    return with_advice(instance, _solve(instance, run, strict=True, certify=certify))

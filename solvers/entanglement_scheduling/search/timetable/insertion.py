@@ -1,0 +1,147 @@
+"""Greedy first-fit insertion of periodic jobs, and the priority rules that order them."""
+
+from collections.abc import Callable, Iterable
+from typing import cast
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
+from planner.models.entanglement_scheduling.evaluation.qubit_assignment import assign_qubits
+from planner.models.entanglement_scheduling.evaluation.timetable import build_timetable
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.entanglement_scheduling.common.answers import (
+    admits_mandatory,
+    schedule_value,
+    tile_starts,
+)
+from planner.solvers.entanglement_scheduling.common.jobs import Job
+from planner.solvers.entanglement_scheduling.common.sizes import table_fits_memory
+from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
+
+
+class PartialSchedule:
+    """The starts of the admitted demands, and the free qubits of each pool in each slot."""
+
+    def __init__(self, view: View, starts: Starts | None = None) -> None:
+        self.view = view
+        self.free: IntArray = np.repeat(
+            view.capacity.astype(np.int32)[:, None], view.hyperperiod, axis=1
+        )
+        self.starts: Starts = {}
+        for demand, (alternative, times) in (starts or {}).items():
+            self.put(demand, alternative, times)
+
+    def insert(self, job: Job) -> bool:
+        """Insert a job as early as possible in its first mode that fits; return whether any did."""
+        for mode in job.modes:
+            shape = self.view.shapes[job.demand][mode.alternative]
+            starts = find_starts(self.view, self.free, shape, job.period, job.jitter)
+            if starts is not None:
+                self.put(job.demand, mode.alternative, tuple(starts.tolist()))
+                if self.has_qubit_assignment():
+                    return True
+                self.remove(job.demand)
+        return False
+
+    def has_qubit_assignment(self) -> bool:
+        """Return whether physical qubits can be assigned; in cyclic time, this can fail."""
+        view = self.view
+        if not view.wraps or not (view.capacity > 1).any():
+            return True
+        admitted = sorted(self.starts)
+        shapes = [view.shapes[demand][self.starts[demand][0]] for demand in admitted]
+        times = [self.starts[demand][1] for demand in admitted]
+        start = np.array([time for starts in times for time in starts], dtype=np.int64)
+        rows = build_timetable(view, np.array(admitted, dtype=np.int64), shapes, start)
+        return assign_qubits(view, rows) is not None
+
+    def put(self, demand: int, alternative: int, times: tuple[int, ...]) -> None:
+        """Add a demand with its starts; those of a shorter hyperperiod are repeated."""
+        self.starts[demand] = (alternative, tuple(tile_starts(self.view, demand, times).tolist()))
+        self._reserve(demand, 1)
+
+    def remove(self, demand: int) -> None:
+        """Take a demand out."""
+        self._reserve(demand, -1)
+        del self.starts[demand]
+
+    def _reserve(self, demand: int, sign: int) -> None:
+        alternative, times = self.starts[demand]
+        shape = self.view.shapes[demand][alternative]
+        first = np.array(times, dtype=np.int64)
+        for pool, begin, end in zip(
+            shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist(), strict=True
+        ):
+            slots = (first[:, None] + np.arange(begin, end)).ravel() % self.view.hyperperiod
+            # No slot is repeated, since a protocol ends before its next repetition starts.
+            self.free[pool, slots] -= sign
+
+
+def by_density(jobs: Iterable[Job]) -> list[Job]:
+    """Return the jobs, mandatory ones first, then by decreasing value per qubit-slot."""
+
+    def key(job: Job) -> tuple[bool, float]:
+        density = max(
+            mode.value * job.period / max(1, sum(e - b for _, held in mode.held for b, e in held))
+            for mode in job.modes
+        )
+        return not job.mandatory, -density
+
+    return sorted(jobs, key=key)
+
+
+def by_period(jobs: Iterable[Job]) -> list[Job]:
+    """Return the jobs, mandatory ones first, then in rate-monotonic order.
+
+    Jobs with short periods have the least freedom, so they are placed while the schedule is empty.
+    """
+    return sorted(by_density(jobs), key=lambda job: (not job.mandatory, job.period))
+
+
+def greedy_schedule(view: View, jobs: Iterable[Job], should_stop: Callable[[], object]) -> Starts:
+    """Insert the jobs in order until `should_stop()`, skipping those that do not fit.
+
+    The schedule is empty if the table of free qubits would be too large.
+    """
+    if not table_fits_memory(view):
+        return {}
+    schedule = PartialSchedule(view)
+    for job in jobs:
+        if should_stop():
+            break
+        schedule.insert(job)
+    return schedule.starts
+
+
+def warm_start(view: View, *, strict: bool = False) -> Starts:
+    """Return the timetable for which the periods were chosen, as far as it is valid in a view."""
+    starts: Starts = {}
+    instance = cast("EntanglementScheduling", view.instance)
+    for demand, (protocol, times) in instance._warm_start.items():
+        protocols = [candidate.protocol for candidate in view.candidates_of(demand)]
+        if protocol in protocols:
+            starts[demand] = protocols.index(protocol), times
+    if strict:
+        starts = strictly_periodic(view, starts)
+    # Under a budget, the view may have another allocation.
+    has_budget = starts and view.instance.topology.qubit_budget
+    return {} if has_budget and PartialSchedule(view, starts).free.min() < 0 else starts
+
+
+def strictly_periodic(view: View, starts: Starts) -> Starts:
+    """Return the part of a schedule that has no jitter."""
+    return {
+        demand: (alternative, times)
+        for demand, (alternative, times) in starts.items()
+        if (np.diff(times) == view.period[demand]).all()
+    }
+
+
+def best_schedule(view: View, *schedules: Starts) -> Starts:
+    """Return the first schedule of the best value, if possible with all mandatory demands."""
+    sign = -1 if view.instance.objective == "latency" else 1
+    return max(
+        schedules, key=lambda own: (admits_mandatory(view, own), sign * schedule_value(view, own))
+    )

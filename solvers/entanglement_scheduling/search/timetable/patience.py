@@ -1,0 +1,55 @@
+"""The stopping rule of the default effort: processor time without a better timetable."""
+
+from dataclasses import replace
+from time import process_time
+
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.engines.cp_model import load_cp_model
+from planner.solvers.entanglement_scheduling.common.answers import admits_mandatory
+from planner.solvers.run import Part
+
+PATIENCE = 1.5
+"""Processor seconds of all threads. CP-SAT's deterministic time misses most of its work here."""
+NOTE = "auto ended when CP-SAT found no better timetable; a time limit lets it search for longer."
+
+
+def is_brief(instance: EntanglementScheduling, run: Run) -> bool:
+    """Return whether the rule applies: the effort is the default, and fitting has found a plan."""
+    if not run.budget.is_default_effort or not instance._warm_start:
+        return False
+    if instance.objective == "latency" or instance.topology.qubit_budget is not None:
+        return False  # Fitting does not shorten protocols, and allocates qubits only greedily.
+    return admits_mandatory(instance.view, instance._warm_start)
+
+
+class Patience(Part):
+    """A part of a run that, if the rule applies, ends `PATIENCE` after the last `renew`."""
+
+    def __init__(self, instance: EntanglementScheduling, whole: Run) -> None:
+        super().__init__(whole, None)
+        self._applies = is_brief(instance, whole)
+        if self._applies:
+            load_cp_model()  # The import would use up much of the time.
+        self.renew()
+
+    def renew(self) -> None:
+        """Start the time again, after a better timetable."""
+        self._until = process_time() + PATIENCE
+
+    def stopping(self) -> StopReason | None:
+        """Return why the search should stop now, or `None`."""
+        is_spent = self._applies and process_time() >= self._until
+        return super().stopping() or ("time" if is_spent else None)
+
+
+def concluded(instance: EntanglementScheduling, run: Run, answer: Answer) -> Answer:
+    """Return the answer as the last of `auto` if the rule applies, which is not a time limit."""
+    if not is_brief(instance, run):
+        return answer
+    if instance._has_partial_periods:
+        stopped_by = run.stopping() or "time"
+        return replace(answer, is_final=True, stopped_by=stopped_by, deterministic=False)
+    if answer.stopped_by == "time" and run.stopping() is None:
+        answer = replace(answer, stopped_by=None, notes=(*answer.notes, NOTE))
+    return replace(answer, is_final=True)

@@ -1,0 +1,155 @@
+"""The closed forms of a reservation, against values worked by hand and an event simulation."""
+
+import heapq
+import math
+import random
+from collections import defaultdict
+from itertools import pairwise
+from statistics import fmean
+
+import pytest
+from repeats import ALL, repeated
+
+from planner.models.entanglement_scheduling.costs.reservation_physics import Delivery, Hop, predict
+from planner.models.entanglement_scheduling.input.hardware import Hardware
+
+
+def test_one_hop():
+    """Each half waits 1 ms for its herald."""
+    hardware = Hardware.model_construct(communication_time=0.1)
+    delivery = predict([Hop(50, 0.85, 0.001)], 3, hardware)
+    assert delivery == pytest.approx((150, 0.25 + 0.6 * math.exp(-0.02)))
+    assert Delivery(100, 0.9).promised() == pytest.approx((95, 0.895))
+
+
+@pytest.mark.parametrize(("swap", "duration"), [(0.001, 0.003), (0.005, 0.005)])
+def test_a_swap_takes_its_time_or_three_messages(swap, duration):
+    """Links are instant; four halves wait 1 ms for heralds, and the inner two 2 ms for replies."""
+    hardware = Hardware.model_construct(
+        swap=swap, swap_success=0.5, swap_error=0.1, communication_time=1
+    )
+    delivery = predict([Hop(1e12, 1, 0.001)] * 2, 4, hardware)
+    werner = 0.9 * math.exp(-0.008 - 2 * duration)
+    assert delivery == pytest.approx((2 / duration, 0.25 + 0.75 * werner))
+
+
+def test_two_links_with_one_memory_are_exact():
+    """The later of two exponential times has the mean 1/a + 1/b - 1/(a + b)."""
+    hardware = Hardware.model_construct(swap=0.001, swap_success=0.5)
+    delivery = predict([Hop(100, 1, 0), Hop(25, 1, 0)], 1, hardware)
+    assert delivery.rate == pytest.approx(0.5 / (0.01 + 0.04 - 0.008 + 0.001))
+
+
+@pytest.mark.parametrize("cutoff", [0.005, 0.02, 0.1])
+def test_pairs_that_expire_cost_rate_and_no_fidelity(cutoff):
+    """A round lasts until one link has a pair, and then until the other has or that one expires."""
+    hardware = Hardware.model_construct(swap=0, communication_time=cutoff, expiry=True)
+    in_time = -math.expm1(-100 * cutoff)
+    exact = in_time / (0.005 + in_time / 100)
+    delivery = predict([Hop(100, 0.85, 0)] * 2, 1, hardware)
+    assert 0.55 * exact < delivery.rate <= exact
+    assert delivery.rate == pytest.approx(in_time / 0.015)
+    assert delivery.fidelity == pytest.approx(0.25 + 0.75 * 0.8**2)
+
+
+def test_waits_before_an_earlier_swap_count_towards_expiry():
+    """The slowest link of three is the first, so nearly all waiting precedes the first swap."""
+    hardware = Hardware.model_construct(swap=0, communication_time=0.01, expiry=True)
+    lasting = hardware.model_copy(update={"expiry": False})
+    hops = [Hop(100, 1, 0), Hop(1e6, 1, 0), Hop(1e6, 1, 0)]
+    # Two pairs wait for 10 ms each.
+    share = predict(hops, 1, hardware).rate / predict(hops, 1, lasting).rate
+    assert share == pytest.approx(-math.expm1(-0.5), rel=1e-3)
+
+
+def test_swaps_on_both_sides_count_towards_expiry():
+    """Links are instant, and each of the three swaps takes 1 ms."""
+    hardware = Hardware.model_construct(swap=0.001, communication_time=0.003, expiry=True)
+    lasting = hardware.model_copy(update={"expiry": False})
+    hops = [Hop(1e12, 1, 0)] * 4
+    share = predict(hops, 1, hardware).rate / predict(hops, 1, lasting).rate
+    assert share == pytest.approx(-math.expm1(-1), rel=1e-3)
+
+
+def test_no_pair_arrives_if_it_expires_before_the_messages_of_its_swap():
+    hardware = Hardware.model_construct(swap=0, communication_time=0.002, expiry=True)
+    assert predict([Hop(100, 1, 0.001)] * 2, 1, hardware).rate < 0.001
+
+
+def test_two_memories_follow_the_birth_death_chain():
+    """A link is 1 or 2 pairs ahead with probabilities 1/4 and 1/8, so half a memory is idle."""
+    hardware = Hardware.model_construct(swap=0, swap_success=1)
+    assert predict([Hop(100, 1, 0)] * 2, 2, hardware).rate == pytest.approx(150, rel=0.005)
+
+
+def simulate(hops, memories, hardware, pairs):
+    """Swap the oldest pairs as soon as possible, on Poisson links without length."""
+    rng, last, lifetime = random.Random(0), len(hops), hardware.communication_time
+    # Free memories at the left and right end of each hop.
+    left, right = [memories] * last, [memories] * last
+    events, waiting, delivered, now = [], defaultdict(list), [], 0.0
+    while len(delivered) < pairs:
+        for k, hop in enumerate(hops):
+            while left[k] and right[k]:
+                left[k], right[k] = left[k] - 1, right[k] - 1
+                herald = now + rng.expovariate(hop.rate)
+                heapq.heappush(events, (herald, k, k + 1, 0, (4 * hop.fidelity - 1) / 3))
+        now, a, b, middle, werner = heapq.heappop(events)
+        if middle:
+            left[middle], right[middle - 1] = left[middle] + 1, right[middle - 1] + 1
+        has_failed = middle and rng.random() > hardware.swap_success
+        if has_failed or (a, b) == (0, last):
+            left[a], right[b - 1] = left[a] + 1, right[b - 1] + 1
+            delivered += [] if has_failed else [(now, werner)]
+            continue
+        waiting[a, b].append((now, werner))
+        for node in {a, b} - {0, last}:
+            reach = node & -node
+            ends = node - reach, min(node + reach, last)
+            sides = waiting[ends[0], node], waiting[node, ends[1]]
+            if all(sides):
+                times, werners = zip(*(side.pop(0) for side in sides), strict=True)
+                decay = math.exp(-2 * (now - min(times) + hardware.swap) / lifetime)
+                werner = math.prod(werners) * decay * (1 - hardware.swap_error)
+                heapq.heappush(events, (now + hardware.swap, *ends, node, werner))
+    times, werners = zip(*delivered[pairs // 10 :], strict=True)
+    return Delivery(len(times) / (now - times[0]), 0.25 + 0.75 * fmean(werners))
+
+
+def draw(seed):
+    rng, count = random.Random(seed), 2 + seed % 7
+    spread = rng.choice([1, 1.5, 3])
+    hops = [Hop(100 * spread ** rng.uniform(-1, 1), 0.99, 0) for _ in range(count)]
+    hardware = Hardware.model_construct(
+        swap=rng.choice([1e-4, 1e-3, 1e-2]),
+        swap_success=rng.choice([0.6, 0.8, 1]),
+        swap_error=rng.choice([0, 0.02]),
+        communication_time=count * rng.choice([0.05, 0.2, 1]),
+    )
+    return hops, rng.choice([1, 2, 4, 10, 30]), hardware
+
+
+@repeated("seed", range(14), quick=2, in_ci=ALL)
+def test_random_chains_keep_the_promise(seed):
+    predicted, simulated = predict(*draw(seed)), simulate(*draw(seed), pairs=2500)
+    assert predicted.promised().rate < simulated.rate < 1.1 * predicted.rate
+    assert predicted.promised().fidelity < simulated.fidelity < predicted.fidelity + 0.06
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("rates", "success"), [([100] * 4, 0.5), ([300, 30, 300, 300, 30], 1)], ids=["even", "ahead"]
+)
+def test_one_memory_on_a_long_route(rates, success):
+    hardware = Hardware.model_construct(swap=0.001, swap_success=success)
+    route = [Hop(rate, 0.97, 0) for rate in rates], 1, hardware
+    assert predict(*route).rate == pytest.approx(simulate(*route, pairs=8000).rate, rel=0.04)
+
+
+@pytest.mark.parametrize("seed", range(14))
+def test_rate_increases_and_fidelity_has_one_peak(seed):
+    hops, _, hardware = draw(seed)
+    rates, fidelities = zip(*(predict(hops, m, hardware) for m in range(1, 40)), strict=True)
+    assert list(rates) == sorted(set(rates))
+    falls = [after < before for before, after in pairwise(fidelities)]
+    assert falls == sorted(falls)

@@ -1,0 +1,96 @@
+"""What is there before a worker begins, and what is told of it."""
+
+import pickle
+
+import pytest
+
+from planner.models.entanglement_scheduling.evaluate import evaluate
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.solvers.contract import Budget, Run
+from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
+from planner.solvers.entanglement_scheduling.search.timetable import large_neighbourhoods
+from planner.solvers.entanglement_scheduling.search.timetable.initial_solution import (
+    initial_solution,
+)
+from planner.solvers.entanglement_scheduling.search.timetable.insertion import by_period
+
+
+@pytest.fixture
+def instance():
+    """Return demands over one and over two hops of a line."""
+    rows = [("0", "1", "3.125 Hz"), ("1", "2", "1.5625 Hz"), ("0", "2", "0.78125 Hz")]
+    return EntanglementScheduling.model_validate({
+        "problem": "entanglement_scheduling", "schema_version": 1, "name": "line",
+        "topology": {"kind": "line", "size": 3},
+        "workload": {"kind": "demands", "demands": [
+            {"from": a, "to": b, "rate": rate, "min_fidelity": 0.6} for a, b, rate in rows]},
+    })  # fmt: skip
+
+
+def test_offers_are_searched_for_once(instance):
+    """The worker and the re-check find the protocols that the opening has searched for."""
+    run = Run(Budget(time_limit=60))
+    assert initial_solution(instance, run) is None
+    assert run.has_plan
+    sent = pickle.loads(pickle.dumps(instance))
+    assert sent.view.known_candidates.keys() == {0, 1, 2}
+
+
+def test_plan_of_what_is_known_in_time(instance, monkeypatch):
+    """Demands whose protocols were not found in time are left out, and the check needs none."""
+    instance.view.candidates_of(1)
+    monkeypatch.setattr(
+        "planner.solvers.entanglement_scheduling.search.timetable.initial_solution.SEARCH_SHARE",
+        0.0,
+    )
+    monkeypatch.setattr(
+        "planner.solvers.entanglement_scheduling.search.timetable.initial_solution.INSERTION_MARGIN",
+        1e12,
+    )
+    answer = initial_solution(instance, Run(Budget(time_limit=60)))
+    assert answer is not None
+    assert answer.stopped_by == "time"
+    assert "The time limit allowed a protocol search for 1 of 3 demands." in answer.notes
+    found = evaluate(instance, answer.plan)
+    assert found.violations == ()
+    assert found.metrics["demands"] == ["demand1"]
+    assert instance.view.known_candidates.keys() == {1}
+
+
+def test_the_search_goes_on_after_the_first_insertion(instance, monkeypatch):
+    monkeypatch.setattr(
+        "planner.solvers.entanglement_scheduling.search.timetable.initial_solution.SEARCH_SHARE",
+        0.0,
+    )
+    run = Run(Budget(time_limit=60))
+    assert initial_solution(instance, run) is None
+    assert len(run.incumbent.plan.demand) == 3
+
+
+def test_time_is_kept_back_for_the_check(instance):
+    """A search ends before its limit, by a share of it at most."""
+    assert (
+        initial_solution(instance, Run(Budget(time_limit=1000), elapsed=980)).stopped_by == "time"
+    )
+    assert initial_solution(instance, Run(Budget(time_limit=1000), elapsed=690)) is None
+    assert initial_solution(instance, Run(elapsed=1e6)) is None
+
+
+def test_what_repeats_often_is_inserted_first(instance):
+    """Demands of a short period have the least choice of slots."""
+    order = by_period(jobs_of(instance.view).jobs)
+    assert [job.period for job in order] == sorted(job.period for job in order)
+
+
+def test_demands_too_large_for_a_model_are_inserted_again(instance, monkeypatch):
+    """A round whose model would be too large inserts in another order instead."""
+    monkeypatch.setattr(large_neighbourhoods, "MAX_ROUND_INTERVALS", 0)
+    monkeypatch.setattr(large_neighbourhoods, "build_model", None)
+    view, run = instance.view, Run()
+    search = large_neighbourhoods.NeighbourhoodSearch(
+        view, run, large_neighbourhoods.root_bound(view, run)
+    )
+    assert search.destroy_and_repair(search.run)
+    assert search.schedule.starts.keys() == {0, 1, 2}
+    assert not search.destroy_and_repair(search.run)
+    assert search.schedule.starts.keys() == {0, 1, 2}

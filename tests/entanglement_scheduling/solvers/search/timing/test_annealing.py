@@ -1,0 +1,140 @@
+"""Annealing keeps timetables valid, gains on overloaded networks, and lets `auto` end early."""
+
+import itertools
+import random
+
+import pytest
+from repeats import ALL, repeated
+
+import planner as pl
+from planner.api.answer import answer_of
+from planner.models.base.errors import StoppedError
+from planner.models.entanglement_scheduling.costs.menus import Menus
+from planner.models.entanglement_scheduling.evaluate import evaluate
+from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
+from planner.solvers.entanglement_scheduling.baselines import tuned
+from planner.solvers.entanglement_scheduling.common import sizes
+from planner.solvers.entanglement_scheduling.common.answers import plan_of
+from planner.solvers.entanglement_scheduling.reporting import headline
+from planner.solvers.entanglement_scheduling.search.timetable import large_neighbourhoods, patience
+from planner.solvers.entanglement_scheduling.search.timetable.insertion import warm_start
+from planner.solvers.entanglement_scheduling.search.timing import annealing
+from planner.solvers.entanglement_scheduling.search.timing import fitted as timing
+from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
+
+
+def overloaded(seed=0, qubits=1, mandatory=0, **fields):
+    """Return 60 demands between twelve laboratories on a line of three repeaters."""
+    rng = random.Random(seed)
+    laboratories = "abcdefghijkl"
+    links = [("x", "y"), ("y", "z"), *zip(laboratories, itertools.cycle("xyz"))]
+    pairs = rng.sample(list(itertools.combinations(laboratories, 2)), 60)
+    demands = [
+        {"from": a, "to": b, "min_fidelity": 0.7, "rate": f"{qubits * rng.randint(1, 4)} Hz"}
+        for a, b in pairs
+    ]
+    for index, demand in enumerate(demands):
+        demand.update(mandatory=index < mandatory, weight=index % 4)
+    data = {
+        "problem": "entanglement_scheduling",
+        "topology": {"communication_qubits": qubits, "links": list(map(list, links))},
+        "hardware": {"capabilities": [{"fidelity": 0.97, "rate": "300 Hz"}]},
+        "workload": {"demands": demands},
+    }
+    return pl.load(data | fields)
+
+
+@pytest.fixture
+def short_search(monkeypatch):
+    """Skip the rounds on mixed periods, and choose `lns` with no time at the default effort."""
+    monkeypatch.setattr(timing, "MAX_ROUNDS", 0)
+    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 0)
+    monkeypatch.setattr(patience, "PATIENCE", 0)
+    monkeypatch.setattr(sizes, "LNS_MIN_INTERVALS", 0)
+
+
+def greedy(instance):
+    menus = Menus(instance._with_chosen("hardware", link_success="fitted"), range(60))
+    return AdmissionSearch(menus.view, {j: menus.options(j, 1) for j in menus.ranges})
+
+
+VARIANTS = [
+    {"mandatory": 6},
+    {"qubits": 2},
+    {"limits": {"jitter": "zero"}},
+    {"objective": "weight", "mandatory": 9},
+    {"objective": "demands"},
+]
+
+
+@repeated(("seed", "fields"), list(enumerate(VARIANTS)), quick=1, in_ci=ALL)
+def test_an_annealed_timetable_is_valid_and_better(seed, fields):
+    search = greedy(overloaded(seed, **fields))
+    before = search.score
+    annealing.Annealing(search).run(300)
+    assert search.score > before
+    for j, own in search.placed.items():
+        period = search.options[j][own.option].period
+        assert own.starts.bit_count() * period == search.occupancy.cycle
+    instance = search.view.instance._with_periods(search.periods())
+    instance._warm_start = search.warm_start()
+    evaluation = evaluate(instance, plan_of(instance.view, warm_start(instance.view)))
+    assert not evaluation.violations
+    assert evaluation.objective.value == search.score[1]
+
+
+def test_only_the_full_repeaters_are_expensive():
+    search = greedy(overloaded())
+    duals = dict(zip(search.view.pools, annealing.pool_duals(search), strict=True))
+    assert max(duals, key=duals.get) == "y-C"
+    assert duals["a-S"] < duals["a-C"] < 0.1 * duals["y-C"]
+    assert annealing.suits_annealing(search.view, range(20))
+    assert not annealing.suits_annealing(search.view, range(19))
+
+
+@pytest.mark.exhaustive
+def test_a_deadline_keeps_the_gain_so_far():
+    search = greedy(overloaded())
+    before = search.score
+    trials = timing._Trials(Menus(search.view.instance, ()))
+    with stop_when(lambda: search.score > before), pytest.raises(StoppedError):
+        trials.anneal(search)
+    assert trials.best.score > before
+
+
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("in_process", "short_search")
+@pytest.mark.parametrize("arguments", [{}, {"method": "lns"}, {"time_limit": 600}])
+def test_only_the_default_effort_runs_out_of_patience(monkeypatch, arguments):
+    monkeypatch.setattr(
+        large_neighbourhoods.NeighbourhoodSearch,
+        "destroy_and_repair",
+        lambda own, _: own.run.stop(),
+    )
+    result = pl.solve(overloaded(), **arguments)
+    assert result.method == "lns"
+    assert result.stopped_by == ("interrupt" if arguments else None)
+    assert pl.verify(result).ok
+
+
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("in_process", "short_search")
+def test_a_large_timetable_never_loses_to_earliest_deadline_first(monkeypatch):
+    monkeypatch.setattr(large_neighbourhoods, "greedy_schedule", lambda *_: {})
+    monkeypatch.setattr(large_neighbourhoods, "warm_start", lambda _: {})
+    monkeypatch.setattr(tuned, "may_choose_periods", lambda _: False)
+    result = pl.solve(overloaded())
+    baseline = result.performance.baseline
+    assert "earliest deadline first" in baseline.name
+    assert result.value == baseline.value > 0
+
+
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("in_process", "short_search")
+@pytest.mark.parametrize("may_choose", [True, False])
+def test_beyond_its_size_the_scheduler_runs_only_in_common_periods(monkeypatch, may_choose):
+    monkeypatch.setattr(sizes, "MAX_EDF_DEMANDS", 59)
+    monkeypatch.setattr(headline, "may_choose_periods", lambda _: may_choose)
+    result = pl.solve(overloaded(qubits=2, mode="timetable"))
+    assert (result.performance.baseline is not None) == may_choose
+    assert ("Plain reservations reach" in answer_of(result).comparison.note) != may_choose
