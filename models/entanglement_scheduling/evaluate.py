@@ -12,6 +12,7 @@ from planner.models.entanglement_scheduling.evaluation.allocation import (
     with_allocation,
 )
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered_qualities
+from planner.models.entanglement_scheduling.evaluation.metrics import measure
 from planner.models.entanglement_scheduling.evaluation.objective import (
     mandatory_violations,
     objective_of,
@@ -29,6 +30,7 @@ from planner.models.entanglement_scheduling.evaluation.reservations import (
     evaluate_reservations,
     in_other_mode,
 )
+from planner.models.entanglement_scheduling.evaluation.scope import scope_of
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
 from planner.models.entanglement_scheduling.evaluation.warnings import (
     served_demands,
@@ -36,12 +38,14 @@ from planner.models.entanglement_scheduling.evaluation.warnings import (
     shortfall_warnings,
 )
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.kinds import by_kind
-from planner.models.entanglement_scheduling.plan import Distil, EntanglementPlan, PreemptedPlan
-from planner.models.entanglement_scheduling.proofs.scope import scope_of
+from planner.models.entanglement_scheduling.plan import (
+    Distil,
+    EntanglementPlan,
+    PreemptedPlan,
+    by_kind,
+)
 from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.quality import Quality
-from planner.models.entanglement_scheduling.reporting.metrics import measure
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {

@@ -3,38 +3,31 @@
 import functools
 import math
 from collections.abc import Callable, Iterator, Mapping
-from time import process_time
-from typing import Any, Self, cast
+from typing import Any, NamedTuple, Self, cast
 
 from pydantic import PrivateAttr
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
-from planner.models.entanglement_scheduling.compiled.demands import (
-    count_demands,
-    has_fractional_periods,
-)
+from planner.models.entanglement_scheduling.compiled.demands import has_fractional_periods
 from planner.models.entanglement_scheduling.input import former
 from planner.models.entanglement_scheduling.input.defaults import DEFAULTS
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Hardware
-from planner.models.entanglement_scheduling.input.slot import uniform_timing
-from planner.models.entanglement_scheduling.plan import EntanglementPlan
-from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
-from planner.models.entanglement_scheduling.reporting.question import (
-    question,
-    unused,
-    unused_by_requests,
-)
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, Protocol
 from planner.models.entanglement_scheduling.validation import find_issues
-from planner.models.entanglement_scheduling.view import View, compile_view
-from planner.solvers.entanglement_scheduling.search.timing.admission import Timetable, WarmStart
-from planner.solvers.entanglement_scheduling.search.timing.fitted import fitted_timing
-from planner.solvers.entanglement_scheduling.search.timing.period_search import search_periods
+from planner.models.entanglement_scheduling.validation.unused import unused, unused_by_requests
+from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
-MIN_SEARCH_TIME = 0.4
-"""CPU seconds for which a search may choose its periods despite a deadline. A time limit may be
-exceeded by a second, and this is usually enough to match the baselines of a few demands."""
+WarmStart = dict[int, tuple[Protocol, tuple[int, ...]]]
+"""The protocol and the starts of each admitted demand."""
+
+
+class Timetable(NamedTuple):
+    """An instance with its slot and periods, and the timetable for which they were chosen."""
+
+    instance: Fields
+    warm_start: WarmStart
 
 
 class EntanglementScheduling(Fields):
@@ -110,9 +103,6 @@ class EntanglementScheduling(Fields):
                 "Add `confidence: 0.95`, say, to the demand."
             )
 
-    def _question(self) -> Iterator[tuple[str, str]]:
-        return question(self.view)
-
     def _unused(self) -> Iterator[tuple[str, str]]:
         workload = self.workload
         return unused_by_requests(workload) if workload.kind == "requests" else unused(self)
@@ -123,41 +113,21 @@ class EntanglementScheduling(Fields):
             return self
         if "view" in vars(self) and self._has_open_timing:  # It was chosen for the view.
             return cast("Self", self.view.instance)
-        tuned, trial_periods = self, None
-        earliest_stop = process_time() + (MIN_SEARCH_TIME if self._search else 0)
-        with stop_when(lambda: is_over() and process_time() >= earliest_stop):
-            if self._is_fitted:
-                return self._with_fitted_timing()
-            if self._has_open_timing:
-                timing, trial_periods = uniform_timing(self)
-                tuned = self._with_chosen("hardware", **timing)
-            if self.limits.rates != "delivered" or self.limits.periods is not None:
-                return tuned
-            periods, is_complete = search_periods(tuned)
-        prepared = tuned._with_periods(periods if is_complete else trial_periods or periods)
-        prepared._has_partial_periods = not is_complete
-        return prepared
+        has_periods = self.limits.periods is not None
+        if self._is_fitted and has_periods:
+            if not self._has_open_timing:
+                return self
+            fitted = self._with_chosen("hardware", link_success="fitted")
+            return fitted._with_chosen("protocols", widened=True)
+
+        needs_periods = self.limits.rates == "delivered" and not has_periods
+        if needs_periods or self._is_fitted or self._has_open_timing:
+            return self._prepared_by_solver(is_over)
+        return self
 
     @property
     def _has_open_timing(self) -> bool:
         return self.hardware.link_success in ("auto", "uniform")
-
-    def _with_fitted_timing(self) -> Self:
-        fitted = self._with_chosen("hardware", link_success="fitted")
-        if self.limits.periods is not None:
-            return fitted._with_chosen("protocols", widened=True) if self._has_open_timing else self
-        jitter = self.limits.jitter
-        timing = fitted_timing(
-            fitted._with_chosen("limits", jitter="zero") if self._search == "strict" else fitted
-        )
-        if timing.stopped_by == "interrupt" and self._search is None:
-            raise KeyboardInterrupt
-        prepared = cast("Self", timing.best.instance._with_chosen("limits", jitter=jitter))
-        prepared._warm_start = timing.best.warm_start
-        prepared._common_edf = timing.common_edf
-        prepared._has_partial_periods = timing.stopped_by is not None
-        prepared._is_interrupted = timing.stopped_by == "interrupt"
-        return prepared
 
     def _with_uniform_timing(self) -> Self:
         return self._with_chosen("hardware", link_success="uniform")

@@ -1,6 +1,8 @@
 """The plans of entanglement scheduling: timetables of protocols, and standing reservations."""
 
-from typing import Annotated, Literal
+import functools
+from collections.abc import Callable
+from typing import Annotated, Any, Literal, TypeVar
 
 import numpy as np
 from pydantic import Field
@@ -10,6 +12,8 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.record import Index, Record
 
 Slots = Annotated[int, Field(strict=True, ge=0, le=1_000_000)]
+Value = TypeVar("Value")
+Hook = Callable[..., Value]
 
 
 class Link(Record):
@@ -168,3 +172,17 @@ def _protocols(plan: SchedulePlan) -> list[object]:
         return [None] * len(plan.demand)
     known = dict(enumerate(plan.protocols))
     return [known.get(index, index) for index in plan.protocol.tolist()]
+
+
+def by_kind(**others: Hook[Any]) -> Callable[[Hook[Value]], Hook[Value]]:
+    """Decorate a hook `(instance, plan, ...)` for timetables with those for other kinds."""
+
+    def decorate(for_timetables: Hook[Value]) -> Hook[Value]:
+        @functools.wraps(for_timetables)
+        def hook(instance: Any, plan: Any, *rest: Any) -> Value:
+            chosen: Hook[Value] = others.get(getattr(plan, "kind", ""), for_timetables)
+            return chosen(instance, plan, *rest)
+
+        return hook
+
+    return decorate

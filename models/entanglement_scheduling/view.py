@@ -14,12 +14,19 @@ from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.compiled.traffic import Traffic
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.input.workload import Requests, Tasks
+from planner.models.entanglement_scheduling.input.workload import (
+    Demand,
+    Random,
+    Requests,
+    Task,
+    Tasks,
+)
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     find_candidates,
 )
 from planner.models.entanglement_scheduling.protocols.fitted.options import fitted_candidates
+from planner.models.entanglement_scheduling.protocols.random_demands import draw_demands
 
 
 @dataclass(frozen=True)
@@ -193,7 +200,8 @@ def compile_view(instance: Fields) -> View:
         pools = tuple(f"{name}-{kind}" for name in network.names for kind in "CS")
         node = np.repeat(np.arange(len(network.names)), 2)
         capacity = network.capacity
-    return View(instance, network, pools, capacity, node, compile_demands(instance, network))
+    demands = compile_demands(instance, network, _workload_entries(instance, network))
+    return View(instance, network, pools, capacity, node, demands)
 
 
 def _qubits(network: Network) -> tuple[tuple[str, ...], IntArray]:
@@ -216,3 +224,21 @@ def _task_shapes(instance: Fields, pools: tuple[str, ...]) -> list[Shape]:
         pool, begin, end = np.array(rows, dtype=np.int64).reshape(-1, 3).T
         shapes.append(Shape(task.length, pool, begin, end))
     return shapes
+
+
+def count_demands(instance: Fields) -> int:
+    """Return the number of demands or tasks, without a search for their periods."""
+    workload = instance.workload
+    if isinstance(workload, Random):
+        return len(draw_demands(compile_network(instance), workload))
+    return len(workload.tasks if isinstance(workload, Tasks) else workload.demands)
+
+
+def _workload_entries(instance: Fields, network: Network) -> tuple[Demand | Task, ...]:
+    """Return the demands or tasks; random demands are sampled from their seed."""
+    workload = instance.workload
+    if isinstance(workload, Tasks):
+        return workload.tasks
+    if isinstance(workload, Random):
+        return draw_demands(network, workload)
+    return workload.demands

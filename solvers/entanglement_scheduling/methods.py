@@ -179,7 +179,7 @@ _RESERVATION_METHODS = (
         name="plain_reservations",
         proves="baseline",
         summary="Plain reservations: an even allocation, shortest routes and arrival order.",
-        entry=f"{_PACKAGE}.search.reservations.greedy:plain_reservations",
+        entry=f"{_PACKAGE}.baselines.plain_reservations:plain_reservations",
         is_quick=sizes.is_quick,
         refuses=sizes.refuses_reservations,
     ),
@@ -200,7 +200,7 @@ METHODS = (
         name="even",
         proves="baseline",
         summary="Even allocation: the same memories at every router, for random requests.",
-        entry=f"{_PACKAGE}.search.requests:even",
+        entry=f"{_PACKAGE}.baselines.even_allocation:even",
         refuses=sizes.requests_only,
     ),
 )

@@ -11,7 +11,7 @@ from rival_questions import Question
 
 import planner as pl
 from planner.solvers import isolation
-from planner.solvers.entanglement_scheduling.baselines.tuned import tuned_edf_plan
+from planner.solvers.entanglement_scheduling.common.edf.plans import tuned_edf_plan
 from planner.solvers.entanglement_scheduling.search.timetable import patience
 from planner.solvers.flow_splitting.equal import equal_search
 

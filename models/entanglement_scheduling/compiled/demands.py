@@ -3,10 +3,8 @@
 import math
 from dataclasses import dataclass
 
-import numpy as np
-
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
-from planner.models.entanglement_scheduling.compiled.network import Network, compile_network
+from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.compiled.periods import (
     RATE_SLACK,
     fit_periods,
@@ -17,14 +15,9 @@ from planner.models.entanglement_scheduling.compiled.periods import (
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.link_settings import period_slots
 from planner.models.entanglement_scheduling.input.workload import Demand, Random, Task, Tasks
-from planner.models.entanglement_scheduling.protocols.candidates import (
-    published_length,
-    swapped_length,
-)
 
 RATE_LEVELS = 10
 """Random demands have the rates 1 / (slot 2^i) for i below this."""
-MAX_DRAWS = 100_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +63,11 @@ class DemandSpec:
         return self.rate > self.requested_rate * (1 + float(RATE_SLACK))
 
 
-def compile_demands(instance: Fields, network: Network) -> tuple[DemandSpec, ...]:
-    """Return the demands or tasks of an instance; random demands are sampled from their seed."""
-    kind, entries = _entries(instance, network)
+def compile_demands(
+    instance: Fields, network: Network, entries: tuple[Demand | Task, ...]
+) -> tuple[DemandSpec, ...]:
+    """Return the requirements of the listed or sampled entries of an instance's workload."""
+    kind = "task" if isinstance(instance.workload, Tasks) else "demand"
     node = {name: index for index, name in enumerate(network.names)}
     field = "workload" if isinstance(instance.workload, Random) else f"workload.{kind}s"
     periods = _periods(instance, entries)
@@ -91,20 +86,12 @@ def has_fractional_periods(instance: Fields) -> bool:
     if isinstance(workload, Tasks):
         pairs = [(task.rate, task.period) for task in workload.tasks if task.rate is not None]
     elif isinstance(workload, Random):
-        pairs = [(rate, period_slots(rate, slot)) for rate in _random_rates(slot)]
+        pairs = [(rate, period_slots(rate, slot)) for rate in random_rates(slot)]
     else:
         pairs = [(entry.rate, period_slots(entry.rate, slot)) for entry in workload.demands]
     return not all(
         math.isclose(rate, rate_of(1, period, slot), rel_tol=1e-15) for rate, period in pairs
     )
-
-
-def count_demands(instance: Fields) -> int:
-    """Return the number of demands or tasks, without a search for their periods."""
-    workload = instance.workload
-    if isinstance(workload, Random):
-        return len(draw_demands(compile_network(instance), workload))
-    return len(workload.tasks if isinstance(workload, Tasks) else workload.demands)
 
 
 def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
@@ -117,16 +104,6 @@ def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
     rates = [entry.rate for entry in entries if isinstance(entry, Demand)]
     periods = [rounded(rate, instance.hardware.slot) for rate in rates]
     return fit_periods(periods, instance.limits.hyperperiod)
-
-
-def _entries(instance: Fields, network: Network) -> tuple[str, tuple[Demand | Task, ...]]:
-    """Return the kind of the workload's entries (`task` or `demand`), and the entries."""
-    workload = instance.workload
-    if isinstance(workload, Tasks):
-        return "task", workload.tasks
-    if isinstance(workload, Random):
-        return "demand", draw_demands(network, workload)
-    return "demand", workload.demands
 
 
 def _compile_demand(
@@ -179,49 +156,6 @@ def global_jitter_limit(instance: Fields) -> float | None:
     return jitter
 
 
-class UnreachableLoad(ValueError):
-    """Too few node pairs can be served for random demands to reach the requested load."""
-
-
-def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
-    """Return demands between end nodes whose rates add up to the load, or just above.
-
-    As in the load experiments of arXiv 2111.13124.
-
-    Raises `UnreachableLoad` where hardly any pair can be served.
-    """
-    rng = np.random.default_rng(workload.seed)
-    ends = [node for node, is_end in enumerate(network.is_end) if is_end]
-    rates = _random_rates(network.physics.slot)
-    remaining_load, demands, unservable = workload.load, list[Demand](), set[tuple[int, int]]()
-    length_of = swapped_length if workload.served_by == "swaps" else published_length
-    for _ in range(MAX_DRAWS):
-        if len(unservable) == len(ends) * (len(ends) - 1):
-            break
-        source, target = (ends[end] for end in rng.choice(len(ends), 2, replace=False))
-        length = length_of(network, source, target, workload.min_fidelity)
-        allowed = [rate for i, rate in enumerate(rates) if length is not None and length < 2**i]
-        if not allowed:
-            unservable.add((source, target))
-        else:
-            within = [rate for rate in allowed if rate <= remaining_load] or allowed[-1:]
-            rate = within[int(rng.integers(len(within)))]
-            demands.append(_demand(network, source, target, workload.min_fidelity, rate))
-            remaining_load -= rate
-        if remaining_load <= 0:
-            return tuple(demands)
-    found_rate = workload.load - remaining_load
-    raise UnreachableLoad(f"only {found_rate:g} of {workload.load:g} pairs per second were found")
-
-
-def _random_rates(slot: float) -> list[float]:
+def random_rates(slot: float) -> list[float]:
+    """Return the rates that a random demand may have."""
     return [rate_of(1, 2**i, slot) for i in range(RATE_LEVELS)]
-
-
-def _demand(network: Network, source: int, target: int, fidelity: float, rate: float) -> Demand:
-    return Demand.model_construct(
-        source=network.names[source],
-        target=network.names[target],
-        min_fidelity=fidelity,
-        rate=rate,
-    )

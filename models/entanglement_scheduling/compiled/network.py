@@ -13,7 +13,8 @@ from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.input.link_settings import (
     FIBRE_SPEED,
     LinkSettings,
-    settings_of,
+    all_settings,
+    link_lengths,
     whole_slots,
 )
 from planner.models.entanglement_scheduling.input.topology import Graph
@@ -119,7 +120,7 @@ def compile_network(instance: Fields) -> Network:
         ends=np.array(
             [(index_of[link.a], index_of[link.b]) for link in graph.links], np.int64
         ).reshape(-1, 2),
-        length=np.array(_lengths(graph), dtype=np.float64),
+        length=np.array(link_lengths(graph), dtype=np.float64),
         settings=all_settings(instance),
         physics=_physics(hardware),
         delays={k: link.delay for k, link in enumerate(graph.links) if link.delay is not None},
@@ -131,19 +132,6 @@ def compile_network(instance: Fields) -> Network:
         return network
     even = network.with_qubits(apportion(minimum, graph.qubit_budget, np.ones(len(minimum))))
     return replace(network, communication=minimum + spare, spare=spare, even=even)
-
-
-def all_settings(instance: Fields) -> tuple[LinkSettings, ...]:
-    """Return the settings of each link; node names need not be valid yet."""
-    graph = instance.topology.graph()
-    links = zip(graph.links, _lengths(graph), strict=True)
-    return tuple(
-        settings_of(link.capabilities, metres, instance.hardware) for link, metres in links
-    )
-
-
-def _lengths(graph: Graph) -> list[float]:
-    return [graph.length if link.length is None else link.length for link in graph.links]
 
 
 def apportion(minimum: IntArray, total: int, load: FloatArray) -> IntArray:

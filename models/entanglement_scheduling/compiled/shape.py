@@ -74,3 +74,10 @@ def peak_use(shape: Shape, pools: int) -> np.ndarray[tuple[int], np.dtype[np.int
 def max_lanes(shape: Shape, capacity: IntArray) -> int:
     """Return how many copies of a shape the pools can hold at once."""
     return int((capacity[shape.pool] // peak_use(shape, len(capacity))[shape.pool]).min())
+
+
+def ragged_arange(count: IntArray) -> IntArray:
+    """Return 0 ... count[0] - 1, 0 ... count[1] - 1, and so on, in one array."""
+    before = np.repeat(np.cumsum(count) - count, count)
+    indices: IntArray = np.arange(int(count.sum())) - before
+    return indices

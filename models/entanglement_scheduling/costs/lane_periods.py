@@ -13,11 +13,21 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
 from planner.models.entanglement_scheduling.compiled.network import Network
-from planner.models.entanglement_scheduling.compiled.shape import Shape, max_lanes, peak_use
-from planner.models.entanglement_scheduling.evaluation.timetable import ragged_arange
-from planner.models.entanglement_scheduling.protocols.candidates import CandidateProtocol
+from planner.models.entanglement_scheduling.compiled.shape import (
+    Shape,
+    max_lanes,
+    peak_use,
+    ragged_arange,
+)
+from planner.models.entanglement_scheduling.input.hardware import Protocols
+from planner.models.entanglement_scheduling.protocols.candidates import (
+    CandidateProtocol,
+    all_candidates,
+)
+from planner.models.entanglement_scheduling.view import View
 
 MIN_SEARCH_RANGE = 4096
 """Hyperperiods up to this many slots are always tried."""
@@ -154,3 +164,18 @@ def _divisors(longest: int) -> tuple[IntArray, IntArray]:
     factor = 1 + ragged_arange(multiples)
     product = divisor * factor
     return divisor[np.argsort(product, kind="stable")], np.cumsum(np.bincount(product))
+
+
+def reference_for(view: View, demand: DemandSpec, rules: Protocols) -> ReferenceProtocol | None:
+    """Return the protocol that would deliver a demand's pairs if it were alone, at any period.
+
+    Under a qubit budget, that of the even allocation is preferred, so that it is a fair baseline.
+    """
+    for network in filter(None, (view.network.even, view.network)):
+        candidates = all_candidates(network, *demand.ends_and_fidelity, rules)
+        reference = select_reference(
+            demand.request, candidates, network, mandatory=demand.mandatory
+        )
+        if reference is not None:
+            return reference
+    return None

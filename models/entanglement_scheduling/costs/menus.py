@@ -5,18 +5,17 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.compiled.demands import count_demands
 from planner.models.entanglement_scheduling.compiled.periods import divisors_of
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.slot import ROUND_SLOTS, has_free_slot, round_slot
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.protocols.fitted.options import (
     Option,
     options_of,
     survey,
 )
-from planner.models.entanglement_scheduling.view import View, compile_view
+from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
 BASES = (1, 5, 7, 9)
 """A menu has the periods b 2^i and 3 b 2^i slots for a base b."""
@@ -129,3 +128,12 @@ class Menus:
         ]
         periods = periods[:-DENSE_PERIODS:2] + periods[-DENSE_PERIODS:]
         return options_of(view.network, view.demands[demand], view.instance.protocols, periods)
+
+
+def serves_alone(instance: Fields) -> bool:
+    """Return whether some period of a menu serves the only demand of an instance."""
+    for is_wide in (False, True):
+        menus = Menus(instance._with_chosen("protocols", widened=is_wide), [0])
+        if menus.ranges and any(menus.options(0, base) for base in (*BASES, menus.own_base(0))):
+            return True
+    return False

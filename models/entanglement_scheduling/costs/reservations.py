@@ -216,3 +216,11 @@ def _covers(routes: Sequence[Route], rate: float) -> Iterator[tuple[Reservation,
     for memories in range(alone - 1, 0, -max(1, alone // SPLIT_STEPS)):
         if share := route.rate(memories):
             yield from ((route.reserve(memories), *rest) for rest in _covers(others, rate - share))
+
+
+def route_name(view: View, reservation: Reservation) -> str:
+    """Return `a > west > b`, from the requesting node, with the choice among parallel links."""
+    name = " > ".join(view.network.names[node] for node in nodes_of(view, reservation))
+    ends = np.sort(view.network.ends, axis=1)
+    parallel = [f"links[{k}]" for k in reservation.links if (ends == ends[k]).all(axis=1).sum() > 1]
+    return f"{name} via {', '.join(parallel)}" if parallel else name

@@ -16,6 +16,7 @@ from planner.models.entanglement_scheduling.costs.reservations import (
     nodes_of,
     predicted,
 )
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.allocation import (
     allocation_metrics,
     budget_violations,
@@ -27,7 +28,6 @@ from planner.models.entanglement_scheduling.evaluation.objective import (
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.entanglement_scheduling.compiled.shape import Shape
+from planner.models.entanglement_scheduling.compiled.shape import Shape, ragged_arange
 from planner.models.entanglement_scheduling.view import View
 
 
@@ -71,13 +71,6 @@ class Timetable:
         first = int(self.count[:row].sum())
         starts: IntArray = self.start[first : first + int(self.count[row])]
         return starts
-
-
-def ragged_arange(count: IntArray) -> IntArray:
-    """Return 0 ... count[0] - 1, 0 ... count[1] - 1, and so on, in one array."""
-    before = np.repeat(np.cumsum(count) - count, count)
-    indices: IntArray = np.arange(int(count.sum())) - before
-    return indices
 
 
 def build_timetable(

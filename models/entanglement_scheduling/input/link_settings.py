@@ -8,13 +8,14 @@ from fractions import Fraction
 import numpy as np
 
 from planner.models.base.quantities import SMALLEST
+from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import (
     Hardware,
     LinkProfile,
     SingleClick,
     published_profile,
 )
-from planner.models.entanglement_scheduling.input.topology import Capability
+from planner.models.entanglement_scheduling.input.topology import Capability, Graph
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 
 FIBRE_SPEED = 2.0675e8
@@ -138,3 +139,17 @@ def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkS
         slots = math.ceil(-math.log1p(-target) / (rate * slot))
     success = -math.expm1(-rate * slots * slot)
     return LinkSetting(capability.fidelity, rate, max(1, slots), success, capability.bright)
+
+
+def all_settings(instance: Fields) -> tuple[LinkSettings, ...]:
+    """Return the settings of each link; node names need not be valid yet."""
+    graph = instance.topology.graph()
+    links = zip(graph.links, link_lengths(graph), strict=True)
+    return tuple(
+        settings_of(link.capabilities, metres, instance.hardware) for link, metres in links
+    )
+
+
+def link_lengths(graph: Graph) -> list[float]:
+    """Return the length of each link in metres."""
+    return [graph.length if link.length is None else link.length for link in graph.links]

@@ -1,28 +1,14 @@
-"""Choice of the slot and of `link_success`: settings of the timetable, not of the hardware."""
+"""The default slot, which resolves the fastest link; it is no property of the hardware."""
 
-from contextlib import suppress
-
-from planner.models.base.errors import StoppedError
-from planner.models.entanglement_scheduling.compiled.demands import count_demands
-from planner.models.entanglement_scheduling.compiled.network import all_settings
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.link_settings import LINK_SUCCESSES
+from planner.models.entanglement_scheduling.input.link_settings import all_settings
 from planner.models.entanglement_scheduling.input.workload import Demands
-from planner.models.entanglement_scheduling.validation import find_issues
-from planner.models.entanglement_scheduling.view import compile_view
-from planner.solvers.entanglement_scheduling.search.timing.period_search import (
-    FirstFit,
-    first_fit_score,
-    search_periods,
-)
 
 ROUND_SLOTS = [float(f"{digit}e{power}") for power in range(-9, 5) for digit in (1, 2, 5)]
 RESOLUTION = 10
 """Slots that the fastest generation and a swap take together, at least."""
 FINE_RESOLUTION = 50
 """The same for `hardware.fine_slot`."""
-FINE_SUCCESSES = (0.75, 0.8, 0.85, 0.7)
-"""Tried with that slot; routes of two to three links deliver most in this range."""
 LATENCY_SLOT = 1e-4
 """Latencies count slots, and are comparable only if the slot is independent of the hardware."""
 MAX_DEMANDS, MAX_LINKS = 24, 32
@@ -56,47 +42,3 @@ def has_free_slot(instance: Fields) -> bool:
     """Return whether the slot is left to the solve, which the default of `fine_slot` marks."""
     is_default = instance.hardware.fine_slot == derived_slot(instance, FINE_RESOLUTION)
     return is_default and instance.objective != "latency"
-
-
-def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
-    """Return the hardware fields and periods with which first fit admits most without distillation.
-
-    Plan files of 0.2.0 count in the slots and periods that this chooses, so it must not change.
-    Long generations suit routes of many links, and short ones suit short coherence times. If
-    `protocols.time_limit` interrupts the trials, the best finished one is returned.
-    """
-    trials = [{"link_success": success} for success in LINK_SUCCESSES]
-    fine = instance.hardware.fine_slot
-    if fine and fine < instance.hardware.slot and instance.limits.periods is None:
-        trials += [{"link_success": success, "slot": fine} for success in FINE_SUCCESSES]
-    ranks, periods, swap_only = {}, {}, _without_distillation(instance)
-    with suppress(StoppedError):
-        for number, settings in enumerate(trials if instance._is_tunable else ()):
-            score, periods[number] = _trial(swap_only, **settings)
-            # More slots make the search slower, so the fine slot loses a tie in value.
-            ranks[number] = (score.mandatory, score.value, "slot" not in settings, score)
-            if score.admitted == count_demands(instance):
-                break
-    best = max(ranks, key=ranks.__getitem__, default=0)
-    return trials[best], periods.get(best)
-
-
-def _without_distillation(instance: Fields) -> Fields:
-    rules = instance.protocols.model_copy(update={"schemes": ("pareto",), "distillation": ()})
-    return instance.model_copy(update={"protocols": rules})
-
-
-def _trial(instance: Fields, **settings: float) -> tuple[FirstFit, list[int] | None]:
-    """Return first fit's score and periods under other settings; nothing if large or invalid."""
-    hardware = instance.hardware.model_copy(update=settings)
-    limits = instance.limits.model_copy(update={"periods": None})
-    trial = instance.model_copy(update={"hardware": hardware, "limits": limits})
-    graph = trial.topology.graph()
-    size = max(len(graph.links), len(graph.nodes) - 1)
-    is_large = count_demands(trial) > MAX_DEMANDS or size > MAX_LINKS
-    if is_large or any(find_issues(trial, lambda: compile_view(trial))):
-        return FirstFit(), None
-    # A setting that needs a stretched cycle must not displace one that admits as much without.
-    periods, _ = search_periods(trial, harmonic_sets=2, may_stretch=False)
-    view = compile_view(trial._with_periods(periods))
-    return max(first_fit_score(view), first_fit_score(view, per_load=True)), periods

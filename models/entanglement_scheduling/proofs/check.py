@@ -4,8 +4,9 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import CheckedBound
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import HUGE, TINY, keeps_digits
+from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.kinds import by_kind
+from planner.models.entanglement_scheduling.plan import by_kind
 from planner.models.entanglement_scheduling.proofs.branching import (
     covers_all_admissions,
     leaf_fixings,
@@ -40,7 +41,7 @@ from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_
 from planner.models.entanglement_scheduling.proofs.knapsack import knapsack_bound
 from planner.models.entanglement_scheduling.proofs.node_use import chain_bound, node_use_bound
 from planner.models.entanglement_scheduling.proofs.reservations import check_memories
-from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound, search_scope
+from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound
 from planner.models.entanglement_scheduling.proofs.sequences import sequences_bound
 from planner.models.entanglement_scheduling.proofs.utilisation import (
     dual_bound,

@@ -14,8 +14,12 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
+from planner.models.entanglement_scheduling.evaluation.scope import (
+    OFFERED,
+    SHORTENED,
+    UNINTERRUPTED,
+)
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.proofs.scope import OFFERED, SHORTENED, UNINTERRUPTED
 from planner.models.entanglement_scheduling.view import View
 
 SCOPES = (OFFERED, SHORTENED, UNINTERRUPTED)

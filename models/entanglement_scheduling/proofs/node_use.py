@@ -11,14 +11,13 @@ own, see `least_use`; the higher of the two counts.
 
 import heapq
 import math
-from collections.abc import Collection, Iterator
-
-import numpy as np
+from collections.abc import Iterator
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import lower, upper
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.input.link_settings import LinkSettings
 from planner.models.entanglement_scheduling.proofs.least_use import least_use
 from planner.models.entanglement_scheduling.proofs.utilisation import round_down
@@ -79,22 +78,6 @@ def chain_bound(view: View) -> float | None:
             return None
         total += least
     return float(total)
-
-
-def demand_values(view: View) -> FloatArray:
-    """Return (n,): the most that each demand adds to the objective."""
-    name = view.instance.objective
-    if name == "demands":
-        return np.ones(len(view.demands))
-    if name == "weight":
-        return np.array([demand.weight for demand in view.demands])
-    return view.rate
-
-
-def admission_score(view: View, admitted: Collection[int]) -> tuple[int, float]:
-    """Return the number of mandatory demands among the admitted ones, and the value of all."""
-    mandatory = sum(view.demands[j].mandatory for j in admitted)
-    return mandatory, math.fsum(demand_values(view)[list(admitted)])
 
 
 def _cheapest_route_cost(view: View, demand: int, duals: FloatArray) -> float:

@@ -14,6 +14,7 @@ from planner.models.entanglement_scheduling.costs.reservations import (
     candidates_of,
     memories_held,
 )
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.branching import (
     Fixings,
@@ -22,7 +23,6 @@ from planner.models.entanglement_scheduling.proofs.branching import (
 )
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
 from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import mandatory_reasons
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.proofs.utilisation import round_down
 from planner.models.entanglement_scheduling.view import View
 

@@ -1,8 +1,9 @@
-"""Scopes: the class to which a plan belongs, and the class of plans for which a bound is valid."""
+"""The class of plans for which the bound of a certificate is valid."""
 
 from planner.models.base.artefacts import Certificate
 from planner.models.base.rounding import agrees
-from planner.models.entanglement_scheduling.evaluation.read_plan import ParsedPlan
+from planner.models.entanglement_scheduling.costs.values import demand_values
+from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.proofs.certificate import (
     ChainCertificate,
     ConflictCertificate,
@@ -12,39 +13,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     UnservedCertificate,
 )
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import is_linked
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.view import View
-
-OFFERED = "offered protocols"
-"""Every admitted demand runs one of its candidate protocols, without preemption."""
-SHORTENED = "offered protocols and shortened periods"
-"""The same, where periods were shortened to fit `limits.hyperperiod`: others may admit more."""
-UNINTERRUPTED = "uninterrupted tasks"
-"""Rigid tasks without preemption."""
-OTHER = "other protocols"
-PAUSED = "protocols with pauses"
-
-
-def search_scope(view: View) -> str:
-    """Return the class of plans that the exact methods, and most others, search."""
-    if view.is_rigid:
-        return UNINTERRUPTED
-    return SHORTENED if view.has_shortened_periods else OFFERED
-
-
-def scope_of(view: View, parsed: ParsedPlan, *, paused: bool) -> str:
-    """Return the class of a parsed plan."""
-    if paused:
-        return PAUSED
-    if view.is_rigid or parsed.rows is None:
-        return search_scope(view)
-    candidates: dict[int, set[object]] = {}
-    for demand, protocol in zip(parsed.rows.demand.tolist(), parsed.protocols, strict=True):
-        if demand not in candidates:
-            candidates[demand] = {candidate.protocol for candidate in view.candidates_of(demand)}
-        if protocol not in candidates[demand]:
-            return OTHER
-    return search_scope(view)
 
 
 def scope_of_bound(view: View, certificate: Certificate) -> str | None:

@@ -7,10 +7,8 @@ from planner.models.entanglement_scheduling.evaluation.allocation import with_al
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
 from planner.models.entanglement_scheduling.evaluation.rates import rate_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
-from planner.models.entanglement_scheduling.evaluation.requests import explain_allocation
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.kinds import by_kind
-from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, by_kind
 from planner.models.entanglement_scheduling.proofs.certificate import (
     BranchingCertificate,
     EntanglementCertificate,
@@ -19,12 +17,11 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     UtilisationCertificate,
 )
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import is_thorough
-from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import (
-    explain_reservations,
-    rejection,
-)
+from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import rejection
 from planner.models.entanglement_scheduling.reporting.causes import mean_use
 from planner.models.entanglement_scheduling.reporting.rejected import rejection_reasons
+from planner.models.entanglement_scheduling.reporting.requests import explain_allocation
+from planner.models.entanglement_scheduling.reporting.reservations import explain_reservations
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {

@@ -14,12 +14,12 @@ from planner.models.entanglement_scheduling.evaluation.allocation import with_al
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.requests import per_hour
 from planner.models.entanglement_scheduling.evaluation.reservations import by_demand
-from planner.models.entanglement_scheduling.kinds import by_kind
 from planner.models.entanglement_scheduling.plan import (
     AllocationPlan,
     EntanglementPlan,
     Link,
     ReservationPlan,
+    by_kind,
 )
 from planner.models.entanglement_scheduling.view import View
 

@@ -1,13 +1,14 @@
-"""The question that an instance asks, and the fields that its model ignores."""
+"""The question that an instance asks: its network, its workload and its settings."""
 
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, counted, readable
-from planner.models.entanglement_scheduling.compiled.network import Network, qubit_counts
+from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.workload import Callers, Requests
+from planner.models.entanglement_scheduling.input.workload import Callers
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 
 _GOALS = {
@@ -26,8 +27,9 @@ class Setting(NamedTuple):
     paths: tuple[str, ...]
 
 
-def question(view: View) -> Iterator[tuple[str, str]]:
+def question(instance: EntanglementScheduling) -> Iterator[tuple[str, str]]:
     """Yield the network and the workload, then the settings that were given and those assumed."""
+    view = instance.view
     instance, network = view.instance, view.network
     workload = instance.workload
 
@@ -150,42 +152,3 @@ def _links(instance: Fields, network: Network) -> str:
     others = f"; {fixed:,} with given rates, whatever their length" if fixed else ""
     lengths = f"{counted(len(links), 'link')} of {span(network.length / 1e3)} km"
     return f"{lengths} ({model}) with {quality}{others}"
-
-
-def unused(instance: Fields) -> Iterator[tuple[str, str]]:
-    """Yield the fields that other fields override, each with the reason."""
-    hardware, graph = instance.hardware, instance.topology.graph()
-    if instance.objective != "weight" and instance.workload.kind != "random":
-        yield f"workload.{instance.workload.kind}[*].weight", "the `objective` is not `weight`"
-    if instance.workload.kind == "tasks":
-        physics = [f"hardware.{name}" for name in type(hardware).model_fields if name != "slot"]
-        for path in (*physics, "topology.length"):
-            yield path, "rigid tasks state their own use of qubits"
-        return
-    if all(link.capabilities or hardware.capabilities for link in graph.links):
-        paths = ["hardware.links", "hardware.single_click"]
-        if not (instance._allows_reservations or instance._is_fitted):  # Their signals take time.
-            paths.insert(0, "topology.length")
-            # Where links form a cycle, their own lengths still select the routes.
-            paths += ["topology.links[*].length"] if len(graph.links) < len(graph.nodes) else []
-        for path in paths:
-            yield path, "the links have given rates (`capabilities`), whatever their length"
-    else:
-        other_model = "single_click" if hardware.links == "nv" else "nv_profile"
-        yield f"hardware.{other_model}", f"`hardware.links` is `{hardware.links}`"
-        if all(link.length is not None or link.capabilities for link in graph.links):
-            yield "topology.length", "every link has its own length or rate"
-    if all(link.capabilities for link in graph.links):
-        yield "hardware.capabilities", "every link has its own"
-    if not qubit_counts(graph, "storage_qubits").any():
-        yield "hardware.storage_time", "no node has storage qubits; see `communication_time`"
-
-
-def unused_by_requests(workload: Requests) -> Iterator[tuple[str, str]]:
-    """Yield the fields that do not affect which random requests are granted."""
-    topology = "topology.storage_qubits", "topology.links[*].capabilities"
-    for path in (*topology, "hardware", "protocols", "limits", "objective"):
-        yield path, "a request is granted if its shortest route has free communication qubits"
-    for index, group in enumerate(workload.callers):
-        for name in ("lead", "retry") if group.arrival_rate else ():
-            yield f"workload.callers[{index}].{name}", "requests have an `arrival_rate`"

@@ -19,6 +19,7 @@ from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.costs.lane_periods import (
     cheapest_period,
     choose_periods,
+    reference_for,
 )
 from planner.models.entanglement_scheduling.evaluation.allocation import (
     budget_to_admit,
@@ -42,7 +43,6 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why
 from planner.models.entanglement_scheduling.protocols.fitted.options import options_of
 from planner.models.entanglement_scheduling.reporting.causes import cause_of, mean_use
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.entanglement_scheduling.search.timing.period_search import reference_for
 
 MAX_TABLE_CELLS = 20_000_000
 """Largest table of pools by slots; larger schedules are not analysed."""

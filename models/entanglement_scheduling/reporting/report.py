@@ -17,11 +17,10 @@ from planner.models.entanglement_scheduling.evaluation.reservations import (
     route_violations,
 )
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.kinds import by_kind
-from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
-from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import rejected_demands
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan, by_kind
 from planner.models.entanglement_scheduling.protocols.quality import Quality
 from planner.models.entanglement_scheduling.reporting.rejected import rejections
+from planner.models.entanglement_scheduling.reporting.reservations import rejected_demands
 from planner.models.entanglement_scheduling.view import View
 
 Cell = str | int | float | bool | None

@@ -6,11 +6,10 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.table import Column, Table, pick
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered_qualities
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
-from planner.models.entanglement_scheduling.evaluation.requests import allocation_table
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.kinds import by_kind
-from planner.models.entanglement_scheduling.plan import EntanglementPlan
-from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import reservation_table
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, by_kind
+from planner.models.entanglement_scheduling.reporting.requests import allocation_table
+from planner.models.entanglement_scheduling.reporting.reservations import reservation_table
 
 _QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
 _HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "at delivery"}

@@ -4,11 +4,10 @@ import math
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.entanglement_scheduling.compiled.demands import count_demands
 from planner.models.entanglement_scheduling.compiled.periods import fit_periods
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Tasks
-from planner.models.entanglement_scheduling.view import View
+from planner.models.entanglement_scheduling.view import View, count_demands
 
 INPUT_ERRORS = {
     "hyperperiod-too-long": (

@@ -8,7 +8,6 @@ from fractions import Fraction
 from planner.models.base.errors import Issue
 from planner.models.base.quantities import DURATION, FREQUENCY
 from planner.models.base.readable import limit, readable
-from planner.models.entanglement_scheduling.compiled.demands import UnreachableLoad, count_demands
 from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.topology import Graph
@@ -19,7 +18,9 @@ from planner.models.entanglement_scheduling.input.workload import (
     Task,
     Tasks,
 )
+from planner.models.entanglement_scheduling.protocols.random_demands import UnreachableLoad
 from planner.models.entanglement_scheduling.validation.topology import unknown_node
+from planner.models.entanglement_scheduling.view import count_demands
 
 INPUT_ERRORS = {
     "not-end-node": (

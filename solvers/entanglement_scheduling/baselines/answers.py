@@ -2,14 +2,13 @@
 
 import math
 from collections.abc import Sequence
-from typing import TypeVar
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import PreemptedPlan, Protocol, SchedulePlan
+from planner.models.entanglement_scheduling.plan import PreemptedPlan
 from planner.models.entanglement_scheduling.proofs.certificate import (
     NodeUseCertificate,
     UtilisationCertificate,
@@ -20,6 +19,11 @@ from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.baselines.pieces import Execution
 from planner.solvers.entanglement_scheduling.common.edf.admission import AdmissionResult
+from planner.solvers.entanglement_scheduling.common.edf.plans import (
+    admitted_rows,
+    protocol_column,
+    schedule_of,
+)
 from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
     NO_BOUND,
@@ -27,14 +31,12 @@ from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
     root_bound,
 )
 
-T = TypeVar("T")
-
 
 def non_preemptive_answer(
     instance: EntanglementScheduling, admitted: AdmissionResult[int], run: Run
 ) -> Answer:
     """Return the answer for a non-preemptive schedule, or the root proof of infeasibility."""
-    view, proof, rows = instance.view, proof_of(instance, run), _rows(admitted)
+    view, proof, rows = instance.view, proof_of(instance, run), admitted_rows(admitted)
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
     tasks = [task for task, _, _ in rows]
@@ -50,32 +52,18 @@ def non_preemptive_answer(
     )
 
 
-def schedule_of(view: View, admitted: AdmissionResult[int]) -> SchedulePlan:
-    """Return the plan of a non-preemptive schedule."""
-    rows = _rows(admitted)
-    tasks = [task for task, _, _ in rows]
-    starts = [_tiled(view, times, hyperperiod) for _, times, hyperperiod in rows]
-    protocol, protocols = _protocols(tasks)
-    return SchedulePlan(
-        demand=np.array([task.index for task in tasks], dtype=np.int64),
-        start=np.concatenate([np.zeros(0, np.int64), *starts]),
-        protocol=None if view.is_rigid else protocol,
-        protocols=protocols,
-    )
-
-
 def preemptive_answer(
     instance: EntanglementScheduling, admitted: AdmissionResult[Execution], run: Run
 ) -> Answer:
     """Return the answer for a preemptive schedule."""
-    view, proof, rows = instance.view, proof_of(instance, run), _rows(admitted)
+    view, proof, rows = instance.view, proof_of(instance, run), admitted_rows(admitted)
     tasks = [task for task, _, _ in rows]
     columns = [
         _piece_columns(view, row, executions, hyperperiod)
         for row, (_, executions, hyperperiod) in enumerate(rows)
     ]
     row, repetition, begin, end, start = np.concatenate([np.zeros((5, 0), np.int64), *columns], 1)
-    protocol, protocols = _protocols(tasks)
+    protocol, protocols = protocol_column(tasks)
     plan = PreemptedPlan(
         demand=np.array([task.index for task in tasks], dtype=np.int64),
         row=row,
@@ -98,35 +86,10 @@ def preemptive_answer(
     )
 
 
-def _rows(admitted: AdmissionResult[T]) -> list[tuple[PeriodicTask, Sequence[T], int]]:
-    """Return each task with its repetitions and the hyperperiod of its component, by arrival."""
-    rows = [
-        (task, component.schedules[task.index], component.hyperperiod)
-        for component in admitted.components
-        for task in component.tasks
-    ]
-    return sorted(rows, key=lambda row: row[0].index)
-
-
-def _protocols(tasks: list[PeriodicTask]) -> tuple[IntArray, tuple[Protocol, ...]]:
-    """Return the protocol of each row, and the distinct ones."""
-    index_of: dict[Protocol, int] = {}
-    chosen = [task.candidate.protocol for task in tasks if task.candidate is not None]
-    column = [index_of.setdefault(protocol, len(index_of)) for protocol in chosen]
-    return np.array(column, dtype=np.int64), tuple(index_of)
-
-
 def _uses_candidate(view: View, task: PeriodicTask) -> bool:
     """Return whether a task's protocol is among the candidates of its demand."""
     used = None if task.candidate is None else task.candidate.protocol
     return any(candidate.protocol == used for candidate in view.candidates[task.index])
-
-
-def _tiled(view: View, start: Sequence[int], hyperperiod: int) -> IntArray:
-    """Repeat the starts of a component's hyperperiod over that of the instance."""
-    offsets = np.arange(view.hyperperiod // hyperperiod) * hyperperiod
-    tiled: IntArray = (offsets[:, None] + np.array(start, np.int64)[None]).ravel()
-    return tiled
 
 
 def _piece_columns(

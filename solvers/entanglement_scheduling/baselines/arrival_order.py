@@ -4,8 +4,8 @@ The published pipeline tests with a list scheduler, and so rejects demands that 
 exact test is not optimal, since an early demand may block more valuable ones.
 """
 
+from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.proofs.scope import search_scope
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.common.answers import CPSAT, answer_for, widen_scope
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound

@@ -7,7 +7,6 @@ uses the protocols of the published search.
 
 from planner.models.base.errors import refuse
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.baselines import (
     pts,
@@ -17,7 +16,6 @@ from planner.solvers.entanglement_scheduling.baselines import (
 from planner.solvers.entanglement_scheduling.baselines.answers import (
     non_preemptive_answer,
     preemptive_answer,
-    schedule_of,
 )
 from planner.solvers.entanglement_scheduling.baselines.pieces import Execution, ReservationPolicy
 from planner.solvers.entanglement_scheduling.baselines.rcpsp_cedf import clairvoyant_edf
@@ -57,12 +55,6 @@ def rcpsp_np_fpr(instance: EntanglementScheduling, run: Run) -> Answer:
 def rcpsp_np_edf(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the schedule by earliest deadline first on every qubit."""
     return _run_non_preemptive(instance, run, rcpsp.np_edf)
-
-
-def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
-    """Return the plan of `rcpsp_np_edf` alone; its bound would need a solver."""
-    tasks = periodic_tasks(instance.view, choose_shortest)
-    return schedule_of(instance.view, admit(tasks, rcpsp.np_edf))
 
 
 def rcpsp_cedf(instance: EntanglementScheduling, run: Run) -> Answer:

@@ -1,26 +1,20 @@
 """The scheduling baseline: earliest deadline first in its best periods."""
 
-from contextlib import suppress
 from typing import NamedTuple, cast
 
 import numpy as np
 
-from planner.models.base.errors import PlannerError, StoppedError
+from planner.models.base.errors import PlannerError
+from planner.models.entanglement_scheduling.costs.values import admission_score
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.input.slot import derived_slot, has_free_slot
-from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling, WarmStart
 from planner.models.entanglement_scheduling.plan import SchedulePlan
-from planner.models.entanglement_scheduling.proofs.node_use import admission_score
-from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.contract import Run
-from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan
-from planner.solvers.entanglement_scheduling.common.answers import plan_of, starts_of
+from planner.solvers.entanglement_scheduling.common.edf.plans import tuned_edf_plan
 from planner.solvers.entanglement_scheduling.common.edf.tasks import choose_published
 from planner.solvers.entanglement_scheduling.common.edf.tuned import Modes, tuned_edf
 from planner.solvers.entanglement_scheduling.common.sizes import MAX_PLAIN_DEMANDS, suits_edf
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
-from planner.solvers.entanglement_scheduling.search.timing.admission import WarmStart
 from planner.solvers.entanglement_scheduling.search.timing.fitted import common_period_edf
 
 
@@ -29,24 +23,6 @@ class TimedPlan(NamedTuple):
 
     instance: EntanglementScheduling
     plan: SchedulePlan
-
-
-def tuned_edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
-    """Return the scheduler's best plan in the periods of an instance."""
-    view = instance.view
-    modes = {j: Modes(int(view.period[j]), shapes) for j, shapes in enumerate(view.shapes)}
-    return plan_of(view, dict(tuned_edf(view, modes)))
-
-
-def edf_starts(instance: EntanglementScheduling, run: Run) -> Starts:
-    """Return the baseline in the instance's periods as a start, so that no search loses to it."""
-    if instance.topology.qubit_budget is not None or not suits_edf(instance):
-        return {}
-    with suppress(StoppedError), stop_when(lambda: run.stopping() is not None):
-        plan = tuned_edf_plan(instance) if instance.view.counts_pairs else edf_plan(instance)
-        if not evaluate(instance, plan).violations:
-            return starts_of(instance.view, plan) or {}
-    return {}
 
 
 def may_choose_periods(instance: EntanglementScheduling) -> bool:

@@ -11,22 +11,22 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.rounding import agrees
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Protocol, SchedulePlan
 from planner.models.entanglement_scheduling.proofs.certificate import EnumerationCertificate
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import CLOSED, is_closed
+from planner.solvers.entanglement_scheduling.common.jobs import Starts
 from planner.solvers.entanglement_scheduling.common.sizes import refuses_operations, refusing_budget
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
     CertifiedBound,
     any_protocol_bound,
 )
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
 
 CPSAT = "CP-SAT"
 

@@ -14,6 +14,8 @@ Segments = tuple[tuple[int, int], ...]
 """Half-open intervals of slots from the start of a protocol, ascending."""
 MAX_SCALED_TOTAL = 10**12
 """Values are scaled to integers whose sum stays below this."""
+Starts = dict[int, tuple[int, tuple[int, ...]]]
+"""Demand -> (alternative, first slot of each repetition)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,9 +5,9 @@ from typing import Any
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.entanglement_scheduling.evaluation.objective import UNITS
+from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import SchedulePlan
-from planner.models.entanglement_scheduling.proofs.scope import search_scope
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
 from planner.solvers.engines.names import name_variables
 from planner.solvers.entanglement_scheduling.common import sizes

@@ -14,8 +14,7 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Status
-from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Mode
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
+from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Mode, Starts
 
 
 class Choice(NamedTuple):

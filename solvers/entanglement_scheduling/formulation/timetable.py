@@ -16,7 +16,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.solvers.engines.cp_model import load_cp_model
-from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Segments
+from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Segments, Starts
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
     ScarcePool,
     scarce_pools,
@@ -26,8 +26,6 @@ from planner.solvers.entanglement_scheduling.formulation.symmetry import (
     identical_pairs,
 )
 
-Starts = dict[int, tuple[int, tuple[int, ...]]]
-"""Demand -> (alternative, first slot of each repetition)."""
 FixedUsage = Mapping[int, Sequence[tuple[int, int, int]]]
 """Pool -> (begin, end, qubits) reserved by jobs outside the model."""
 Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]

@@ -13,25 +13,25 @@ from planner.models.base.readable import Aside, counted, readable
 from planner.models.base.rounding import COMBINATORIAL, agrees
 from planner.models.entanglement_scheduling.costs.reservation_physics import RATE_SHARE
 from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.reservations import value_of
 from planner.models.entanglement_scheduling.input.defaults import SWAP_TIME
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.kinds import by_kind
 from planner.models.entanglement_scheduling.plan import (
     AllocationPlan,
     EntanglementPlan,
     ReservationPlan,
+    by_kind,
 )
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.reporting.causes import cause_of, mean_use
 from planner.models.entanglement_scheduling.reporting.question import span
 from planner.models.entanglement_scheduling.view import View, compile_view
-from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan
 from planner.solvers.entanglement_scheduling.baselines.tuned import (
     in_best_periods,
     may_choose_periods,
 )
 from planner.solvers.entanglement_scheduling.common.answers import admits_mandatory
+from planner.solvers.entanglement_scheduling.common.edf.plans import edf_plan
 from planner.solvers.entanglement_scheduling.common.sizes import suits_edf
 from planner.solvers.entanglement_scheduling.search.reservations.greedy import (
     EMPTY,

@@ -9,7 +9,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import StoppedError
-from planner.models.entanglement_scheduling.compiled.network import apportion
+from planner.models.entanglement_scheduling.compiled.network import Network, apportion
 from planner.models.entanglement_scheduling.compiled.traffic import Traffic
 from planner.models.entanglement_scheduling.costs.loss_network import equilibrium
 from planner.models.entanglement_scheduling.evaluation.requests import per_hour
@@ -24,9 +24,8 @@ CHUNK = 500_000
 SHORTLIST = 3
 
 
-def even(instance: EntanglementScheduling, run: Run) -> Answer:
+def even_answer(network: Network) -> Answer:
     """Return the even allocation, or the given memories if there is no budget."""
-    network = instance.view.network
     memories = (network.even or network).communication
     return Answer(plan=AllocationPlan(routers=network.names, memories=memories))
 
@@ -35,8 +34,8 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the best allocation found from two starts: by load, and even if that is better."""
     network, traffic = instance.view.network, instance.view.traffic
     if network.even is None:
-        return even(instance, run)
-    answer, best = even(instance, run), -1.0
+        return even_answer(network)
+    answer, best = even_answer(network), -1.0
     by_load = _by_load(traffic, network.minimum, int(network.even.communication.sum()))
     with suppress(StoppedError):
         for start in (by_load, network.even.communication):

@@ -8,6 +8,8 @@ from typing import Any, NamedTuple
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
+from planner.models.entanglement_scheduling.costs.lane_periods import reference_for
+from planner.models.entanglement_scheduling.costs.menus import serves_alone
 from planner.models.entanglement_scheduling.costs.reservations import candidates_of
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Protocols
@@ -23,8 +25,6 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import 
     highest_rate,
 )
 from planner.models.entanglement_scheduling.view import View, compile_view
-from planner.solvers.entanglement_scheduling.search.timing.fitted import serves_alone
-from planner.solvers.entanglement_scheduling.search.timing.period_search import reference_for
 
 RATE_MARGIN = 1.01
 """A stated target must also hold at this multiple of its rate, as other demands change the slot."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.compiled.shape import Shape
-from planner.models.entanglement_scheduling.proofs.node_use import admission_score, demand_values
+from planner.models.entanglement_scheduling.costs.values import admission_score, demand_values
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.entanglement_scheduling.common.edf.admission import Tick, admit, hyperperiod
 from planner.solvers.entanglement_scheduling.common.edf.rcpsp import np_edf

@@ -15,6 +15,7 @@ from planner.models.entanglement_scheduling.costs.reservations import (
     candidates_of,
     nodes_of,
 )
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.objective import UNITS
 from planner.models.entanglement_scheduling.evaluation.reservations import evaluate_reservations
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
@@ -22,7 +23,6 @@ from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.proofs.branching import Fixings
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
 from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import mandatory_reasons
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.proofs.reservations import Knapsack
 from planner.solvers.by_formulation import solve_model
 from planner.solvers.contract import Answer, Run

@@ -1,4 +1,4 @@
-"""First fit for standing reservations: by value per memory, or in arrival order as the baseline."""
+"""First fit for standing reservations: by value per memory, or in arrival order."""
 
 import math
 from collections.abc import Iterable
@@ -11,12 +11,12 @@ from planner.models.entanglement_scheduling.costs.reservations import (
     candidates_of,
     memories_held,
 )
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.objective import mandatory_violations
 from planner.models.entanglement_scheduling.evaluation.reservations import by_demand, value_of
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
@@ -41,11 +41,6 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
                 free = left
                 granted.append(reservation)
     return ReservationPlan(reservations=tuple(granted))
-
-
-def plain_reservations(instance: EntanglementScheduling, run: Run) -> Answer:
-    """Run the baseline."""
-    return Answer(plan=plain_plan(instance.view, range(len(instance.view.demands))))
 
 
 def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:

@@ -10,10 +10,10 @@ from typing import Any
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.entanglement_scheduling.common.answers import answer_for
-from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, jobs_of
+from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Starts, jobs_of
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import CertifiedBound
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import independent_components
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts, build_model
+from planner.solvers.entanglement_scheduling.formulation.timetable import build_model
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import PartialSchedule
 
 MIN_TEST_SECONDS, MAX_TEST_SECONDS = 0.5, 20.0

@@ -19,10 +19,9 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     schedule_value,
     starts_of,
 )
-from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
+from planner.solvers.entanglement_scheduling.common.jobs import Starts, jobs_of
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
 from planner.solvers.entanglement_scheduling.formulation.pool_sizes import Proposal, propose
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
 from planner.solvers.entanglement_scheduling.search.timetable import exact, large_neighbourhoods
 from planner.solvers.entanglement_scheduling.search.timetable.certification import (
     ComponentResult,

@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from planner.models.base.artefacts import Certificate
+from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.proofs.scope import search_scope
 from planner.models.entanglement_scheduling.proofs.sequences import supports_sequence_bound
 from planner.solvers.contract import Answer, StopReason
 from planner.solvers.engines.outcome import CLOSED, is_closed
@@ -21,10 +21,7 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     schedule_value,
     widen_scope,
 )
-from planner.solvers.entanglement_scheduling.common.jobs import JobSet
-from planner.solvers.entanglement_scheduling.formulation.timetable import (
-    Starts,
-)
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
 from planner.solvers.entanglement_scheduling.search.bounds.branching import branch_and_cut
 from planner.solvers.entanglement_scheduling.search.timetable.incumbent import ScheduleIncumbent
 from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience

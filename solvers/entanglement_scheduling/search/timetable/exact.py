@@ -18,21 +18,17 @@ from planner.models.base.arrays import FloatArray
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.sequences import supports_sequence_bound
 from planner.solvers.contract import Answer, Run
-from planner.solvers.entanglement_scheduling.baselines.tuned import edf_starts
 from planner.solvers.entanglement_scheduling.common.answers import (
     admits_mandatory,
     answer_for,
     widen_scope,
     with_advice,
 )
-from planner.solvers.entanglement_scheduling.common.jobs import JobSet, jobs_of
+from planner.solvers.entanglement_scheduling.common.edf.plans import edf_starts
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts, jobs_of
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import independent_components
-from planner.solvers.entanglement_scheduling.formulation.timetable import (
-    IntervalModel,
-    Starts,
-    build_model,
-)
+from planner.solvers.entanglement_scheduling.formulation.timetable import IntervalModel, build_model
 from planner.solvers.entanglement_scheduling.search.timetable.certification import (
     ComponentResult,
     backends_of,

@@ -16,11 +16,8 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     answer_for,
     schedule_value,
 )
-from planner.solvers.entanglement_scheduling.common.jobs import JobSet
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import CertifiedBound
-from planner.solvers.entanglement_scheduling.formulation.timetable import (
-    Starts,
-)
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.search import lagrangian_search
 from planner.solvers.entanglement_scheduling.search.timetable.admission_control import (
     AdmissionControl,

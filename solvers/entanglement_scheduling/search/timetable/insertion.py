@@ -16,9 +16,8 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     schedule_value,
     tile_starts,
 )
-from planner.solvers.entanglement_scheduling.common.jobs import Job
+from planner.solvers.entanglement_scheduling.common.jobs import Job, Starts
 from planner.solvers.entanglement_scheduling.common.sizes import table_fits_memory
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
 
 
 class PartialSchedule:

@@ -13,7 +13,6 @@ from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
-from planner.solvers.entanglement_scheduling.baselines.tuned import edf_starts
 from planner.solvers.entanglement_scheduling.common.answers import (
     admits_mandatory,
     answer_for,
@@ -21,7 +20,8 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     starts_of,
     widen_scope,
 )
-from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, jobs_of
+from planner.solvers.entanglement_scheduling.common.edf.plans import edf_starts
+from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Starts, jobs_of
 from planner.solvers.entanglement_scheduling.common.sizes import (
     INITIAL_NEIGHBOURHOOD,
     LNS_MIN_DEMANDS,
@@ -32,11 +32,7 @@ from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
     ScarcePool,
     scarce_pools,
 )
-from planner.solvers.entanglement_scheduling.formulation.timetable import (
-    FixedUsage,
-    Starts,
-    build_model,
-)
+from planner.solvers.entanglement_scheduling.formulation.timetable import FixedUsage, build_model
 from planner.solvers.entanglement_scheduling.search.timetable.exact import windows
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     PartialSchedule,

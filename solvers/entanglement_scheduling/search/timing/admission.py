@@ -7,9 +7,8 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.plan import Protocol
-from planner.models.entanglement_scheduling.proofs.node_use import admission_score, demand_values
+from planner.models.entanglement_scheduling.costs.values import admission_score, demand_values
+from planner.models.entanglement_scheduling.instance import Timetable, WarmStart
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.view import View
@@ -34,8 +33,6 @@ HARMONIC_SHARE = 0.3
 """Share of the rounds that favour one period and its double, which leave the fewest gaps."""
 LONG_PERIOD_BIAS = 0.03
 """Exponent by which costs fall with the period, since few repetitions are easier to run."""
-WarmStart = dict[int, tuple[Protocol, tuple[int, ...]]]
-"""The protocol and the starts of each admitted demand."""
 
 
 class Placement(NamedTuple):
@@ -43,13 +40,6 @@ class Placement(NamedTuple):
 
     option: int
     starts: int
-
-
-class Timetable(NamedTuple):
-    """An instance with its slot and periods, and the timetable for which they were chosen."""
-
-    instance: Fields
-    warm_start: WarmStart
 
 
 class AdmissionSearch:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.proofs.node_use import demand_values
+from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.view import View

@@ -7,13 +7,11 @@ from typing import Literal, NamedTuple
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.costs.menus import BASES, Menus
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.instance import Timetable
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.entanglement_scheduling.search.timing.admission import (
-    AdmissionSearch,
-    Timetable,
-)
+from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 from planner.solvers.entanglement_scheduling.search.timing.annealing import (
     Annealing,
     suits_annealing,
@@ -212,12 +210,3 @@ def common_period_edf(instance: Fields) -> Timetable:
     """Return `Timing.common_edf` where the search did not need it, or a result was stored."""
     menus = Menus(instance, _demand_order(Menus(instance, ()).view))
     return max(common_period_searches(menus), key=lambda own: own.score).timetable()
-
-
-def serves_alone(instance: Fields) -> bool:
-    """Return whether `fitted_timing` admits the only demand of an instance."""
-    for is_wide in (False, True):
-        menus = Menus(instance._with_chosen("protocols", widened=is_wide), [0])
-        if menus.ranges and any(menus.options(0, base) for base in (*BASES, menus.own_base(0))):
-            return True
-    return False

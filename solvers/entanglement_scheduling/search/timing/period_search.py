@@ -11,24 +11,23 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.errors import StoppedError
-from planner.models.entanglement_scheduling.compiled.demands import DemandSpec, count_demands
 from planner.models.entanglement_scheduling.costs.lane_periods import (
     ReferenceProtocol,
     choose_periods,
     harmonic_periods,
+    reference_for,
     select_reference,
 )
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.evaluation.timetable import build_timetable, occupation
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     all_candidates,
 )
 from planner.models.entanglement_scheduling.protocols.routes import search_order
-from planner.models.entanglement_scheduling.view import View, compile_view
+from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
 MAX_HARMONIC_SETS, MAX_INSERTIONS = 24, 600
 """Most sets of harmonic periods that are tried, and most demands inserted over all of them."""
@@ -112,21 +111,6 @@ def _rerouted(view: View, best: list[ReferenceProtocol | None]) -> list[Referenc
 def _route_count(candidates: Sequence[CandidateProtocol]) -> int:
     """Return the number of routes among the candidates of a demand."""
     return len({candidate.path for candidate in candidates})
-
-
-def reference_for(view: View, demand: DemandSpec, rules: Protocols) -> ReferenceProtocol | None:
-    """Return the protocol that would deliver a demand's pairs if it were alone, at any period.
-
-    Under a qubit budget, that of the even allocation is preferred, so that it is a fair baseline.
-    """
-    for network in filter(None, (view.network.even, view.network)):
-        candidates = all_candidates(network, *demand.ends_and_fidelity, rules)
-        reference = select_reference(
-            demand.request, candidates, network, mandatory=demand.mandatory
-        )
-        if reference is not None:
-            return reference
-    return None
 
 
 class FirstFit(NamedTuple):

@@ -1,7 +1,7 @@
 """The admission orders of the baseline in the headline."""
 
 import planner as pl
-from planner.solvers.entanglement_scheduling.baselines.tuned import tuned_edf_plan
+from planner.solvers.entanglement_scheduling.common.edf.plans import tuned_edf_plan
 
 
 def test_the_most_valuable_demand_does_not_block_two_that_are_worth_more():

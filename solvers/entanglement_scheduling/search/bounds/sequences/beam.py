@@ -18,7 +18,7 @@ from planner.models.entanglement_scheduling.proofs.automaton import (
     skip_blocked_slots,
 )
 from planner.solvers.contract import Run
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
+from planner.solvers.entanglement_scheduling.common.jobs import Starts
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.relaxation import (
     DualNode,
     LagrangianRelaxation,

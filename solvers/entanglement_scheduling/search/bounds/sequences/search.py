@@ -18,7 +18,7 @@ from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import is_closed
 from planner.solvers.entanglement_scheduling.common.answers import schedule_value
-from planner.solvers.entanglement_scheduling.formulation.timetable import Starts
+from planner.solvers.entanglement_scheduling.common.jobs import Starts
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.beam import (
     BeamSearch,
     UsageStates,

@@ -11,12 +11,9 @@ import planner as pl
 from planner.models.entanglement_scheduling.costs.menus import Menus
 from planner.results.instance import instance_of
 from planner.solvers.contract import Budget, Run
-from planner.solvers.entanglement_scheduling.baselines.tuned import (
-    edf_starts,
-    in_best_periods,
-    tuned_edf_plan,
-)
+from planner.solvers.entanglement_scheduling.baselines.tuned import in_best_periods
 from planner.solvers.entanglement_scheduling.common.answers import plan_of
+from planner.solvers.entanglement_scheduling.common.edf.plans import edf_starts, tuned_edf_plan
 from planner.solvers.entanglement_scheduling.common.edf.tuned import Modes, tuned_edf
 from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
 from planner.solvers.entanglement_scheduling.search.timetable import exact, patience

@@ -1,0 +1,35 @@
+"""Scopes: the classes of plans, and the class to which one plan belongs."""
+
+from planner.models.entanglement_scheduling.evaluation.read_plan import ParsedPlan
+from planner.models.entanglement_scheduling.view import View
+
+OFFERED = "offered protocols"
+"""Every admitted demand runs one of its candidate protocols, without preemption."""
+SHORTENED = "offered protocols and shortened periods"
+"""The same, where periods were shortened to fit `limits.hyperperiod`: others may admit more."""
+UNINTERRUPTED = "uninterrupted tasks"
+"""Rigid tasks without preemption."""
+OTHER = "other protocols"
+PAUSED = "protocols with pauses"
+
+
+def search_scope(view: View) -> str:
+    """Return the class of plans that the exact methods, and most others, search."""
+    if view.is_rigid:
+        return UNINTERRUPTED
+    return SHORTENED if view.has_shortened_periods else OFFERED
+
+
+def scope_of(view: View, parsed: ParsedPlan, *, paused: bool) -> str:
+    """Return the class of a parsed plan."""
+    if paused:
+        return PAUSED
+    if view.is_rigid or parsed.rows is None:
+        return search_scope(view)
+    candidates: dict[int, set[object]] = {}
+    for demand, protocol in zip(parsed.rows.demand.tolist(), parsed.protocols, strict=True):
+        if demand not in candidates:
+            candidates[demand] = {candidate.protocol for candidate in view.candidates_of(demand)}
+        if protocol not in candidates[demand]:
+            return OTHER
+    return search_scope(view)

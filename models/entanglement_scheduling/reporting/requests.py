@@ -1,0 +1,59 @@
+"""An allocation for random requests as a table, and the routers that refuse most."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from planner.models.base.evaluation import Reason
+from planner.models.base.quantities import PERCENT
+from planner.models.base.table import Column, Table
+from planner.models.entanglement_scheduling.costs.loss_network import equilibrium
+from planner.models.entanglement_scheduling.evaluation.requests import (
+    allocation_mismatch,
+    memory_field,
+    per_hour,
+)
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import AllocationPlan
+
+REASONS = {
+    "router-refuses": ("A router that refuses random requests (`planner explain`).", "62 %"),
+}
+
+
+def allocation_table(instance: EntanglementScheduling, plan: AllocationPlan) -> Table:
+    """Return each router's memories, its share of first tries refused, and its callers' grants."""
+    if allocation_mismatch(instance.view, plan):
+        return Table("routers", 0, lambda _: [])
+    traffic = instance.view.traffic
+    state = equilibrium(traffic, plan.memories[None])
+    is_possible = traffic.need <= plan.memories[:, None, None]
+    refusal = 1 - np.exp(state.log_fit[0]) * is_possible
+    offered = (traffic.roles.T @ (traffic.offered[:, None] * traffic.share)).reshape(refusal.shape)
+    refused = (offered * refusal).sum(axis=(1, 2)) / offered.sum(axis=(1, 2)).clip(1e-300)
+    sources = [plan.routers.index(route[0]) for route in traffic.routes]
+    grants = per_hour(np.bincount(sources, state.grants[0], len(plan.routers)))
+    columns = [
+        Column("router", np.array(plan.routers, dtype=object)),
+        Column("memories", plan.memories),
+        Column("first tries refused", refused.round(3), PERCENT),
+        Column("grants to its callers", grants, "requests/h"),
+    ]
+    return Table.of("routers", columns)
+
+
+def explain_allocation(
+    instance: EntanglementScheduling, plan: AllocationPlan, _: object
+) -> Iterator[Reason]:
+    """Yield the three routers that refuse the largest share of first tries."""
+    view, (_, _, refused, _) = instance.view, allocation_table(instance, plan).columns
+    for node in np.argsort(-refused.values, kind="stable")[:3]:
+        if share := refused.values[node]:
+            message = (
+                f"With {plan.memories[node]:,} memories it refuses {100 * share:.3g} % of first "
+                f"tries, and with {view.traffic.ample[node]:,} next to none."
+            )
+            where = plan.routers[node]
+            yield Reason(
+                code="router-refuses", constraint=memory_field(view), where=where, message=message
+            )

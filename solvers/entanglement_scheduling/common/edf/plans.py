@@ -1,0 +1,92 @@
+"""Plans by earliest deadline first, for the baselines and as a start of the searches."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.errors import StoppedError
+from planner.models.entanglement_scheduling.evaluate import evaluate
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import Protocol, SchedulePlan
+from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.contract import Run
+from planner.solvers.entanglement_scheduling.common.answers import plan_of, starts_of
+from planner.solvers.entanglement_scheduling.common.edf import rcpsp
+from planner.solvers.entanglement_scheduling.common.edf.admission import AdmissionResult, admit
+from planner.solvers.entanglement_scheduling.common.edf.tasks import (
+    PeriodicTask,
+    choose_shortest,
+    periodic_tasks,
+)
+from planner.solvers.entanglement_scheduling.common.edf.tuned import Modes, tuned_edf
+from planner.solvers.entanglement_scheduling.common.jobs import Starts
+from planner.solvers.entanglement_scheduling.common.sizes import suits_edf
+
+T = TypeVar("T")
+
+
+def schedule_of(view: View, admitted: AdmissionResult[int]) -> SchedulePlan:
+    """Return the plan of a non-preemptive schedule."""
+    rows = admitted_rows(admitted)
+    tasks = [task for task, _, _ in rows]
+    starts = [_tiled(view, times, hyperperiod) for _, times, hyperperiod in rows]
+    protocol, protocols = protocol_column(tasks)
+    return SchedulePlan(
+        demand=np.array([task.index for task in tasks], dtype=np.int64),
+        start=np.concatenate([np.zeros(0, np.int64), *starts]),
+        protocol=None if view.is_rigid else protocol,
+        protocols=protocols,
+    )
+
+
+def admitted_rows(admitted: AdmissionResult[T]) -> list[tuple[PeriodicTask, Sequence[T], int]]:
+    """Return each task with its repetitions and the hyperperiod of its component, by arrival."""
+    rows = [
+        (task, component.schedules[task.index], component.hyperperiod)
+        for component in admitted.components
+        for task in component.tasks
+    ]
+    return sorted(rows, key=lambda row: row[0].index)
+
+
+def protocol_column(tasks: list[PeriodicTask]) -> tuple[IntArray, tuple[Protocol, ...]]:
+    """Return the protocol of each row, and the distinct ones."""
+    index_of: dict[Protocol, int] = {}
+    chosen = [task.candidate.protocol for task in tasks if task.candidate is not None]
+    column = [index_of.setdefault(protocol, len(index_of)) for protocol in chosen]
+    return np.array(column, dtype=np.int64), tuple(index_of)
+
+
+def _tiled(view: View, start: Sequence[int], hyperperiod: int) -> IntArray:
+    """Repeat the starts of a component's hyperperiod over that of the instance."""
+    offsets = np.arange(view.hyperperiod // hyperperiod) * hyperperiod
+    tiled: IntArray = (offsets[:, None] + np.array(start, np.int64)[None]).ravel()
+    return tiled
+
+
+def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
+    """Return the plan of `rcpsp_np_edf` alone; its bound would need a solver."""
+    tasks = periodic_tasks(instance.view, choose_shortest)
+    return schedule_of(instance.view, admit(tasks, rcpsp.np_edf))
+
+
+def tuned_edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
+    """Return the scheduler's best plan in the periods of an instance."""
+    view = instance.view
+    modes = {j: Modes(int(view.period[j]), shapes) for j, shapes in enumerate(view.shapes)}
+    return plan_of(view, dict(tuned_edf(view, modes)))
+
+
+def edf_starts(instance: EntanglementScheduling, run: Run) -> Starts:
+    """Return the baseline in the instance's periods as a start, so that no search loses to it."""
+    if instance.topology.qubit_budget is not None or not suits_edf(instance):
+        return {}
+    with suppress(StoppedError), stop_when(lambda: run.stopping() is not None):
+        plan = tuned_edf_plan(instance) if instance.view.counts_pairs else edf_plan(instance)
+        if not evaluate(instance, plan).violations:
+            return starts_of(instance.view, plan) or {}
+    return {}

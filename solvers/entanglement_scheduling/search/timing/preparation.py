@@ -1,0 +1,59 @@
+"""The hook `prepare`: chooses the slot, `link_success` and periods that a result stores."""
+
+from collections.abc import Callable
+from time import process_time
+from typing import cast
+
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
+from planner.solvers.entanglement_scheduling.search.timing.fitted import fitted_timing
+from planner.solvers.entanglement_scheduling.search.timing.period_search import search_periods
+from planner.solvers.entanglement_scheduling.search.timing.uniform import uniform_timing
+
+MIN_SEARCH_TIME = 0.4
+"""CPU seconds for which a search may choose its periods despite a deadline. A time limit may be
+exceeded by a second, and this is usually enough to match the baselines of a few demands."""
+
+
+def prepare(
+    instance: EntanglementScheduling, is_over: Callable[[], bool]
+) -> EntanglementScheduling:
+    """Return the instance with the timing and the periods that it leaves open."""
+    earliest_stop = process_time() + (MIN_SEARCH_TIME if instance._search else 0)
+    with stop_when(lambda: is_over() and process_time() >= earliest_stop):
+        if instance._is_fitted:
+            return _with_fitted_generations(instance)
+        return _with_uniform_generations(instance)
+
+
+def _with_fitted_generations(instance: EntanglementScheduling) -> EntanglementScheduling:
+    """Choose the slot and the periods together with a first timetable."""
+    fitted = instance._with_chosen("hardware", link_success="fitted")
+    if instance._search == "strict":
+        fitted = fitted._with_chosen("limits", jitter="zero")
+    timing = fitted_timing(fitted)
+    if timing.stopped_by == "interrupt" and instance._search is None:
+        raise KeyboardInterrupt
+
+    best = cast("EntanglementScheduling", timing.best.instance)
+    prepared = best._with_chosen("limits", jitter=instance.limits.jitter)
+    prepared._warm_start = timing.best.warm_start
+    prepared._common_edf = timing.common_edf
+    prepared._has_partial_periods = timing.stopped_by is not None
+    prepared._is_interrupted = timing.stopped_by == "interrupt"
+    return prepared
+
+
+def _with_uniform_generations(instance: EntanglementScheduling) -> EntanglementScheduling:
+    """Choose one `link_success` for all generations, and then the periods."""
+    tuned, trial_periods = instance, None
+    if instance._has_open_timing:
+        timing, trial_periods = uniform_timing(instance)
+        tuned = instance._with_chosen("hardware", **timing)
+    if instance.limits.rates != "delivered" or instance.limits.periods is not None:
+        return tuned
+
+    periods, is_complete = search_periods(tuned)
+    prepared = tuned._with_periods(periods if is_complete else trial_periods or periods)
+    prepared._has_partial_periods = not is_complete
+    return prepared
