@@ -108,7 +108,10 @@ class EntanglementScheduling(Fields):
         return unused_by_requests(workload) if workload.kind == "requests" else unused(self)
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
-        """Choose the timing and `limits.periods`, so that no later search can change them."""
+        """Choose the timing and `limits.periods`, so that no later search can change them.
+
+        The instance of a stored result has both already, so verifying it runs no search.
+        """
         if self.mode == "reservations" or self.workload.kind == "requests":
             return self
         if "view" in vars(self) and self._has_open_timing:  # It was chosen for the view.

@@ -159,12 +159,12 @@ class View:
 
     @functools.cached_property
     def known_reservations(self) -> dict[int, list[Any]]:
-        """The cache of `reservations.candidates.candidates_of`, by demand."""
+        """The cache of `costs.reservations.candidates_of`, by demand."""
         return {}
 
     @functools.cached_property
     def known_routes(self) -> dict[int, list[Any]]:
-        """The cache of `reservations.candidates.routes_for`, by demand."""
+        """The cache of `costs.reservations.routes_for`, by demand."""
         return {}
 
     @property

@@ -11,13 +11,14 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
-from planner.models.entanglement_scheduling.input import slot as timing
+from planner.models.entanglement_scheduling import MODEL
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why_unserved
 from planner.pictures.entanglement_scheduling import pictures
 from planner.results.messages import reasons_of
 from planner.results.performance import headline_parts
 from planner.results.run_warnings import input_warnings
 from planner.solvers.entanglement_scheduling.search.timing import fitted as search
+from planner.solvers.entanglement_scheduling.search.timing import uniform
 
 FAST = {"swap": "100 us", "capabilities": [{"fidelity": 0.97, "rate": "5 kHz"}]}
 
@@ -38,7 +39,7 @@ def test_the_slot_follows_links_and_swaps():
     instance = pl.load(chain())
     assert instance.hardware.slot == 20e-6  # (200 us + 100 us) / 10, rounded down.
     assert instance.limits.rates == "delivered"
-    question = dict(instance._question())
+    question = dict(MODEL.question(instance))
     assert "slots of 5 us" in question["assumed"]
     assert "swaps of 100 us" in question["given"]
     assert pl.solve(instance).value == 500
@@ -102,8 +103,8 @@ def test_repeated_evaluations_share_their_trials(monkeypatch):
 
 
 def test_interrupted_trials_keep_the_best_finished_one(monkeypatch):
-    begun, trial = [], timing._trial
-    monkeypatch.setattr(timing, "_trial", lambda *a, **k: begun.append(k) or trial(*a, **k))
+    begun, trial = [], uniform._trial
+    monkeypatch.setattr(uniform, "_trial", lambda *a, **k: begun.append(k) or trial(*a, **k))
     data = chain(FAST | {"swap": "1 ms", "link_success": "uniform"}, "450 Hz", 4)
     data["workload"]["demands"] *= 2
     prepared = pl.load(data)._prepared(lambda: len(begun) > 2)

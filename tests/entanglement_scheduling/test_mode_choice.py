@@ -13,9 +13,9 @@ from planner.api.answer import answer_of
 from planner.api.running import Finished
 from planner.cli import comparison_view
 from planner.models.entanglement_scheduling import check_certificate
-from planner.models.entanglement_scheduling import instance as instance_module
 from planner.models.entanglement_scheduling.proofs.certificate import NodeUseCertificate
 from planner.solvers.contract import Budget, Run
+from planner.solvers.entanglement_scheduling.search.timing import preparation
 from planner.studies.definition.cases import Base
 from planner.studies.running.batch import Batch, Task, unpack, work
 
@@ -37,7 +37,7 @@ def one_link(*rates, **fields):
 
 
 def test_reservations_that_serve_everything_need_no_timetable(monkeypatch):
-    monkeypatch.delattr(instance_module, "search_periods")
+    monkeypatch.delattr(preparation, "search_periods")
     result = pl.solve(DUMBBELL)
     assert (result.value, result.status, result.bound_scope) == (8, "optimal", None)
     assert "4.0x more demands than plain reservations" in result.headline

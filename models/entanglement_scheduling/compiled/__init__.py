@@ -1,5 +1,5 @@
-"""From requested rates to periods and lanes.
+"""The parts of the view: the input with nodes as indices, and with times in slots.
 
-`periods` serves rates that count attempts. For rates that count delivered pairs, read `lanes`,
-`lane_periods` and `period_search`.
+Read `network` and `demands`, or `traffic` for random requests. `periods` converts rates that count
+attempts, and `lanes` those that count delivered pairs. A `shape` says when qubits are held.
 """

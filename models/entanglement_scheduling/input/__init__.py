@@ -1,4 +1,6 @@
 """The input schema: `fields` combines `topology`, `hardware` and `workload`.
 
-`former` holds the switches that keep earlier releases' behaviour.
+`link_settings` expands the hardware to the fidelities and rates of links, some from the tables in
+`profiles.toml`. `defaults` and `slot` fill in what is left out. `former` holds the switches that
+keep earlier releases' behaviour.
 """

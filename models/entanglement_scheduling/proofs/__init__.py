@@ -4,4 +4,5 @@ Start with `certificate` (the stored data), `check` (its verification) and `scop
 which a bound is valid). `utilisation` is the basic LP bound, strengthened by `conflicts`,
 `conflict_sets`, `knapsack` and `branching`. `sequences` is a Lagrangian bound over an `automaton`.
 `node_use` and `least_use` hold for any protocol, and `enumeration` is brute force.
+`reservations` bounds the plans without a timetable, and `diagnosis/` explains infeasibility.
 """

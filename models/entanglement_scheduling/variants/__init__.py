@@ -1,1 +1,1 @@
-"""Random requests for memories as a loss network: read `traffic`, `loss_network`, `evaluate`."""
+"""Other instances, for studies and tests: random `samples`, and what-if `scenarios`."""

@@ -22,7 +22,7 @@ PROBLEM = Problem(
     labelled="planner.formats.entanglement_scheduling.quantum.labelled",
     formulations={
         "cp": "planner.solvers.entanglement_scheduling.formulation.builder:CP",
-        "reservations": "planner.solvers.entanglement_scheduling.search.reservations.exact:ILP",
+        "reservations": "planner.solvers.entanglement_scheduling.formulation.builder:ILP",
     },
     linear="reservations",
     choice_scenarios=("demand_removed",),

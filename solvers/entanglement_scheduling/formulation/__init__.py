@@ -1,5 +1,6 @@
-"""The CP-SAT models.
+"""The programs, each of which begins with its mathematics.
 
-`jobs` is their input, `scarce_pools` and `symmetry` presolve it, and `interval_model` is the
-scheduling model. `pool_sizes` is the master problem for a qubit budget.
+`timetable` is the RCPSP, with `timetable_variables`, `phases`, and the presolve of `scarce_pools`
+and `symmetry`. `reservations` is the knapsack ILP. `builder` hands both to `planner.formulate`.
+Only searches use `operations`, which also designs protocols, and `pool_sizes`, for a qubit budget.
 """

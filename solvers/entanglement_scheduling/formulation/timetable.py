@@ -1,22 +1,49 @@
-"""CP-SAT model of admission, protocol choice and periodic start times.
+"""The timetable as a periodic multi-mode RCPSP with optional activities, for CP-SAT.
 
-Each job has a literal per mode (protocol) and a start per repetition. Its qubit reservations are
-optional intervals, under a no-overlap constraint on pools of one qubit and a cumulative constraint
-on larger ones. Strictly periodic jobs have a single phase; see `add_phase_constraints`.
+The modes are candidate protocols that were enumerated and priced before, in periods that were also
+chosen before. The program only chooses among these, and sets their start times.
+
+Sets and data
+    j         demands (jobs), with period p_j and jitter limit J_j; the hyperperiod is H
+    m         modes of j, with length d_jm and value v_jm
+    k         repetitions of j, k < H / p_j
+    q         pools of C_q qubits; mode m holds r_jmq(t) of them t slots after its start
+
+Variables
+    admitted  a_j in {0, 1}
+    protocol  x_jm in {0, 1}
+    start     s_jk, an integer; a strictly periodic job has only s_j0, and s_jk = s_j0 + k p_j
+
+Objective
+    maximise sum_jm v_jm x_jm; `latency` admits every demand and minimises sum_jm d_jm x_jm
+
+Constraints
+    1. window        0 <= s_jk - k p_j <= p_j - d_jm if x_jm = 1; with `wrap`, from a free offset
+    2. jitter        |s_j,k+1 - s_jk - p_j| <= J_j, cyclically
+    3. one_protocol  sum_m x_jm <= 1, with equality for a mandatory demand
+    4. energy        sum_jm x_jm sum_t r_jmq(t) / p_j <= C_q, which is redundant
+    5. capacity      sum_jmk x_jm r_jmq(t - s_jk) <= C_q in every slot t
+    6. phase         replaces 5 on single qubits if all jobs are strictly periodic:
+                     s_j0 - s_i0 avoids the colliding residues modulo gcd(p_i, p_j)
+    7. assignment    replaces 5 on larger pools with `wrap`: intervals choose physical qubits,
+                     on which they must not overlap
+    8. admission     a_j = sum_m x_jm, which is 1 for a mandatory demand
+
+Only `planner.formulate` needs a_j and 8. The searches instead add conflict cuts and break symmetry.
 """
 
 import math
-from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from itertools import combinations
-from typing import Any, NamedTuple
+from typing import Any
 
-import numpy as np
-
-from planner.models.base.arrays import FloatArray
-from planner.solvers.engines.cp_model import load_cp_model
-from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Segments, Starts
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet
+from planner.solvers.entanglement_scheduling.formulation.phases import (
+    ModeIntervals,
+    free_differences,
+    restrict_phase_difference,
+)
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
     ScarcePool,
     scarce_pools,
@@ -25,62 +52,15 @@ from planner.solvers.entanglement_scheduling.formulation.symmetry import (
     dominance_rules,
     identical_pairs,
 )
+from planner.solvers.entanglement_scheduling.formulation.timetable_variables import (
+    IntervalModel,
+    new_variables,
+    slack_of,
+    spans_of,
+)
 
 FixedUsage = Mapping[int, Sequence[tuple[int, int, int]]]
 """Pool -> (begin, end, qubits) reserved by jobs outside the model."""
-Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
-ModeIntervals = dict[int, Segments]
-"""Pool -> intervals of one mode."""
-
-
-class Span(NamedTuple):
-    """An optional interval that holds some qubits of a pool, such as one for each lane."""
-
-    begins: list[Any]
-    """Its start, and the start one hyperperiod earlier if it may wrap around."""
-    size: int
-    literal: Any
-    qubits: int
-
-
-@dataclass(frozen=True, slots=True)
-class IntervalModel:
-    """A CP-SAT model with its decision variables."""
-
-    model: Any
-    jobs: JobSet
-    admit: list[list[Any]]
-    """Per job, the literal of each mode."""
-    start: list[list[Any]]
-    """Per job, the start of each repetition; only the first if it is strictly periodic."""
-
-    def starts(self, values: FloatArray) -> Starts:
-        """Decode the schedule of a solution."""
-        schedule: Starts = {}
-        for job, admit, start in zip(self.jobs.jobs, self.admit, self.start, strict=True):
-            chosen = [
-                mode
-                for mode, literal in zip(job.modes, admit, strict=True)
-                if values[literal.index] > 0.5
-            ]
-            if chosen:
-                times = np.rint([values[variable.index] for variable in start]).astype(np.int64)
-                if len(times) == 1:
-                    count = self.jobs.hyperperiod // job.period
-                    times = times[0] + np.arange(count) * job.period
-                schedule[job.demand] = (chosen[0].alternative, tuple(times.tolist()))
-        return schedule
-
-    def hint(self, starts: Starts, *, refuse: bool = True) -> None:
-        """Warm-start from a schedule; with `refuse`, absent demands are hinted as rejected."""
-        for job, admit, start in zip(self.jobs.jobs, self.admit, self.start, strict=True):
-            if job.demand not in starts and not refuse:
-                continue
-            alternative, times = starts.get(job.demand, (None, ()))
-            for mode, literal in zip(job.modes, admit, strict=True):
-                self.model.add_hint(literal, mode.alternative == alternative)
-            for variable, time in zip(start, times, strict=False):
-                self.model.add_hint(variable, time)
 
 
 def build_model(
@@ -104,81 +84,87 @@ def build_model(
     break_symmetry
         Whether to leave out schedules that differ only in interchangeable demands.
     """
-    cp_model = load_cp_model()
+    cp = new_variables(jobs, strict=strict)
+    for index in range(len(jobs.jobs)):
+        add_window(cp, index)
+        add_jitter(cp, index)
+    add_one_protocol(cp)
+    _add_conflict_cuts(cp, conflicts)
 
-    model = cp_model.CpModel()
-    admit = [[model.new_bool_var("") for _ in job.modes] for job in jobs.jobs]
-    start = [
-        _add_starts(model, jobs, job, literals, strict)
-        for job, literals in zip(jobs.jobs, admit, strict=True)
-    ]
-    cp = IntervalModel(model, jobs, admit, start)
-    for job, literals in zip(jobs.jobs, admit, strict=True):
-        if job.mandatory:
-            model.add_exactly_one(literals).with_name("one_protocol")
-        else:
-            model.add_at_most_one(literals).with_name("one_protocol")
-    index_of = {job.demand: index for index, job in enumerate(jobs.jobs)}
-    for group in conflicts:
-        members = [index_of[demand] for demand in group if demand in index_of]
-        if len(members) > 1:
-            model.add_at_most_one([literal for member in members for literal in admit[member]])
-    pools = scarce_pools(jobs, busy or {})
+    busy = busy or {}
+    pools = scarce_pools(jobs, busy)
     for pool in pools:
-        _add_energy_cut(cp, pool)
-    periodic = [len(variables) == 1 for variables in start]
-    if all(periodic) and not busy:
-        add_phase_constraints(cp, [pool for pool in pools if pool.capacity == 1])
+        add_energy(cp, pool)
+    if not busy and all(len(starts) == 1 for starts in cp.start):
+        add_phase(cp, [pool for pool in pools if pool.capacity == 1])
         pools = [pool for pool in pools if pool.capacity > 1]
     for pool in pools:
-        _add_pool_capacity(cp, pool, (busy or {}).get(pool.pool, ()))
+        if jobs.wraps and pool.capacity > 1 and not busy.get(pool.pool):
+            add_assignment(cp, pool)
+        else:
+            add_capacity(cp, pool, busy.get(pool.pool, ()))
+
     if break_symmetry and not busy:
         _add_symmetry_breaking(cp)
-    value = sum(
-        mode.value * literal
-        for job, literals in zip(jobs.jobs, admit, strict=True)
-        for mode, literal in zip(job.modes, literals, strict=True)
-    )
-    (model.minimize if jobs.minimises else model.maximize)(value)
+    set_objective(cp)
     return cp
 
 
-def _add_starts(model: Any, jobs: JobSet, job: Job, admit: list[Any], strict: bool) -> list[Any]:
-    """Return a job's start variables, constrained by its windows and its jitter limit."""
-    count, period = jobs.hyperperiod // job.period, job.period
-    slack = period - min(mode.length for mode in job.modes)
-    if strict or job.jitter == 0 or count == 1:
-        phase = model.new_int_var(0, period - 1 if jobs.wraps else slack, "")
-        if not jobs.wraps:
-            _add_deadlines(model, job, admit, [phase], 0)
-        return [phase]
-    release, last = 0, slack
-    if jobs.wraps:
-        release, last = model.new_int_var(0, period - 1, ""), slack + period - 1
-    starts = [model.new_int_var(k * period, k * period + last, "") for k in range(count)]
-    _add_deadlines(model, job, admit, starts, release)
-    if jobs.wraps:
-        for k, start in enumerate(starts):
-            model.add(start - release >= k * period).with_name("window")
-    if job.jitter is not None and job.jitter < slack:
-        successors = [*starts[1:], starts[0] + jobs.hyperperiod]
-        for start, after in zip(starts, successors, strict=True):
-            deviation = after - start - period
-            model.add_linear_constraint(deviation, -job.jitter, job.jitter).with_name("jitter")
-    return starts
+def set_objective(cp: IntervalModel) -> None:
+    """Optimise the total value of the chosen modes."""
+    value = sum(
+        mode.value * literal
+        for job, literals in zip(cp.jobs.jobs, cp.admit, strict=True)
+        for mode, literal in zip(job.modes, literals, strict=True)
+    )
+    if cp.jobs.minimises:
+        cp.model.minimize(value)
+    else:
+        cp.model.maximize(value)
 
 
-def _add_deadlines(model: Any, job: Job, admit: list[Any], starts: list[Any], release: Any) -> None:
-    """End every repetition within its window, whichever mode is chosen."""
-    for mode, literal in zip(job.modes, admit, strict=True):
+def add_window(cp: IntervalModel, index: int) -> None:
+    """(1) Keep every repetition of a job within its window, whichever mode is chosen."""
+    job, starts, offset = cp.jobs.jobs[index], cp.start[index], cp.offset[index]
+    wraps = cp.jobs.wraps
+    if wraps and len(starts) == 1:
+        return  # The windows begin with its only start.
+
+    for mode, literal in zip(job.modes, cp.admit[index], strict=True):
         for k, start in enumerate(starts):
             last = (k + 1) * job.period - mode.length
-            if not isinstance(release, int) or start.proto.domain[1] > last:
-                model.add(start - release <= last).with_name("window").only_enforce_if(literal)
+            if wraps or start.proto.domain[1] > last:
+                cp.model.add(start - offset <= last).with_name("window").only_enforce_if(literal)
+
+    # Without an offset, the domains of the starts imply this.
+    if wraps:
+        for k, start in enumerate(starts):
+            cp.model.add(start - offset >= k * job.period).with_name("window")
 
 
-def _add_energy_cut(cp: IntervalModel, pool: ScarcePool) -> None:
-    """Add the redundant constraint that the total qubit time fits into a pool."""
+def add_jitter(cp: IntervalModel, index: int) -> None:
+    """(2) Limit the deviation of a job's consecutive starts from its period."""
+    job, starts = cp.jobs.jobs[index], cp.start[index]
+    if len(starts) == 1 or job.jitter is None or job.jitter >= slack_of(job):
+        return
+
+    successors = [*starts[1:], starts[0] + cp.jobs.hyperperiod]
+    for start, after in zip(starts, successors, strict=True):
+        deviation = after - start - job.period
+        cp.model.add_linear_constraint(deviation, -job.jitter, job.jitter).with_name("jitter")
+
+
+def add_one_protocol(cp: IntervalModel) -> None:
+    """(3) Choose at most one mode of each job, and exactly one of a mandatory job."""
+    for job, literals in zip(cp.jobs.jobs, cp.admit, strict=True):
+        if job.mandatory:
+            cp.model.add_exactly_one(literals).with_name("one_protocol")
+        else:
+            cp.model.add_at_most_one(literals).with_name("one_protocol")
+
+
+def add_energy(cp: IntervalModel, pool: ScarcePool) -> None:
+    """(4) Require that the total qubit time fits into a pool."""
     available = pool.capacity * cp.jobs.hyperperiod
     terms, total_work = [], 0
     for (index, mode_index), held in pool.held.items():
@@ -190,26 +176,9 @@ def _add_energy_cut(cp: IntervalModel, pool: ScarcePool) -> None:
         cp.model.add(sum(terms) <= available).with_name("energy")
 
 
-def _add_pool_capacity(
-    cp: IntervalModel, pool: ScarcePool, busy: Sequence[tuple[int, int, int]]
-) -> None:
-    """Keep the intervals of a pool within its size."""
-    model, jobs = cp.model, cp.jobs
-    spans: list[Span] = []
-    for (index, mode_index), held in pool.held.items():
-        job, literal = jobs.jobs[index], cp.admit[index][mode_index]
-        first, qubits_of = cp.start[index], Counter(held)
-        for k in range(jobs.hyperperiod // job.period):
-            base, offset = (first[0], k * job.period) if len(first) == 1 else (first[k], 0)
-            latest = offset + base.proto.domain[1]
-            for (begin, end), qubits in qubits_of.items():
-                begins = [base + (offset + begin)]
-                if jobs.wraps and latest + end > jobs.hyperperiod:
-                    begins.append(base + (offset + begin - jobs.hyperperiod))
-                spans.append(Span(begins, end - begin, literal, qubits))
-    if jobs.wraps and pool.capacity > 1 and not busy:
-        _add_qubit_assignment(model, spans, pool.capacity)
-        return
+def add_capacity(cp: IntervalModel, pool: ScarcePool, busy: Sequence[tuple[int, int, int]]) -> None:
+    """(5) Keep the intervals of a pool, with those that are `busy` already, within its size."""
+    model, spans = cp.model, spans_of(cp, pool)
     intervals = [
         model.new_optional_fixed_size_interval_var(begin, span.size, span.literal, "")
         for span in spans
@@ -224,37 +193,8 @@ def _add_pool_capacity(
         model.add_cumulative([*intervals, *fixed], levels, pool.capacity).with_name("capacity")
 
 
-def _add_qubit_assignment(model: Any, spans: Sequence[Span], capacity: int) -> None:
-    """Assign physical qubits to the intervals; in cyclic time, a cumulative is not sufficient."""
-    by_qubit: list[list[Any]] = [[] for _ in range(capacity)]
-    for span in spans:
-        chosen = [model.new_bool_var("") for _ in by_qubit]
-        model.add(sum(chosen) == span.qubits * span.literal).with_name("assignment")
-        for intervals, literal in zip(by_qubit, chosen, strict=True):
-            intervals += [
-                model.new_optional_fixed_size_interval_var(begin, span.size, literal, "")
-                for begin in span.begins
-            ]
-    for intervals in by_qubit:
-        model.add_no_overlap(intervals).with_name("assignment")
-
-
-def _add_symmetry_breaking(cp: IntervalModel) -> None:
-    """Order identical jobs by admission and first start, and add the dominance rules."""
-    model, jobs = cp.model, cp.jobs
-    pools = scarce_pools(jobs)
-    for first, second in identical_pairs(jobs, pools):
-        before, after = sum(cp.admit[first]), sum(cp.admit[second])
-        model.add(before >= after)
-        for literal in cp.admit[second]:
-            model.add(cp.start[first][0] <= cp.start[second][0]).only_enforce_if(literal)
-    for exchange in dominance_rules(jobs, pools):
-        share = sum(share * cp.admit[other][0] for other, share in exchange.others)
-        model.add(share >= exchange.least).only_enforce_if(cp.admit[exchange.job][0])
-
-
-def add_phase_constraints(cp: "IntervalModel", pools: list[ScarcePool]) -> None:
-    """Keep all pairs of strictly periodic jobs apart on pools of one qubit.
+def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
+    """(6) Keep all pairs of strictly periodic jobs apart on pools of one qubit.
 
     Only the gcd g of two periods matters (Korst, Aarts, Lenstra and Wessels 1991). Intervals of
     lengths l_a and l_b at offsets o_a and o_b never overlap if
@@ -273,37 +213,58 @@ def add_phase_constraints(cp: "IntervalModel", pools: list[ScarcePool]) -> None:
         periods = [cp.jobs.jobs[index].period for index, _ in (first, second)]
         free = free_differences(held[first], held[second], math.gcd(*periods))
         if not free.all():
-            _add_phase_difference(cp, first, second, free)
+            restrict_phase_difference(cp, first, second, free)
 
 
-def free_differences(first: ModeIntervals, second: ModeIntervals, modulus: int) -> Mask:
-    """Return which phase differences, second minus first, are collision-free modulo `modulus`."""
-    free = np.ones(modulus, dtype=bool)
-    for pool in first.keys() & second.keys():
-        for begin, end in first[pool]:
-            for start, stop in second[pool]:
-                # Forbidden are begin - stop < difference < end - start.
-                width = min(modulus, end - begin + stop - start - 1)
-                free[(begin - stop + 1 + np.arange(width)) % modulus] = False
-    return free
-
-
-def _add_phase_difference(
-    cp: "IntervalModel", first: tuple[int, int], second: tuple[int, int], free: Any
-) -> None:
-    """Restrict the phase difference of two (job, mode) pairs to the `free` residues."""
-    cp_model = load_cp_model()
-
+def add_assignment(cp: IntervalModel, pool: ScarcePool) -> None:
+    """(7) Assign physical qubits to the intervals; in cyclic time, 5 is not sufficient."""
     model = cp.model
-    literals = [cp.admit[index][mode_index] for index, mode_index in (first, second)]
-    phases = [cp.start[index][0] for index, _ in (first, second)]
-    low, high = -phases[0].proto.domain[1], phases[1].proto.domain[1]
-    allowed = low + np.flatnonzero(free[np.arange(low, high + 1) % len(free)])
-    if not len(allowed):
-        model.add_bool_or([literal.negated() for literal in literals]).with_name("phase")
-        return
-    edges = np.flatnonzero(np.diff(allowed) > 1)
-    spans = zip([allowed[0], *allowed[edges + 1]], [*allowed[edges], allowed[-1]], strict=True)
-    domain = cp_model.Domain.from_intervals([[int(b), int(e)] for b, e in spans])
-    apart = model.add_linear_expression_in_domain(phases[1] - phases[0], domain)
-    apart.with_name("phase").only_enforce_if(*literals)
+    by_qubit: list[list[Any]] = [[] for _ in range(pool.capacity)]
+    for span in spans_of(cp, pool):
+        chosen = [model.new_bool_var("") for _ in by_qubit]
+        model.add(sum(chosen) == span.qubits * span.literal).with_name("assignment")
+        for intervals, literal in zip(by_qubit, chosen, strict=True):
+            intervals += [
+                model.new_optional_fixed_size_interval_var(begin, span.size, literal, "")
+                for begin in span.begins
+            ]
+    for intervals in by_qubit:
+        model.add_no_overlap(intervals).with_name("assignment")
+
+
+def add_admission(cp: IntervalModel, view: View) -> dict[str, Any]:
+    """(8) Add and return a literal for each demand, by name, that tells whether it is admitted."""
+    literals = {job.demand: own for job, own in zip(cp.jobs.jobs, cp.admit, strict=True)}
+    admitted = {demand.name: cp.model.new_bool_var("") for demand in view.demands}
+    for index, demand in enumerate(view.demands):
+        # A demand that no protocol serves is in no job, and would otherwise be dropped silently.
+        chosen = sum(literals.get(index, ()))
+        cp.model.add(admitted[demand.name] == chosen).with_name("admission")
+        if demand.mandatory:
+            cp.model.add(admitted[demand.name] == 1).with_name("admission")
+    return admitted
+
+
+def _add_conflict_cuts(cp: IntervalModel, conflicts: Sequence[Sequence[int]]) -> None:
+    """Admit at most one demand of each group."""
+    index_of = {job.demand: index for index, job in enumerate(cp.jobs.jobs)}
+    for group in conflicts:
+        members = [index_of[demand] for demand in group if demand in index_of]
+        if len(members) > 1:
+            cp.model.add_at_most_one(
+                [literal for member in members for literal in cp.admit[member]]
+            )
+
+
+def _add_symmetry_breaking(cp: IntervalModel) -> None:
+    """Order identical jobs by admission and first start, and add the dominance rules."""
+    model, jobs = cp.model, cp.jobs
+    pools = scarce_pools(jobs)
+    for first, second in identical_pairs(jobs, pools):
+        before, after = sum(cp.admit[first]), sum(cp.admit[second])
+        model.add(before >= after)
+        for literal in cp.admit[second]:
+            model.add(cp.start[first][0] <= cp.start[second][0]).only_enforce_if(literal)
+    for exchange in dominance_rules(jobs, pools):
+        share = sum(share * cp.admit[other][0] for other, share in exchange.others)
+        model.add(share >= exchange.least).only_enforce_if(cp.admit[exchange.job][0])

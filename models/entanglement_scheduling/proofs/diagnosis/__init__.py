@@ -1,4 +1,5 @@
-"""Explanations of `rejected` and `unserved` demands and of `infeasible` instances.
+"""Why a demand cannot be served: the reasons that a verified proof of infeasibility states.
 
-`relaxations` lists the changes to the input that are tried as suggested fixes.
+`infeasible` words each certificate. `unserved` and `reservations` diagnose one demand, by solving
+it `alone` under the `relaxations`. The explanation of a rejected demand uses them too.
 """

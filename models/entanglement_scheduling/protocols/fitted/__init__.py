@@ -1,6 +1,5 @@
-"""Timetables under `link_success: fitted`: each generation lasts as long as its period requires.
+"""Protocols under `link_success: fitted`: each generation lasts as long as its period requires.
 
 `swaps`, `distillation` and `options` define the candidates as a function of route, demand and
-period. Stored bounds rely on them, so their rules must not change. `periods`, `occupancy`,
-`admission`, `common_periods` and `search` choose the slot and the periods, which a result stores.
+period. Stored bounds rely on them, so their rules must not change.
 """

@@ -2,4 +2,5 @@
 
 Demands become periodic `tasks` on fixed qubits, and `admission` tests each with the scheduler of
 `rcpsp`. `tuned` takes the best of several such runs: the baseline, and a start of every search.
+`plans` turns the schedules into plans.
 """

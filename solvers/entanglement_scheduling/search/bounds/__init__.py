@@ -1,1 +1,1 @@
-"""The search for verifiable bounds: `utilisation_lp` at the root, and `branching` on top of it."""
+"""The searches for certificates beyond the root LP: `branching`, and Lagrangian `sequences/`."""

@@ -1,1 +1,1 @@
-"""Standing reservations: `greedy` plans and the baseline, then the `exact` search."""
+"""Standing reservations: `greedy` plans, then the `exact` search."""

@@ -21,7 +21,6 @@ from planner.solvers.entanglement_scheduling.common.answers import (
 )
 from planner.solvers.entanglement_scheduling.common.jobs import Starts, jobs_of
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
-from planner.solvers.entanglement_scheduling.formulation.pool_sizes import Proposal, propose
 from planner.solvers.entanglement_scheduling.search.timetable import exact, large_neighbourhoods
 from planner.solvers.entanglement_scheduling.search.timetable.certification import (
     ComponentResult,
@@ -30,6 +29,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.certification impo
 )
 from planner.solvers.entanglement_scheduling.search.timetable.incumbent import ScheduleIncumbent
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import warm_start
+from planner.solvers.entanglement_scheduling.search.timetable.proposal import Proposal, propose
 
 
 class Method(Protocol):

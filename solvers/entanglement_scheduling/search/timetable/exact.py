@@ -28,7 +28,8 @@ from planner.solvers.entanglement_scheduling.common.edf.plans import edf_starts
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts, jobs_of
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import independent_components
-from planner.solvers.entanglement_scheduling.formulation.timetable import IntervalModel, build_model
+from planner.solvers.entanglement_scheduling.formulation.timetable import build_model
+from planner.solvers.entanglement_scheduling.formulation.timetable_variables import IntervalModel
 from planner.solvers.entanglement_scheduling.search.timetable.certification import (
     ComponentResult,
     backends_of,

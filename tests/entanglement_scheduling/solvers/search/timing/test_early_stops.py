@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 import planner as pl
-from planner.models.entanglement_scheduling import instance as instance_module
 from planner.models.entanglement_scheduling.costs.menus import Menus
 from planner.solvers.contract import Budget, Run
 from planner.solvers.entanglement_scheduling import variants
 from planner.solvers.entanglement_scheduling.search.reservations.greedy import initial_solution
 from planner.solvers.entanglement_scheduling.search.timing import fitted as timing
+from planner.solvers.entanglement_scheduling.search.timing import preparation
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 
 pytestmark = pytest.mark.usefixtures("in_process")
@@ -54,13 +54,13 @@ def test_ctrl_c_within_a_round_restores_its_demands(monkeypatch):
 @pytest.mark.parametrize(("tick", "admitted"), [(0, 7), (1, 4)])
 def test_a_passed_deadline_leaves_a_search_its_minimum_time(monkeypatch, tick, admitted):
     """The clock stands still, or advances by a second at each reading."""
-    monkeypatch.setattr(instance_module, "process_time", itertools.count(step=tick).__next__)
+    monkeypatch.setattr(preparation, "process_time", itertools.count(step=tick).__next__)
     instance = variants(pl.load(TEMPLATE), "auto")["timetable"]
     assert len(instance._prepared(lambda: True)._warm_start) == admitted
 
 
 def test_only_a_search_for_a_timetable_gets_that_time(monkeypatch):
-    monkeypatch.setattr(instance_module, "process_time", lambda: 0)
+    monkeypatch.setattr(preparation, "process_time", lambda: 0)
     assert len(pl.load(TEMPLATE)._prepared(lambda: True)._warm_start) == 4
     assert not variants(pl.load(TEMPLATE, overrides=["mode=reservations"]), "auto")
 

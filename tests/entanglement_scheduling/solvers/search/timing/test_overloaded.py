@@ -19,6 +19,7 @@ from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
 from planner.solvers.entanglement_scheduling.search.timetable import exact, patience
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import warm_start
 from planner.solvers.entanglement_scheduling.search.timing import fitted as timing
+from planner.solvers.entanglement_scheduling.search.timing import preparation
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 from planner.solvers.entanglement_scheduling.search.timing.fitted import common_period_edf
 
@@ -214,7 +215,7 @@ def test_the_stopping_rule_is_no_time_limit_and_no_method_follows():
 @pytest.mark.usefixtures("no_patience")
 def test_the_choice_of_periods_obeys_the_cutoff(monkeypatch):
     monkeypatch.setattr(sys.modules["planner.api.solve"], "CUTOFF", 0.0)
-    monkeypatch.setattr("planner.models.entanglement_scheduling.instance.MIN_SEARCH_TIME", 0)
+    monkeypatch.setattr(preparation, "MIN_SEARCH_TIME", 0)
     result = pl.solve(cities(0) | {"mode": "timetable"})
     assert result.stopped_by == "time"
     assert result.value > 0

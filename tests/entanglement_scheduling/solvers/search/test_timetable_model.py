@@ -6,6 +6,7 @@ import numpy as np
 from repeats import repeated
 
 from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
+from planner.solvers.entanglement_scheduling.formulation.phases import free_differences
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
     independent_components,
     scarce_pools,
@@ -14,9 +15,8 @@ from planner.solvers.entanglement_scheduling.formulation.symmetry import (
     dominance_rules,
     identical_pairs,
 )
-from planner.solvers.entanglement_scheduling.formulation.timetable import free_differences
 
-from ..search.small_instances import tasks
+from .small_instances import tasks
 
 
 @repeated("seed", range(20), quick=8)

@@ -1,0 +1,114 @@
+"""Standing reservations as a multiple-choice, multidimensional knapsack: an ILP in PuLP.
+
+The candidates are sets of reservations that were enumerated and priced before, each of which meets
+its demand's rate and fidelity. The program only chooses among these.
+
+Sets and data
+    j          demands, with value v_j
+    k          candidates of j, which hold h_jkn memories at node n
+    n          nodes, with C_n qubits; S qubits of `qubit_budget` remain, or none
+
+Variables
+    admitted   a_j in {0, 1}, and 1 for a mandatory demand
+    candidate  x_jk in {0, 1}
+    qubits     q_n >= C_n, an integer
+
+Objective
+    maximise sum_j v_j a_j
+
+Constraints
+    1. admission  a_j = sum_k x_jk
+    2. memories   sum_jk h_jkn x_jk <= q_n
+    3. budget     sum_n q_n <= sum_n C_n + S
+"""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.costs.reservations import Candidate, candidates_of
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.engines.names import name_variables
+
+
+@dataclass(frozen=True, slots=True)
+class ReservationModel:
+    """The ILP with its variables, which go by the names of demands and nodes."""
+
+    model: Any
+    admitted: dict[str, Any] = field(default_factory=dict)
+    candidate: dict[tuple[str, int], Any] = field(default_factory=dict)
+    qubits: dict[str, Any] = field(default_factory=dict)
+    candidates: dict[str, list[Candidate]] = field(default_factory=dict)
+    """The data: each demand's candidates."""
+    memories: dict[tuple[str, str], Any] = field(default_factory=dict)
+    """Per demand and node, the expression sum_k h_jkn x_jk."""
+    constraints: dict[str, dict[str, Any]] = field(default_factory=dict)
+
+
+def build_model(view: View, value: FloatArray) -> ReservationModel:
+    """Return the ILP in which the demands have these values."""
+    import pulp
+
+    ilp = ReservationModel(pulp.LpProblem("reservations", pulp.LpMaximize))
+    _add_variables(ilp, view)
+
+    add_admission(ilp)
+    add_memories(ilp)
+    add_budget(ilp, view.network)
+
+    ilp.model.setObjective(pulp.lpDot(value.tolist(), list(ilp.admitted.values())))
+    return ilp
+
+
+def add_admission(ilp: ReservationModel) -> None:
+    """(1) An admitted demand takes exactly one of its candidates."""
+    import pulp
+
+    rows = {}
+    for j, own in ilp.candidates.items():
+        rows[j] = pulp.lpSum(ilp.candidate[j, k] for k in range(len(own))) == ilp.admitted[j]
+    _add_rows(ilp, "admission", rows)
+
+
+def add_memories(ilp: ReservationModel) -> None:
+    """(2) The chosen candidates hold no more memories at a node than it has qubits."""
+    import pulp
+
+    rows = {}
+    for node, qubits in ilp.qubits.items():
+        rows[node] = pulp.lpSum(ilp.memories[j, node] for j in ilp.admitted) <= qubits
+    _add_rows(ilp, "memories", rows)
+
+
+def add_budget(ilp: ReservationModel, network: Network) -> None:
+    """(3) All nodes together have no more qubits than the budget."""
+    import pulp
+
+    budget = int(network.minimum.sum()) + network.spare
+    ilp.model.addConstraint(pulp.lpSum(ilp.qubits.values()) <= budget, "budget")
+
+
+def _add_variables(ilp: ReservationModel, view: View) -> None:
+    import pulp
+
+    model, network = ilp.model, view.network
+    for j, spec in enumerate(view.demands):
+        own = ilp.candidates[spec.name] = list(candidates_of(view, j))
+        chosen = [model.add_variable(f"x{j}_{k}", cat="Binary") for k in range(len(own))]
+        ilp.candidate.update({(spec.name, k): x for k, x in enumerate(chosen)})
+        ilp.admitted[spec.name] = model.add_variable(f"a{j}", int(spec.mandatory), 1, "Integer")
+
+        pairs = list(zip(chosen, own, strict=True))
+        for node, name in enumerate(network.names):
+            held = [(x, int(each.held[node])) for x, each in pairs if each.held[node]]
+            ilp.memories[spec.name, name] = pulp.LpAffineExpression(held)
+
+    for node, name in enumerate(network.names):
+        ilp.qubits[name] = model.add_variable(f"q{node}", int(network.minimum[node]), cat="Integer")
+
+
+def _add_rows(ilp: ReservationModel, name: str, rows: dict[str, Any]) -> None:
+    ilp.constraints[name] = rows
+    ilp.model.extend(name_variables({name: rows})[name].values())

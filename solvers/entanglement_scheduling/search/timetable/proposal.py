@@ -1,0 +1,59 @@
+"""The master step of the Benders decomposition: solves the ILP of pool sizes, and decodes it."""
+
+import math
+from collections.abc import Collection
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.entanglement_scheduling.compiled.network import apportion
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.contract import Run
+from planner.solvers.engines.cpsat import solve_cpsat
+from planner.solvers.engines.outcome import Status
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
+from planner.solvers.entanglement_scheduling.formulation.pool_sizes import (
+    build_model,
+    min_sizes,
+    total_budget,
+)
+
+
+class Proposal(NamedTuple):
+    """A solution of the ILP."""
+
+    allocation: IntArray | None
+    """(nodes,): communication qubits; `None` if there is no solution."""
+    bound: float
+    """On the relaxation's objective, which is negated for latency."""
+    starts: Starts | None = None
+    """Unless relaxed, a schedule: the chosen protocols all start with their periods."""
+
+
+def propose(
+    view: View, jobs: JobSet, tried: Collection[tuple[int, ...]], run: Run, *, is_relaxed: bool
+) -> Proposal:
+    """Return the best allocation that could improve on those `tried`.
+
+    Its protocols are sure to have a schedule, unless `is_relaxed`, which gives a bound instead.
+    """
+    model, communication, choices = build_model(view, jobs, tried, is_relaxed=is_relaxed)
+    min_size, budget = min_sizes(view), total_budget(view)
+
+    outcome = solve_cpsat(model, run=run, scale=jobs.scale)
+    if (values := outcome.values) is None:
+        return Proposal(None, -math.inf if outcome.status is Status.INFEASIBLE else math.inf)
+    chosen = [choice for choice in choices if values[choice.literal.index] > 0.5]
+    load: FloatArray = np.zeros(len(min_size))
+    for choice in chosen:
+        load += choice.reserved / choice.job.period
+        min_size = np.maximum(min_size, choice.peak)
+    # The ILP leaves unneeded qubits anywhere; the fullest nodes make better use of them.
+    allocation = apportion(min_size[::2], budget, load[::2])
+    if tuple(allocation) in tried:
+        solved = np.rint([values[variable.index] for variable in communication]).astype(np.int64)
+        allocation = apportion(solved, budget, load[::2])
+    starts: Starts = {choice.job.demand: (choice.mode.alternative, (0,)) for choice in chosen}
+    bound = math.inf if outcome.bound is None else outcome.bound
+    return Proposal(allocation, bound, None if is_relaxed else starts)
