@@ -27,9 +27,9 @@ class Setting(NamedTuple):
     paths: tuple[str, ...]
 
 
-def question(instance: EntanglementScheduling) -> Iterator[tuple[str, str]]:
+def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
     """Yield the network and the workload, then the settings that were given and those assumed."""
-    view = instance.view
+    view = asked.view
     instance, network = view.instance, view.network
     workload = instance.workload
 
