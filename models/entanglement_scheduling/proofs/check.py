@@ -4,8 +4,9 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import CheckedBound
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import HUGE, TINY, keeps_digits
+from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.kinds import by_kind
+from planner.models.entanglement_scheduling.plan import by_kind
 from planner.models.entanglement_scheduling.proofs.branching import (
     covers_all_admissions,
     leaf_fixings,
@@ -27,24 +28,26 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
 )
 from planner.models.entanglement_scheduling.proofs.conflict_sets import ConflictSetOracle
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
+from planner.models.entanglement_scheduling.proofs.diagnosis.infeasible import (
+    conflict_reasons,
+    exhausted_reasons,
+    overload_reasons,
+    unserved_reasons,
+)
+from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import (
+    with_reservation_reasons,
+)
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.models.entanglement_scheduling.proofs.knapsack import knapsack_bound
 from planner.models.entanglement_scheduling.proofs.node_use import chain_bound, node_use_bound
-from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound, search_scope
+from planner.models.entanglement_scheduling.proofs.reservations import check_memories
+from planner.models.entanglement_scheduling.proofs.scope import scope_of_bound
 from planner.models.entanglement_scheduling.proofs.sequences import sequences_bound
 from planner.models.entanglement_scheduling.proofs.utilisation import (
     dual_bound,
     overload,
     shortest_bound,
 )
-from planner.models.entanglement_scheduling.reasons.infeasible import (
-    conflict_reasons,
-    exhausted_reasons,
-    overload_reasons,
-    unserved_reasons,
-)
-from planner.models.entanglement_scheduling.reservations.bound import check_memories
-from planner.models.entanglement_scheduling.reservations.output import with_reservation_reasons
 from planner.models.entanglement_scheduling.view import View
 
 CLAIMS = {

@@ -6,16 +6,7 @@ uses the protocols of the published search.
 """
 
 from planner.models.base.errors import refuse
-from planner.models.entanglement_scheduling.edf import rcpsp
-from planner.models.entanglement_scheduling.edf.admission import Scheduler, admit
-from planner.models.entanglement_scheduling.edf.tasks import (
-    ProtocolChoice,
-    choose_published,
-    choose_shortest,
-    periodic_tasks,
-)
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.baselines import (
     pts,
@@ -25,10 +16,17 @@ from planner.solvers.entanglement_scheduling.baselines import (
 from planner.solvers.entanglement_scheduling.baselines.answers import (
     non_preemptive_answer,
     preemptive_answer,
-    schedule_of,
 )
 from planner.solvers.entanglement_scheduling.baselines.pieces import Execution, ReservationPolicy
 from planner.solvers.entanglement_scheduling.baselines.rcpsp_cedf import clairvoyant_edf
+from planner.solvers.entanglement_scheduling.common.edf import rcpsp
+from planner.solvers.entanglement_scheduling.common.edf.admission import Scheduler, admit
+from planner.solvers.entanglement_scheduling.common.edf.tasks import (
+    ProtocolChoice,
+    choose_published,
+    choose_shortest,
+    periodic_tasks,
+)
 
 DEFAULT_PREEMPTION_BUDGET = 100
 """Slots that a repetition may pause for unless the option `budget` says otherwise."""
@@ -57,12 +55,6 @@ def rcpsp_np_fpr(instance: EntanglementScheduling, run: Run) -> Answer:
 def rcpsp_np_edf(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the schedule by earliest deadline first on every qubit."""
     return _run_non_preemptive(instance, run, rcpsp.np_edf)
-
-
-def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
-    """Return the plan of `rcpsp_np_edf` alone; its bound would need a solver."""
-    tasks = periodic_tasks(instance.view, choose_shortest)
-    return schedule_of(instance.view, admit(tasks, rcpsp.np_edf))
 
 
 def rcpsp_cedf(instance: EntanglementScheduling, run: Run) -> Answer:

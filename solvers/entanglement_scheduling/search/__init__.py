@@ -1,6 +1,6 @@
-"""The searches for schedules.
+"""The searches, one for each kind of question.
 
-`insertion` gives the `initial_solution`, and `admission_control` adds single demands. `exact` and
-`large_neighbourhoods` are the main methods, which `allocation` wraps to divide a qubit budget.
-`incumbent` and `certification` serve `exact`. `operations` designs its own protocols.
+`timing/` chooses the slot and the periods, `timetable/` the admissions and starts, and `bounds/`
+their certificate. `reservations/` plans standing reservations, and `requests` divides memories
+among routers for random requests.
 """

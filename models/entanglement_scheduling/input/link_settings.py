@@ -1,0 +1,155 @@
+"""Operating points (fidelity and rate) of links: listed, tabulated, or from a physical model."""
+
+import functools
+import math
+from dataclasses import dataclass, replace
+from fractions import Fraction
+
+import numpy as np
+
+from planner.models.base.quantities import SMALLEST
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.hardware import (
+    Hardware,
+    LinkProfile,
+    SingleClick,
+    published_profile,
+)
+from planner.models.entanglement_scheduling.input.topology import Capability, Graph
+from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
+
+FIBRE_SPEED = 2.0675e8
+"""Metres per second of light in fibre."""
+LINK_SUCCESSES = (0.85, 0.95, 0.7, 0.99, 0.5, 0.3, 0.15)
+"""What `link_success: uniform` tries; the first is used in validation, and wins a tie."""
+TELECOM_LOSS = 0.2
+"""Attenuation of standard fibre at 1550 nm, in dB/km."""
+LinkSettings = tuple["LinkSetting", ...]
+
+
+@dataclass(frozen=True, slots=True)
+class LinkSetting:
+    """One operating point of a link."""
+
+    fidelity: float
+    """Fidelity of a fresh pair, to the nearest Bell state."""
+    rate: float
+    """Mean pairs per second."""
+    slots: int
+    """Duration of one generation, which follows from `hardware.link_success`; under `fitted`, the
+    shortest one."""
+    success: float
+    """Probability that a pair comes within them: 1 - exp(-rate * slots * slot length)."""
+    bright: float | None = None
+    """Bright-state population of single-click generation, where the pair is of that form."""
+
+
+def whole_slots(seconds: float, slot: float) -> int:
+    """Return the least number of slots that lasts `seconds`.
+
+    Both are taken as the decimal numbers that the user wrote, so that 1 / (6.25 * 0.01) is 16.
+    """
+    return math.ceil(Fraction(repr(seconds)) / Fraction(repr(slot)))
+
+
+def period_slots(rate: float, slot: float) -> int:
+    """Return ceil(1 / (rate * slot)) in exact decimal arithmetic; see `whole_slots`."""
+    return math.ceil(1 / (Fraction(repr(rate)) * Fraction(repr(slot))))
+
+
+def settings_of(
+    link_capabilities: tuple[Capability, ...] | None, length: float, hardware: Hardware
+) -> tuple[LinkSetting, ...]:
+    """Return a link's settings: its own list, else the hardware's, else those of the link model.
+
+    Modelled settings that take longer than the longest period are dropped, unless all do. Lists
+    are never filtered, because plans refer to their entries by index.
+    """
+    capabilities = written = link_capabilities or hardware.capabilities
+    if capabilities is None and hardware.profile is not None:
+        capabilities = profile(hardware.profile, length)
+    elif capabilities is None:
+        capabilities = single_click(hardware.single_click, length)
+    settings = tuple(_setting(capability, length, hardware) for capability in capabilities)
+    usable = tuple(setting for setting in settings if written or setting.slots <= MAX_PERIOD)
+    if usable or not settings:
+        return usable
+    # A link that is too long stays in the network, and almost never yields a pair in time.
+    fastest = max(settings, key=lambda setting: setting.rate)
+    success = -math.expm1(-fastest.rate * MAX_PERIOD * hardware.slot)
+    return (replace(fastest, slots=MAX_PERIOD, success=success),)
+
+
+@functools.cache
+def profile(source: str | LinkProfile, length: float) -> tuple[Capability, ...]:
+    """Return the capabilities of tabulated hardware over `length` metres.
+
+    At a tabulated length the rates are those of the table. Elsewhere the success probability of an
+    attempt is interpolated (constant beyond the table) and divided by the attempt time, which is
+    the emission time plus the flight time.
+    """
+    table = published_profile(source) if isinstance(source, str) else source
+    lengths, published = np.array(table.length_km) * 1e3, np.array(table.rate_hz)
+    emission = table.emission_us * 1e-6
+    if length in lengths:
+        rates = published[int(np.flatnonzero(lengths == length)[0])]
+    else:
+        success = published * (emission + lengths / FIBRE_SPEED)[:, None]
+        attempt = emission + length / FIBRE_SPEED
+        rates = np.array([np.interp(length, lengths, column) for column in success.T]) / attempt
+    rows = zip(table.fidelity, rates.tolist(), table.bright, strict=True)
+    return tuple(
+        Capability.model_construct(fidelity=fidelity, rate=rate, bright=bright)
+        for fidelity, rate, bright in rows
+    )
+
+
+def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
+    """Return the capabilities of a link of `length` metres driven by single-click generation.
+
+    An attempt lasts the emission and one flight over the link, and succeeds with probability
+    2 `bright` `detection`. Each photon passes half of the fibre: the attempts' success falls with
+    10^(-loss/10 length/2).
+    """
+    transmission = 10 ** (-model.loss_db_per_km * length / 2_000 / 10)
+    attempt = model.emission + length / FIBRE_SPEED
+    capabilities = []
+    for alpha in model.bright:
+        fidelity = model.intercept - model.slope * alpha
+        rate = 2.0 * alpha * model.detection * transmission / attempt
+        if rate < SMALLEST:
+            continue
+        # Skip validation, which would refuse values that are already in base units.
+        capabilities.append(
+            Capability.model_construct(fidelity=max(0.25, fidelity), rate=rate, bright=alpha)
+        )
+    return tuple(capabilities)
+
+
+def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkSetting:
+    rate, slot = capability.rate, hardware.slot
+    if hardware.link_success is None:
+        slots = period_slots(rate, slot)
+    elif hardware.link_success == "fitted":
+        # The herald must arrive, unless a given rate shows that the link is faster than its length.
+        slots = min(math.ceil(min(length / FIBRE_SPEED, 1 / rate) / slot), MAX_PERIOD)
+    else:
+        given = hardware.link_success
+        target = LINK_SUCCESSES[0] if isinstance(given, str) else given
+        slots = math.ceil(-math.log1p(-target) / (rate * slot))
+    success = -math.expm1(-rate * slots * slot)
+    return LinkSetting(capability.fidelity, rate, max(1, slots), success, capability.bright)
+
+
+def all_settings(instance: Fields) -> tuple[LinkSettings, ...]:
+    """Return the settings of each link; node names need not be valid yet."""
+    graph = instance.topology.graph()
+    links = zip(graph.links, link_lengths(graph), strict=True)
+    return tuple(
+        settings_of(link.capabilities, metres, instance.hardware) for link, metres in links
+    )
+
+
+def link_lengths(graph: Graph) -> list[float]:
+    """Return the length of each link in metres."""
+    return [graph.length if link.length is None else link.length for link in graph.links]

@@ -1,0 +1,143 @@
+"""The definitions of the metrics: their units, their labels and the fields that limit them."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from planner.models.base.limit_field import LimitField
+from planner.models.base.measures import Measure
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import counted
+from planner.models.entanglement_scheduling.compiled.demands import global_jitter_limit
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+
+
+def _nodes(instance: EntanglementScheduling) -> Sequence[str]:
+    return instance.view.network.names
+
+
+def _budget_if_given(instance: EntanglementScheduling, qubits: float) -> float | None:
+    """Return the qubits if there is a budget; a new one would add to those of the nodes."""
+    return qubits if instance.topology.qubit_budget else None
+
+
+def _rejected(metrics: Mapping[str, Any]) -> str:
+    offered = metrics["offered"]
+    rejected = offered - metrics["admitted"]
+    return f"{rejected:,} of {counted(offered, 'demand')} rejected" if rejected else ""
+
+
+def limitation(objective: str | None, metrics: Mapping[str, Any]) -> str:
+    """Say that throughput ignores the number of demands, if it rejects most of them."""
+    admitted = metrics.get("admitted")
+    if objective == "throughput" and admitted and 2 * admitted < metrics["offered"]:
+        return "`objective: demands` may admit more."
+    return ""
+
+
+METRICS = {
+    "throughput": Measure(
+        meaning="Requested pairs per second of the admitted demands; attempts in the schedule "
+        "unless `limits.rates` is `delivered`.",
+        sense="max",
+        unit="ebit/s",
+    ),
+    "goodput": Measure(
+        meaning="Expected pairs delivered per second, after failed attempts.",
+        sense="max",
+        unit="ebit/s",
+        is_main=True,
+    ),
+    "grants": Measure(
+        meaning="Predicted grants of random requests.", sense="max", unit="requests/h"
+    ),
+    "grants_without_refusals": Measure(
+        meaning="Grants with unlimited memories.", sense="max", unit="requests/h", is_main=True
+    ),
+    "latency": Measure(meaning="Slots until the last demand is served.", unit="slots"),
+    "admitted": Measure(meaning="Number of admitted demands.", sense="max", is_main=True),
+    "offered": Measure(
+        meaning="Number of demands in the workload.",
+        label="demands offered",
+        is_main=True,
+        caveat=_rejected,
+    ),
+    "offered_throughput": Measure(meaning="Requested rate of all demands.", unit="ebit/s"),
+    "requested_throughput": Measure(
+        meaning="Requested rate of the admitted demands.", sense="max", unit="ebit/s"
+    ),
+    "scheduled_rate": Measure(
+        meaning="Attempts per second of each admitted demand.", sense="max", unit="ebit/s"
+    ),
+    "lanes": Measure(meaning="Parallel attempts in each repetition of a demand."),
+    "confidence": Measure(
+        meaning="Least probability that a demand's `window` brings its pairs.", sense="max"
+    ),
+    "fidelity": Measure(
+        meaning="End-to-end fidelity without decoherence and gate noise.", sense="max"
+    ),
+    "fidelity_decohered": Measure(
+        meaning="End-to-end fidelity at delivery, with decoherence and gate noise.", sense="max"
+    ),
+    "success": Measure(meaning="Probability that an attempt delivers a pair.", sense="max"),
+    "delivered_rate": Measure(
+        meaning="Expected pairs delivered per second.", sense="max", unit="ebit/s"
+    ),
+    "below_fidelity": Measure(meaning="Demands that miss their fidelity after memory decoherence."),
+    "jitter_variance": Measure(
+        meaning="Largest variance of the time between consecutive starts.", unit="s^2"
+    ),
+    "jitter": Measure(
+        meaning="Largest deviation from the period between consecutive deliveries.", unit=DURATION
+    ),
+    "mean_jitter": Measure(meaning="That deviation, averaged over the demands.", unit=DURATION),
+    "start_jitter": Measure(
+        meaning="Largest deviation from the period between consecutive starts.",
+        unit=DURATION,
+        limit_field=LimitField("limits.jitter", unit=DURATION, in_force=global_jitter_limit),
+    ),
+    "response_time": Measure(
+        meaning="Longest time from the start of a period to a delivery.",
+        unit=DURATION,
+        is_main=True,
+    ),
+    "allocation": Measure(
+        meaning="Communication qubits of each node under a budget: its peak use, or its minimum.",
+        names=_nodes,
+        is_main=True,
+        is_complete=True,
+    ),
+    "routers": Measure(meaning="The nodes, in the order of `allocation` and `full_allocation`."),
+    "qubits_needed": Measure(
+        meaning="The sum of `allocation`.",
+        is_main=True,
+        limit_field=LimitField("topology.qubit_budget", is_count=True, value_for=_budget_if_given),
+    ),
+    "full_allocation": Measure(
+        meaning="`allocation`, plus the rest of the budget in proportion to each node's use.",
+        extends="allocation",
+        names=_nodes,
+        is_main=True,
+        is_complete=True,
+    ),
+    "memories": Measure(meaning="Communication qubits that reservations hold.", names=_nodes),
+    "memories_held": Measure(meaning="The sum of `memories`.", is_main=True),
+    "utilisation": Measure(meaning="Utilisation of each node's qubits.", names=_nodes),
+    "busiest_pool": Measure(
+        meaning="Node with the most utilised communication (C) or storage (S) qubits."
+    ),
+    "busiest_utilisation": Measure(meaning="Utilisation of these qubits."),
+    "demands": Measure(meaning="The admitted demands."),
+    "protocol_slots": Measure(meaning="Length of one repetition, in slots.", unit="slots"),
+    "delivery_jitters": Measure(
+        meaning="Largest deviation from the period between consecutive deliveries.", unit=DURATION
+    ),
+    "jitter_variances": Measure(
+        meaning="Variance of the time between consecutive starts.", unit="s^2"
+    ),
+    "waiting_times": Measure(
+        meaning="Mean delay from the start of a period to the start of the protocol.", unit=DURATION
+    ),
+    "response_times": Measure(
+        meaning="Longest time from the start of a period to a delivery.", unit=DURATION
+    ),
+}

@@ -1,1 +1,0 @@
-"""Standing reservations: each demand keeps its memories, and routers swap as soon as they can."""

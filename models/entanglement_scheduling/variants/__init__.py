@@ -1,0 +1,1 @@
+"""Other instances, for studies and tests: random `samples`, and what-if `scenarios`."""

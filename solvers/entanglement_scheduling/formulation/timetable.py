@@ -1,0 +1,270 @@
+"""The timetable as a periodic multi-mode RCPSP with optional activities, for CP-SAT.
+
+The modes are candidate protocols that were enumerated and priced before, in periods that were also
+chosen before. The program only chooses among these, and sets their start times.
+
+Sets and data
+    j         demands (jobs), with period p_j and jitter limit J_j; the hyperperiod is H
+    m         modes of j, with length d_jm and value v_jm
+    k         repetitions of j, k < H / p_j
+    q         pools of C_q qubits; mode m holds r_jmq(t) of them t slots after its start
+
+Variables
+    admitted  a_j in {0, 1}
+    protocol  x_jm in {0, 1}
+    start     s_jk, an integer; a strictly periodic job has only s_j0, and s_jk = s_j0 + k p_j
+
+Objective
+    maximise sum_jm v_jm x_jm; `latency` admits every demand and minimises sum_jm d_jm x_jm
+
+Constraints
+    1. window        0 <= s_jk - k p_j <= p_j - d_jm if x_jm = 1; with `wrap`, from a free offset
+    2. jitter        |s_j,k+1 - s_jk - p_j| <= J_j, cyclically
+    3. one_protocol  sum_m x_jm <= 1, with equality for a mandatory demand
+    4. energy        sum_jm x_jm sum_t r_jmq(t) / p_j <= C_q, which is redundant
+    5. capacity      sum_jmk x_jm r_jmq(t - s_jk) <= C_q in every slot t
+    6. phase         replaces 5 on single qubits if all jobs are strictly periodic:
+                     s_j0 - s_i0 avoids the colliding residues modulo gcd(p_i, p_j)
+    7. assignment    replaces 5 on larger pools with `wrap`: intervals choose physical qubits,
+                     on which they must not overlap
+    8. admission     a_j = sum_m x_jm, which is 1 for a mandatory demand
+
+Only `planner.formulate` needs a_j and 8. The searches instead add conflict cuts and break symmetry.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from itertools import combinations
+from typing import Any
+
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet
+from planner.solvers.entanglement_scheduling.formulation.phases import (
+    ModeIntervals,
+    free_differences,
+    restrict_phase_difference,
+)
+from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
+    ScarcePool,
+    scarce_pools,
+)
+from planner.solvers.entanglement_scheduling.formulation.symmetry import (
+    dominance_rules,
+    identical_pairs,
+)
+from planner.solvers.entanglement_scheduling.formulation.timetable_variables import (
+    IntervalModel,
+    new_variables,
+    slack_of,
+    spans_of,
+)
+
+FixedUsage = Mapping[int, Sequence[tuple[int, int, int]]]
+"""Pool -> (begin, end, qubits) reserved by jobs outside the model."""
+
+
+def build_model(
+    jobs: JobSet,
+    *,
+    strict: bool = False,
+    busy: FixedUsage | None = None,
+    conflicts: Sequence[Sequence[int]] = (),
+    break_symmetry: bool = True,
+) -> IntervalModel:
+    """Return the model of all schedules.
+
+    Parameters
+    ----------
+    strict
+        Whether every job is strictly periodic.
+    busy
+        Reservations of jobs that are not in the model.
+    conflicts
+        Demands of which at most one can be admitted.
+    break_symmetry
+        Whether to leave out schedules that differ only in interchangeable demands.
+    """
+    cp = new_variables(jobs, strict=strict)
+    for index in range(len(jobs.jobs)):
+        add_window(cp, index)
+        add_jitter(cp, index)
+    add_one_protocol(cp)
+    _add_conflict_cuts(cp, conflicts)
+
+    busy = busy or {}
+    pools = scarce_pools(jobs, busy)
+    for pool in pools:
+        add_energy(cp, pool)
+    if not busy and all(len(starts) == 1 for starts in cp.start):
+        add_phase(cp, [pool for pool in pools if pool.capacity == 1])
+        pools = [pool for pool in pools if pool.capacity > 1]
+    for pool in pools:
+        if jobs.wraps and pool.capacity > 1 and not busy.get(pool.pool):
+            add_assignment(cp, pool)
+        else:
+            add_capacity(cp, pool, busy.get(pool.pool, ()))
+
+    if break_symmetry and not busy:
+        _add_symmetry_breaking(cp)
+    set_objective(cp)
+    return cp
+
+
+def set_objective(cp: IntervalModel) -> None:
+    """Optimise the total value of the chosen modes."""
+    value = sum(
+        mode.value * literal
+        for job, literals in zip(cp.jobs.jobs, cp.admit, strict=True)
+        for mode, literal in zip(job.modes, literals, strict=True)
+    )
+    if cp.jobs.minimises:
+        cp.model.minimize(value)
+    else:
+        cp.model.maximize(value)
+
+
+def add_window(cp: IntervalModel, index: int) -> None:
+    """(1) Keep every repetition of a job within its window, whichever mode is chosen."""
+    job, starts, offset = cp.jobs.jobs[index], cp.start[index], cp.offset[index]
+    wraps = cp.jobs.wraps
+    if wraps and len(starts) == 1:
+        return  # The windows begin with its only start.
+
+    for mode, literal in zip(job.modes, cp.admit[index], strict=True):
+        for k, start in enumerate(starts):
+            last = (k + 1) * job.period - mode.length
+            if wraps or start.proto.domain[1] > last:
+                cp.model.add(start - offset <= last).with_name("window").only_enforce_if(literal)
+
+    # Without an offset, the domains of the starts imply this.
+    if wraps:
+        for k, start in enumerate(starts):
+            cp.model.add(start - offset >= k * job.period).with_name("window")
+
+
+def add_jitter(cp: IntervalModel, index: int) -> None:
+    """(2) Limit the deviation of a job's consecutive starts from its period."""
+    job, starts = cp.jobs.jobs[index], cp.start[index]
+    if len(starts) == 1 or job.jitter is None or job.jitter >= slack_of(job):
+        return
+
+    successors = [*starts[1:], starts[0] + cp.jobs.hyperperiod]
+    for start, after in zip(starts, successors, strict=True):
+        deviation = after - start - job.period
+        cp.model.add_linear_constraint(deviation, -job.jitter, job.jitter).with_name("jitter")
+
+
+def add_one_protocol(cp: IntervalModel) -> None:
+    """(3) Choose at most one mode of each job, and exactly one of a mandatory job."""
+    for job, literals in zip(cp.jobs.jobs, cp.admit, strict=True):
+        if job.mandatory:
+            cp.model.add_exactly_one(literals).with_name("one_protocol")
+        else:
+            cp.model.add_at_most_one(literals).with_name("one_protocol")
+
+
+def add_energy(cp: IntervalModel, pool: ScarcePool) -> None:
+    """(4) Require that the total qubit time fits into a pool."""
+    available = pool.capacity * cp.jobs.hyperperiod
+    terms, total_work = [], 0
+    for (index, mode_index), held in pool.held.items():
+        count = cp.jobs.hyperperiod // cp.jobs.jobs[index].period
+        work = count * sum(end - begin for begin, end in held)
+        terms.append(work * cp.admit[index][mode_index])
+        total_work += work
+    if total_work > available:
+        cp.model.add(sum(terms) <= available).with_name("energy")
+
+
+def add_capacity(cp: IntervalModel, pool: ScarcePool, busy: Sequence[tuple[int, int, int]]) -> None:
+    """(5) Keep the intervals of a pool, with those that are `busy` already, within its size."""
+    model, spans = cp.model, spans_of(cp, pool)
+    intervals = [
+        model.new_optional_fixed_size_interval_var(begin, span.size, span.literal, "")
+        for span in spans
+        for begin in span.begins
+    ]
+    fixed = [model.new_fixed_size_interval_var(b, e - b, "") for b, e, _ in busy]
+    if pool.capacity == 1:
+        model.add_no_overlap([*intervals, *fixed]).with_name("capacity")
+    else:
+        levels = [span.qubits for span in spans for _ in span.begins]
+        levels += [level for _, _, level in busy]
+        model.add_cumulative([*intervals, *fixed], levels, pool.capacity).with_name("capacity")
+
+
+def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
+    """(6) Keep all pairs of strictly periodic jobs apart on pools of one qubit.
+
+    Only the gcd g of two periods matters (Korst, Aarts, Lenstra and Wessels 1991). Intervals of
+    lengths l_a and l_b at offsets o_a and o_b never overlap if
+
+        l_a <= (phase_j + o_b - phase_i - o_a) mod g <= g - l_b.
+
+    This takes one variable per job and one domain per pair, however long the hyperperiod is.
+    """
+    held: dict[tuple[int, int], ModeIntervals] = {}
+    for pool in pools:
+        for key, spans in pool.held.items():
+            held.setdefault(key, {})[pool.pool] = spans
+    for first, second in combinations(sorted(held), 2):
+        if first[0] == second[0] or not held[first].keys() & held[second].keys():
+            continue
+        periods = [cp.jobs.jobs[index].period for index, _ in (first, second)]
+        free = free_differences(held[first], held[second], math.gcd(*periods))
+        if not free.all():
+            restrict_phase_difference(cp, first, second, free)
+
+
+def add_assignment(cp: IntervalModel, pool: ScarcePool) -> None:
+    """(7) Assign physical qubits to the intervals; in cyclic time, 5 is not sufficient."""
+    model = cp.model
+    by_qubit: list[list[Any]] = [[] for _ in range(pool.capacity)]
+    for span in spans_of(cp, pool):
+        chosen = [model.new_bool_var("") for _ in by_qubit]
+        model.add(sum(chosen) == span.qubits * span.literal).with_name("assignment")
+        for intervals, literal in zip(by_qubit, chosen, strict=True):
+            intervals += [
+                model.new_optional_fixed_size_interval_var(begin, span.size, literal, "")
+                for begin in span.begins
+            ]
+    for intervals in by_qubit:
+        model.add_no_overlap(intervals).with_name("assignment")
+
+
+def add_admission(cp: IntervalModel, view: View) -> dict[str, Any]:
+    """(8) Add and return a literal for each demand, by name, that tells whether it is admitted."""
+    literals = {job.demand: own for job, own in zip(cp.jobs.jobs, cp.admit, strict=True)}
+    admitted = {demand.name: cp.model.new_bool_var("") for demand in view.demands}
+    for index, demand in enumerate(view.demands):
+        # A demand that no protocol serves is in no job, and would otherwise be dropped silently.
+        chosen = sum(literals.get(index, ()))
+        cp.model.add(admitted[demand.name] == chosen).with_name("admission")
+        if demand.mandatory:
+            cp.model.add(admitted[demand.name] == 1).with_name("admission")
+    return admitted
+
+
+def _add_conflict_cuts(cp: IntervalModel, conflicts: Sequence[Sequence[int]]) -> None:
+    """Admit at most one demand of each group."""
+    index_of = {job.demand: index for index, job in enumerate(cp.jobs.jobs)}
+    for group in conflicts:
+        members = [index_of[demand] for demand in group if demand in index_of]
+        if len(members) > 1:
+            cp.model.add_at_most_one(
+                [literal for member in members for literal in cp.admit[member]]
+            )
+
+
+def _add_symmetry_breaking(cp: IntervalModel) -> None:
+    """Order identical jobs by admission and first start, and add the dominance rules."""
+    model, jobs = cp.model, cp.jobs
+    pools = scarce_pools(jobs)
+    for first, second in identical_pairs(jobs, pools):
+        before, after = sum(cp.admit[first]), sum(cp.admit[second])
+        model.add(before >= after)
+        for literal in cp.admit[second]:
+            model.add(cp.start[first][0] <= cp.start[second][0]).only_enforce_if(literal)
+    for exchange in dominance_rules(jobs, pools):
+        share = sum(share * cp.admit[other][0] for other, share in exchange.others)
+        model.add(share >= exchange.least).only_enforce_if(cp.admit[exchange.job][0])

@@ -1,1 +1,0 @@
-"""Standing reservations: `greedy` plans and the baseline, then the `exact` search."""

@@ -1,0 +1,1 @@
+"""The searches for certificates beyond the root LP: `branching`, and Lagrangian `sequences/`."""

@@ -1,0 +1,1 @@
+"""Standing reservations: `greedy` plans, then the `exact` search."""

@@ -1,0 +1,162 @@
+"""The method `operations`: solves and decodes the model of `formulation/operations.py`.
+
+It designs swap-only protocols on the k shortest paths under decoherence, instead of choosing among
+fixed candidates. Its result is therefore compared with the bound that holds for any protocol.
+"""
+
+import math
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import (
+    Link,
+    Operation,
+    Protocol,
+    SchedulePlan,
+    Swap,
+)
+from planner.models.entanglement_scheduling.protocols.chain import nodes_on
+from planner.models.entanglement_scheduling.protocols.physics import reaches
+from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
+from planner.models.entanglement_scheduling.protocols.routes import routes_of
+from planner.models.entanglement_scheduling.protocols.validity import length_of
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+    CertifiedBound,
+    any_protocol_bound,
+)
+from planner.solvers.entanglement_scheduling.formulation.operations import (
+    OperationModel,
+    RouteVariables,
+    set_objective,
+)
+
+TimedProtocols = dict[int, tuple[Protocol, int]]
+"""Demand -> protocol and slot of its first operation."""
+
+
+def protocol_of(view: View, route: RouteVariables, values: FloatArray) -> tuple[Protocol, int]:
+    """Return a route's protocol in a solution, and the slot of its first operation."""
+
+    def value(variable: Any) -> int:
+        return round(float(values[variable.index]))
+
+    first = min(value(start) for start in route.start)
+    operations: list[Operation] = []
+    for index, link in enumerate(route.links):
+        setting = next(s for s, literal in enumerate(route.setting[index]) if value(literal))
+        stored = {half.node: bool(value(half.stored)) for half in route.halves[index]}
+        ends = view.network.ends[link].tolist()
+        operations.append(
+            Link(
+                start=value(route.start[index]) - first,
+                duration=view.network.settings[link][setting].slots,
+                link=link,
+                setting=setting,
+                stored=(stored[ends[0]], stored[ends[1]]),
+            )
+        )
+    slots, pair = view.network.physics_on(route.links).swap_slots, 0
+    for index, variable in enumerate(route.swap):
+        start = value(variable) - first
+        operations.append(Swap(start=start, duration=slots, inputs=(pair, index + 1)))
+        pair = len(operations) - 1
+    return Protocol(operations=tuple(operations)), first
+
+
+def solve(instance: EntanglementScheduling, run: Run) -> Answer:
+    """Return the best schedule of swap-only protocols with free operation times."""
+    from planner.solvers.engines.cpsat import solve_cpsat
+
+    view = instance.view
+    proof = any_protocol_bound(view, run)
+    max_wait = run.options.get("waiting")
+    builder = OperationModel(view, None if max_wait is None else int(max_wait))
+    for demand in range(len(view.demands)):
+        if run.stopping() is not None:
+            return Answer(certificate=proof.certificate, stopped_by=run.stopping())
+        for links, nodes in _paths(view, demand):
+            builder.add_route(demand, links, nodes)
+    model, scale = builder.finish(), set_objective(builder)
+
+    def on_solution(values: FloatArray, objective: float, bound: float | None) -> None:
+        answer = _answer(view, _decode(builder, values), proof)
+        run.report("operations", answer=answer, bound=proof.bound)
+
+    outcome = solve_cpsat(model, run=run, scale=scale, on_solution=on_solution)
+    fields: dict[str, Any] = {
+        "backends": outcome.backends,
+        "stopped_by": outcome.stopped_by,
+        "deterministic": run.budget.workers == 1 and outcome.stopped_by is None,
+        "notes": ("Every protocol meets its fidelity with decoherence; repetitions are periodic.",),
+    }
+    if outcome.values is None and outcome.stopped_by is None:
+        fields["notes"] = (
+            "The mandatory demands cannot be served by swaps alone under decoherence; "
+            "`windows` also tries protocols with distillation.",
+        )
+    protocols = None if outcome.values is None else _decode(builder, outcome.values)
+    return _answer(view, protocols, proof, **fields)
+
+
+def _paths(view: View, demand: int) -> list[tuple[tuple[int, ...], tuple[int, ...]]]:
+    """Return links and nodes of the paths that a demand may take."""
+    spec, network = view.demands[demand], view.network
+    assert spec.source is not None
+    assert spec.target is not None
+    paths = routes_of(network, spec.source, spec.target, view.instance.protocols.routes)
+    return [(path, tuple(nodes_on(network, list(path), spec.source))) for path in paths]
+
+
+def _decode(builder: OperationModel, values: FloatArray) -> TimedProtocols:
+    """Return the protocols of a solution whose fidelity the evaluator confirms."""
+    view, protocols = builder.view, {}
+    for route in builder.routes:
+        if values[route.used.index] > 0.5:
+            protocol, first = protocol_of(view, route, values)
+            demand = view.demands[route.demand]
+            source, target, min_fidelity = demand.ends_and_fidelity
+            quality = assess(view.network, protocol, source, target)
+            if isinstance(quality, Quality) and reaches(quality.decohered, min_fidelity):
+                protocols[route.demand] = (protocol, first)
+    return protocols
+
+
+def _answer(
+    view: View, protocols: TimedProtocols | None, proof: CertifiedBound, **fields: Any
+) -> Answer:
+    """Return the answer that repeats each protocol strictly periodically."""
+    missing = protocols is None or any(
+        spec.mandatory and index not in protocols for index, spec in enumerate(view.demands)
+    )
+    if protocols is None or missing:
+        return Answer(certificate=proof.certificate, **fields)
+    admitted = sorted(protocols)
+    index_of: dict[Protocol, int] = {}
+    column = [index_of.setdefault(protocols[demand][0], len(index_of)) for demand in admitted]
+    starts = [np.zeros(0, np.int64)]
+    for demand in admitted:
+        starts.append(np.arange(protocols[demand][1], view.hyperperiod, view.period[demand]))
+    plan = SchedulePlan(
+        demand=np.array(admitted, dtype=np.int64),
+        start=np.concatenate(starts),
+        protocol=np.array(column, dtype=np.int64),
+        protocols=tuple(index_of),
+    )
+    return Answer(
+        plan=plan, objective=_objective(view, protocols), certificate=proof.certificate, **fields
+    )
+
+
+def _objective(view: View, protocols: TimedProtocols) -> float:
+    name = view.instance.objective
+    if name == "latency":
+        return float(sum(length_of(protocol) for protocol, _ in protocols.values()))
+    if name == "demands":
+        return float(len(protocols))
+    demands = [view.demands[demand] for demand in sorted(protocols)]
+    return math.fsum(spec.rate if name == "throughput" else spec.weight for spec in demands)
