@@ -10,7 +10,7 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES = ("*.md", "docs/**/*.md", "benchmarks/**/*.md", "instances/README.md")
+PAGES = ("*.md", "docs/**/*.md", "benchmarks/**/*.md", "*/README.md")
 LINK = re.compile(r'(?:\]\(|src=")([^)"#\s]+)')
 FORMULA = re.compile(r'<(span|div) class="arithmatex">\\[(\[](.*?)\\[)\]]</\1>', re.DOTALL)
 

@@ -4,8 +4,9 @@
     python benchmarks/support/same_answers.py compare FILE OTHER
 
 A record has one JSON line for each shipped example and each seeded question of the conformance
-tests: the result without its times, the printed answer, `explain`, and the main export. Stages that
-a clock ends are switched off, so a case varies only if it reaches the default time limit.
+tests: the result without its times, the printed answer, `explain`, and the main export. Solvers get
+one thread, and stages that a clock ends are switched off. A case still varies if it reaches the
+default time limit, and gossip's `accelerated_rate` varies in its last digits.
 """
 
 import argparse
@@ -28,6 +29,7 @@ SEEDS = 10
 """Seeded questions of each core problem."""
 CLOCK_SETTINGS = {
     ("entanglement_scheduling", "patience.py"): {"PATIENCE": 0},
+    ("entanglement_scheduling", "exact.py"): {"BRIEF_SECONDS": 0},
     ("flow_splitting", "equal_search.py"): {"SUBFLOW_STAGES": ()},
 }
 """The constants that switch off stages that a clock ends, by problem and file name."""
@@ -63,7 +65,8 @@ def switch_off_clocks(checkout: Path) -> None:
 
     isolation.run_isolated = isolation.run_within
     for (problem, name), settings in CLOCK_SETTINGS.items():
-        (file,) = (checkout / "solvers" / problem).rglob(name)
+        files = (checkout / "solvers" / problem).rglob(name)
+        (file,) = (each for each in files if f"{min(settings)} =" in each.read_text("utf-8"))
         parts = file.relative_to(checkout).with_suffix("").parts
         vars(importlib.import_module(".".join(["planner", *parts]))).update(settings)
 
@@ -74,7 +77,7 @@ def answer(source: Any) -> dict[str, Any]:
     from planner.results.performance import with_performance
 
     try:
-        result = with_performance(pl.solve(source))
+        result = with_performance(pl.solve(source, workers=1))
     except pl.PlannerError as error:
         return {"error": str(error)}
 

@@ -11,9 +11,9 @@ from rival_questions import Question
 
 import planner as pl
 from planner.solvers import isolation
-from planner.solvers.flow_splitting.search.fabric.equal import equal_search
 from planner.solvers.entanglement_scheduling.common.edf.plans import tuned_edf_plan
 from planner.solvers.entanglement_scheduling.search.timetable import patience
+from planner.solvers.flow_splitting.search.fabric.equal import equal_search
 
 QUESTIONS = ("flows", "training", "sharding", "experts", "gossip", "quantum")
 REORDERING_TOLERANCE = 0.01

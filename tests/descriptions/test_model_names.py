@@ -12,8 +12,8 @@ from planner.models.descriptions import names, tables
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.input import fields as expert
-from planner.models.hierarchical_sharding.input import model as hierarchical
 from planner.models.heterogeneous_training.input import fields as heterogeneous
+from planner.models.hierarchical_sharding.input import model as hierarchical
 from planner.models.operator_sharding.input import fields as operator
 
 CATALOG = model_catalog()
