@@ -107,6 +107,8 @@ nav:
       - benchmarks/running.md
   - Development:
       - docs/development/architecture.md
+      - Models: models/README.md
+      - Solvers: solvers/README.md
       - docs/development/adding_a_problem.md
       - CONTRIBUTING.md
       - CHANGELOG.md

@@ -112,8 +112,13 @@ def sufficient_rate(instance: FlowSplitting, link: Overload) -> str:
 
 def format_percentage(share: float) -> str:
     """Return a percentage with enough digits to tell it from 100 % and from 0 %."""
-    digits = 7 if abs(share - 1) < 0.01 else 3
-    return f"{100 * share:,.0f} %" if share >= 2 else f"{100 * share:.{digits}g} %"
+    if share >= 2:
+        return f"{100 * share:,.0f} %"
+
+    digits = 3
+    if abs(share - 1) < 0.01:
+        digits = 4 if abs(share - 1) >= 0.001 else 7
+    return f"{100 * share:.{digits}g} %"
 
 
 def _rate_fields(topology: Graph) -> list[str]:

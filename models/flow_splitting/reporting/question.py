@@ -97,7 +97,7 @@ def _network_rows(
 
     nics = counted(int(np.bincount(fabric.host_leaf).max()), "NIC port" if is_striped else "NIC")
     uplinks = _amount(instance, float(fabric.up.sum(axis=(1, 2)).max()) / share, LINK_RATE)
-    yield "per leaf", Aside(f"up to {nics}, and uplinks of {uplinks} in all")
+    yield "per leaf", Aside(f"up to {nics}, and uplinks with a line rate of up to {uplinks}")
 
 
 def _traffic(instance: FlowSplitting, assumed: list[str]) -> str:
@@ -213,5 +213,7 @@ def _routing(instance: FlowSplitting) -> str:
         routing = "one next hop per switch and target NIC"
     if instance.workload.routes == "per_target_or_ecmp":
         reason = instance.why_not_hashed(view)
-        routing += f"; {reason}, so every target is pinned" if reason else ", or ECMP"
+        routing += (
+            f"; {reason}, so every target is pinned" if reason else ", or ECMP where that is faster"
+        )
     return routing

@@ -206,16 +206,16 @@ def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list
     view, metrics = instance.view, outcome.metrics
     rows = []
     if metrics["split_flows"] and metrics["parts"] is not None and not uses_ecmp(plan):
-        rows.append(("subflows", f"{metrics['parts']:,.0f} in all"))
+        rows.append(("subflows", f"{metrics['parts']:,.0f} in all, each on one path"))
 
     limit = f"the links, such as {metrics['busiest_link']}"
     if (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value:
         remedy = "more spines" if view.fabric else "faster links between switches"
         limit = f"{host_limit(view, view.steps)}; {remedy} would not help"
-    rows.append(("limit", limit))
+    rows.append(("bottleneck", limit))
 
     if view.per_target and outcome.method != "ecmp":
-        rows.append(("spraying", "switches that spray packets gain nothing from routes"))
+        rows.append(("spraying", "if your switches spray packets, you do not need this plan"))
     if view.fabric is not None:
         rows.append(("flows", Aside("Exports list only the flows that leave their leaf.")))
     return rows

@@ -35,7 +35,9 @@ def with_upgrades(
     def rate(value: float) -> str:
         return f"{value:.3g}" if instance.is_normalised else readable(value, LINK_RATE)
 
-    named = ["`{}`-`{}`".format(*ends(link)) for link in links[:MAX_NAMED_LINKS]]
+    # One more name is no longer than "1 other link".
+    listed = links if len(links) <= MAX_NAMED_LINKS + 1 else links[:MAX_NAMED_LINKS]
+    named = ["`{}`-`{}`".format(*ends(link)) for link in listed]
     if (others := len(links) - len(named)) > 0:
         named.append(counted(others, "other link"))
 

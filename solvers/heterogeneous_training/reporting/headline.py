@@ -51,7 +51,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     iteration = Iteration(instance.view, plan, simulate=False)
     details = {
         "nodes": _spreading(iteration),
-        "limit": _slow_links(iteration, outcome.value),
+        "bottleneck": _slow_links(iteration, outcome.value),
         "network": _sockets(iteration),
     }
     baselines, is_too_large = _baselines(instance, plan, outcome)
