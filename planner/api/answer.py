@@ -16,8 +16,9 @@ from planner.models.base.table import Table
 from planner.results import html, shown
 from planner.results.caveats import caveat_rows, decisive_warnings
 from planner.results.comparison import MAX_BASELINES, comparison_table, practices_of
+from planner.results.headline import further_reasons
 from planner.results.instance import known_instance, question_rows
-from planner.results.messages import is_outdated, reasons_of
+from planner.results.messages import is_outdated
 from planner.results.outline import Outline, Row, Section, asides, under, without_asides
 from planner.results.performance import declares_figures, headline_parts
 from planner.results.plan_table import cells, plan_table
@@ -88,7 +89,7 @@ def answer_text(result: Result) -> str:
     from planner.api.training.summary.text import text
 
     answer = answer_of(result, is_short=True)
-    why = under("why", (f"{each.where}: {each.message}" for each in reasons_of(result)))
+    why = under("why", (f"{each.where}: {each.message}" for each in further_reasons(result)))
     why += under("fits", (f"{each.label}: {each.usage}" for each in answer.fixes))
     sections = [Section("", rows=[*why, *closing_rows(answer)])]
     if answer.plan.head:  # With `details`, all columns are aligned.

@@ -12,8 +12,9 @@ from planner.api.answer import answer_of, closing_rows, metric_rows, next_comman
 from planner.cli import show
 from planner.formats.applicable import MainExport
 from planner.results import shown
+from planner.results.headline import further_reasons
 from planner.results.instance import known_instance
-from planner.results.messages import bottleneck_text, reasons_of, violations_of
+from planner.results.messages import bottleneck_text, violations_of
 from planner.results.outline import Row, Section
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) 
     warnings(answer.warnings)
     faster(answer.faster)
     violations(found.problem, violations_of(found))
-    reasons(reasons_of(found))
+    reasons(further_reasons(found))
     fixes(answer.fixes)
 
     # Notes on the instance went to stderr when it was read.

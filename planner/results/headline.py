@@ -2,6 +2,7 @@
 
 import re
 
+from planner.models.base.evaluation import Reason
 from planner.models.base.performance import SKIPPED, Performance
 from planner.models.base.readable import counted
 from planner.results import shown
@@ -122,11 +123,33 @@ def _infeasible(result: ResultRecord) -> str:
     reasons = reasons_of(result)
     if not reasons:
         return f"{verdict}."
+
     cause = reasons[0]
-    if declares_figures(result.problem):  # The causes follow in full.
-        return f"{verdict}, because of `{cause.constraint}`."
-    sentence = re.split(r"(?<=\.) (?=[A-Z`])", cause.message)[0].removesuffix(".")
-    return f"{verdict}. First cause (`{cause.constraint}`, {cause.where}): {sentence}."
+    sentence, _ = _split_message(cause)
+    place = f"`{cause.constraint}`, {cause.where}"
+    if not declares_figures(result.problem):
+        return f"{verdict}. First cause ({place}): {sentence}."
+    if result.bound_scope is None:
+        return f"Infeasible: {sentence} ({place})."
+    return f"Infeasible: {no_plan(result.bound_scope)} exists; {sentence} ({place})."
+
+
+def further_reasons(result: ResultRecord) -> list[Reason]:
+    """Return the causes of infeasibility without what a core problem's headline says of them."""
+    reasons = list(reasons_of(result))
+    is_quoted = result.is_infeasible and declares_figures(result.problem) and not _conflict(result)
+    if not (reasons and is_quoted):
+        return reasons
+
+    first, *others = reasons
+    _, rest = _split_message(first)
+    return [first.model_copy(update={"message": rest}), *others] if rest else others
+
+
+def _split_message(reason: Reason) -> tuple[str, str]:
+    """Return the first sentence of a message without its full stop, and the rest."""
+    sentence, *rest = re.split(r"(?<=\.) (?=[A-Z`])", reason.message, maxsplit=1)
+    return sentence.removesuffix("."), "".join(rest)
 
 
 def _violating(result: ResultRecord) -> str:

@@ -150,8 +150,8 @@ def test_a_stopped_solve_keeps_its_reservations():
 def test_infeasibility_names_the_budget_that_admits_all():
     overrides = {"workload.demands[*].mandatory": True, "topology.qubit_budget": 30}
     result = pl.solve(DUMBBELL, "reservations", overrides=overrides)
-    assert result.headline.endswith("because of `topology.qubit_budget`.")
-    assert "a budget of 40 qubits" in " ".join(str(result).split())
+    assert "a budget of 40 qubits" in result.headline
+    assert " ".join(str(result).split()).count("a budget of 40 qubits") == 1
 
 
 @pytest.mark.parametrize("rates", [(500,), (80, 80)])
@@ -160,7 +160,7 @@ def test_infeasibility_names_a_cause_for_each_mode(rates):
     both = pl.solve(one_link(*rates, schema_version=2), overrides=mandatory)
     for mode in ("timetable", "reservations"):
         alone = pl.solve(one_link(*rates, schema_version=2, mode=mode), overrides=mandatory)
-        assert alone.why[0].message in " ".join(str(both).split())
+        assert alone.why[0].message.split(". ")[0].rstrip(".") in " ".join(str(both).split())
 
 
 def test_a_comparison_marks_each_scope_differently(capsys):

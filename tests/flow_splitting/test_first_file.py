@@ -140,7 +140,7 @@ def test_the_question_names_the_traffic_and_its_default():
     rings = "4 rings over 16 servers, one per NIC"
     assert rows["traffic"] == "all-reduce of 1 GB on 128 ranks"
     assert rings in rows["assumed"]
-    assert rows["per leaf"] == "up to 8 NICs, and uplinks of 3.2 Tbit/s in all"
+    assert rows["per leaf"] == "up to 8 NICs, and uplinks with a line rate of up to 3.2 Tbit/s"
 
     rows = dict(
         question_rows(changed({f"{POOL}.nics[0].count": 4, f"{COLLECTIVE}.algorithm": "ring"}))

@@ -71,7 +71,8 @@ def test_a_flow_gets_the_rate_of_its_working_ports(topology, planes, seconds):
 def test_nics_without_a_common_plane_cannot_talk(lanes):
     result = pl.solve(load({"parallel_links": lanes}, failed_ports=ports((0, 0), (2, 1))))
     assert result.is_infeasible
-    assert "(host0 -> host2)): every path has a link or port down" in result.headline
+    assert result.headline.startswith("Infeasible: every path has a link or port down")
+    assert "(host0 -> host2)" in result.headline
 
 
 @pytest.mark.parametrize("topology", [{}, TREE], ids=["two tiers", "fat-tree"])
