@@ -24,3 +24,5 @@ class Derivation:
     efficiencies: Mapping[str, float] = field(default_factory=dict)
     """As `Expansion.efficiencies`."""
     row_files: tuple[RowFile, ...] = ()
+    synonyms: Mapping[tuple[str | int, ...], str] = field(default_factory=dict)
+    """The user's key for a field of a list's entries: `capacity` for `(topology, links, rate)`."""

@@ -78,6 +78,11 @@ class View:
     communicators: int | None
 
     @property
+    def exposes_fsdp(self) -> bool:
+        """Whether compute hides nothing of the collectives that FSDP and ZeRO-3 send per layer."""
+        return self.exposed is not None and self.exposed >= 1
+
+    @property
     def parameters(self) -> float:
         """Parameters of the whole model on one expert-parallel device."""
         return sum(layer.count * layer.parameters for layer in self.layers)

@@ -53,7 +53,11 @@ class FieldNames:
         if not path or rest:
             return derived
         edited = self._edited(path)
-        return self._cell(edited) or (derived if edited == path else format_path(edited))
+        if cell := self._cell(edited):
+            return cell
+        if synonym := self.derivation.synonyms.get((*edited[:-2], edited[-1])):
+            edited = (*edited[:-1], synonym)
+        return derived if edited == path else format_path(edited)
 
     def _message(self, message: Message) -> Message:
         key = "field" if isinstance(message, PlanWarning) else "constraint"

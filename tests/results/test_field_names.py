@@ -223,3 +223,11 @@ def test_check_shows_the_written_line_rates(tmp_path):
     assert "cluster.pools.nics.bandwidth 400 Gbit/s" in text
     assert "135 Gbit/s" in text
     assert "topology" not in text
+
+
+def test_a_field_of_a_list_has_the_name_that_the_user_gave_it():
+    links = [{"a": each["a"], "b": each["b"], "capacity": each["rate"]} for each in LINKS]
+    data = {"problem": "flow_splitting", "topology": {"kind": "graph", "links": links}}
+    result = pl.solve(data | {"workload": WORKLOAD})
+    assert "`topology.links[1].capacity: 135 Gbit/s`" in " ".join(str(result).split())
+    assert names_of(result).name("workload.demands[0].rate") == "workload.demands[0].rate"

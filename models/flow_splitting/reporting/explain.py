@@ -155,7 +155,7 @@ def _saving(view: View, time: float, next_limit: float) -> str:
     if not next_limit:
         return ""
     if time <= next_limit * (1 + COMBINATORIAL):
-        return " With these routes, faster ones alone would save nothing."
+        return " With these routes, faster ones alone would save nothing; new routes might."
     most = format_time(view, time - next_limit)
     return f" With these routes, faster ones would save at most {most}."
 
@@ -169,7 +169,7 @@ def _link_reason(evaluation: Evaluation) -> list[Reason]:
             code="busiest",
             constraint="metrics.busiest_link",
             where=str(link),
-            message="This link needs as long as the NICs, so both must be faster to save time.",
+            message="With these routes, this link needs as long as the NICs.",
         )
     ]
 

@@ -268,12 +268,15 @@ def _assumed_links(iteration: Iteration) -> Iterator[PlanWarning]:
         if cluster.gpu.link == "measured" or cluster.gpu.package:
             continue
         if cluster.gpu.link in LINK_LIMITS:
+            limit = LINK_LIMITS[cluster.gpu.link]
+            if cluster.gpu.link == "pcie" and iteration.view.costs.prices_layouts:
+                limit += " A typical loss is priced, so the true time may be shorter or longer."
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,
                 message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at up to "
                 f"{readable(cluster.gpu.link_bandwidth, RATE)}. "
-                f"{LINK_LIMITS[cluster.gpu.link]} Give the bus bandwidth that nccl-tests "
+                f"{limit} Give the bus bandwidth that nccl-tests "
                 f"measures: `gpu: {{base: {cluster.gpu.name}, link_bandwidth: ...}}`.",
             )
         elif cluster.gpu.link_bandwidth == default and "a100" not in cluster.gpu.name.lower():

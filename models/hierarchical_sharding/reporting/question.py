@@ -104,7 +104,13 @@ def _frameworks(view: View) -> str:
 
 
 def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
-    yield _OVERLAPS[given.training.overlap] if view.is_step else "only communication counts"
+    if not view.is_step:
+        yield "only communication counts"
+    elif view.exposes_fsdp:
+        yield "FSDP's and ZeRO-3's collectives do not overlap with compute"
+    else:
+        yield _OVERLAPS[given.training.overlap]
+
     if view.machine.uplinks:
         yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
     is_estimated = given.training.batch and not given._is_written("training.batch.activations")

@@ -80,6 +80,7 @@ class Document:
     moves: tuple[tuple[Path, Path], ...] = ()
     """The old and the new path of each value that was moved, in order."""
     row_files: tuple[RowFile, ...] = ()
+    synonyms: Mapping[Path, str] = field(default_factory=dict)
 
     @functools.cached_property
     def _root(self) -> Spot | None:
@@ -93,7 +94,12 @@ class Document:
             for rows in self.row_files
             if not any(path[: len(rows.path)] == rows.path for path in self.touched)
         )
-        return Derivation(sources=self.sources, efficiencies=self.efficiencies, row_files=unchanged)
+        return Derivation(
+            sources=self.sources,
+            efficiencies=self.efficiencies,
+            row_files=unchanged,
+            synonyms=self.synonyms,
+        )
 
     def place(self, path: Path, *, at_key: bool = False) -> Place | None:
         """Return where the value (or, `at_key`, the key) at `path` stands.

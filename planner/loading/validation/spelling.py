@@ -31,7 +31,8 @@ def respelled(document: Document, model: type[BaseModel]) -> Document:
     data = speller.value(document.data, form_of(model), ())
     if data is document.data:
         return document
-    document = replace(document, unused=(*document.unused, *speller.reading.unused))
+    unused = (*document.unused, *speller.reading.unused)
+    document = replace(document, unused=unused, synonyms={**document.synonyms, **speller.synonyms})
     spellings = (*speller.read, *speller.reading.renamed)
     return document.changed(data, findings=tuple(speller.findings), spellings=spellings)
 
@@ -84,6 +85,7 @@ class _Speller:
 
     def __init__(self, document: Document) -> None:
         self.read: dict[tuple[str, str], None] = {}
+        self.synonyms: dict[Path, str] = {}
         self.findings: list[Finding] = []
         self.reading = Reading()
         self._document = document
@@ -169,5 +171,7 @@ class _Speller:
             else:
                 if not meant.is_standard:
                     self.read[key, meant.name] = None
+                if path and isinstance(path[-1], int) and not meant.unit:
+                    self.synonyms[*path[:-1], meant.name] = key
                 found[meant.name] = with_unit(value, meant.unit) if meant.unit else value
         return found if found.keys() != data.keys() else data

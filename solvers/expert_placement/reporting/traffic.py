@@ -35,7 +35,7 @@ def traffic_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         remark = _top_k_remark(view, plan, in_order)
 
     details = [
-        ("balance", f"the busiest GPU has {metrics['peak_to_average']:.2f} times the mean load")
+        ("balance", f"max/mean load of {metrics['peak_to_average']:.2f}, averaged over the layers")
     ]
     if (hops := metrics.get("hops_per_token")) is not None:
         details.append(("hops", Aside(f"{hops:.3g} per token, weighted by distance as in ExFlow")))

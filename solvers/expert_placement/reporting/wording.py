@@ -8,7 +8,7 @@ COMPARATIVES = {
     "layer_time": FASTER,
     "max_to_mean": ("lower peak load", "higher peak load"),
     "peak_activation": ("fewer active experts at the peak", "more active experts at the peak"),
-    "affinity": ("less traffic between GPUs", "more traffic between GPUs"),
+    "affinity": ("lower traffic cost", "higher traffic cost"),
     "max_link": ("less traffic on the busiest links", "more traffic on the busiest links"),
     "fan_out": ("lower dispatch fan-out", "higher dispatch fan-out"),
     "distance": ("shorter token paths", "longer token paths"),

@@ -59,12 +59,16 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     ]
 
     decision = _decision(view, shardings)
-    remark = ""
+    remark = reason = ""
     details = {"settings": _settings(instance, plan), "memory": _memory(view, outcome)}
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"
         zero3 = [baseline for baseline in baselines if baseline.method == "zero3"]
-        baselines = _tuned_fsdp(instance, plan) or zero3
+        baselines = zero3
+        # A step that is priced without overlap, as DeepSpeed's, would be unfair to FSDP2.
+        if "fsdp2" in view.frameworks or not view.exposes_fsdp:
+            baselines = _tuned_fsdp(instance, plan) or zero3
+            reason = "" if baselines else "no plain FSDP or HSDP is faster"
         remark = _simpler_remark(instance, shardings, outcome.value)
         details["frameworks"] = _unrestricted_gain(view, _time_without_margin(instance, plan))
     elif has_no_framework(view, shares):
@@ -76,7 +80,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         gain = "communication is {difference} than with {baseline}"
     return Headline(
         decision=decision,
-        reason="no plain FSDP or HSDP is faster" if frameworks and not baselines else "",
+        reason=reason,
         baselines=baselines,
         gain=gain,
         failures={"memory-over-limit": "does not fit in memory"},

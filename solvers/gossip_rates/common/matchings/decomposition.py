@@ -27,6 +27,8 @@ OPTIMALITY_TOLERANCE = 1e-9
 PEEL_EVERY = 20
 """Generated columns after which a whole decomposition is added. Single columns gain little on large
 networks, but only they prove that the total is the least."""
+NEGLIGIBLE_SHARE = 1e-10
+"""A smaller share of the rounds is the LP's rounding error, and no matching to export."""
 POLISH_TOLERANCE = 1e-6
 """Excess of the total share over 1 up to which it counts as rounding."""
 
@@ -71,6 +73,7 @@ def decompose_rates(
     min_demand = (view.min_rate * view.duration)[support]
     if share.sum() <= 1 + POLISH_TOLERANCE:
         share = _polished(matchings, share, support, demand[support], min_demand)
+    share[share < NEGLIGIBLE_SHARE] = 0.0
     # Cover any rounding shortfall of a minimum rate; the first matchings are the single edges.
     shortfall = min_demand - _membership(matchings, support) @ share
     share[: len(support)] += np.maximum(shortfall, 0.0)

@@ -102,9 +102,7 @@ def _cutting_planes(view: NetworkView, run: Run) -> Answer:
         plan,
         decompose_rates(view, view.min_rate * view.duration, run) if needs_minimum else None,
     )
-    answer = Answer(plan=plan, certificate=solution.proof, stopped_by=run.stopping())
-    count = f"{len(plan.share)} matchings; {len(sets)} odd sets were needed."
-    return replace(answer, notes=(count,))
+    return Answer(plan=plan, certificate=solution.proof, stopped_by=run.stopping())
 
 
 def _demand_per_round(view: NetworkView, rate: FloatArray) -> FloatArray:

@@ -59,3 +59,11 @@ def test_the_planned_export_is_that_of_the_policy():
     assert (
         "(`policy.frameworks: [any]`) takes 16.6 s" in dict(answer_of(result).metrics)["frameworks"]
     )
+
+
+def test_deepspeed_overlaps_nothing_and_is_compared_with_its_own_zero3():
+    changes = {"cluster": "p4d.24xlarge:16", "model": "qwen3-32b", "job.framework": "deepspeed"}
+    result = pl.solve(changed(changes))
+    assert "do not overlap with compute" in dict(question_rows(changed(changes)))["assumed"]
+    assert result.value >= result.metrics["compute_time"] + result.metrics["communication_time"]
+    assert result.performance.baseline.method == "zero3"

@@ -213,3 +213,17 @@ def test_a_stop_within_the_peeling_still_beats_equal_rounds(monkeypatch):
     result = pl.evaluate(instance, answer.plan)
     assert (answer.stopped_by, result.violations) == ("interrupt", ())
     assert result.value > 1.2 * pl.solve(instance, "uniform").value
+
+
+def test_rounding_errors_of_the_lp_are_no_matchings():
+    """The LP gave nine further matchings on this backbone, with shares below 1e-11."""
+    pairs = (
+        "lon-ams lon-par ams-fra par-fra par-mad mad-mrs mrs-mil par-mrs mil-zrh zrh-fra mil-vie "
+        "vie-prg prg-fra prg-waw waw-sto sto-cph cph-ams dub-lon dub-ams vie-fra cph-fra"
+    )
+    edges = [dict(zip("ab", pair.split("-"), strict=True)) for pair in pairs.split()]
+    data = {"problem": "gossip_rates", "algorithm": "a2cid2", "message_size": "250 MB"}
+    topology = {"kind": "graph", "bandwidth": "5 Gbit/s", "edges": edges}
+    result = pl.solve(data | {"topology": topology, "budget": {"matching": True}})
+    assert result.is_optimal
+    assert result.plan.share.min() > 1e-6
