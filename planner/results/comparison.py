@@ -1,13 +1,14 @@
 """The table of an answer: the plan, the best possible and current practice, in the same figures."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from planner.models.base.performance import SKIPPED, Figure, Performance, Practice
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
-from planner.results.gain import difference_text
+from planner.results.gain import FACTOR_FROM
 from planner.results.messages import text_as_written
 from planner.results.outline import Section
 from planner.results.performance import declared_figures, headline_parts, performance_of
@@ -34,6 +35,16 @@ class Comparison:
     """The bound in these figures; `None` if there is none, or it does not bound the first."""
     baselines: tuple[tuple[Practice, Values], ...]
     """The best first."""
+    headings: Mapping[str, str]
+    """As `Figures.headings`."""
+
+
+class _Line(NamedTuple):
+    """A row of the table, before its values are formatted."""
+
+    label: str
+    values: Values
+    note: str
 
 
 def comparison_of(result: ResultRecord) -> Comparison | None:
@@ -50,7 +61,8 @@ def comparison_of(result: ResultRecord) -> Comparison | None:
     for practice in practices_of(performance, headline_parts(result))[:MAX_BASELINES]:
         values = (practice.value, *(practice.others.get(each.name) for each in second))
         baselines.append((practice, values))
-    return Comparison(figures, _converted_bound(result, declared, figures), tuple(baselines))
+    best = _converted_bound(result, declared, figures)
+    return Comparison(figures, best, tuple(baselines), declared.headings)
 
 
 def practices_of(performance: Performance, parts: Headline | None = None) -> list[Practice]:
@@ -74,23 +86,21 @@ def comparison_table(result: ResultRecord) -> Section:
 
     figures = comparison.figures
     planned = tuple(each.value for each in figures)
-    rows: list[tuple[str, Values, str]] = [(PLAN, planned, _plan_note(result, figures[0]))]
+    lines = [_Line(PLAN, planned, _plan_note(result, figures[0]))]
     if comparison.best is not None:
         # The bound of an optimal plan is within the tolerance, but might be rounded differently.
         best = comparison.best
         if result.is_optimal:
             best = tuple(None if x is None else own for x, own in zip(best, planned, strict=True))
-        rows.append((BEST, best, _bound_note(result, comparison)))
-    rows += _baseline_rows(comparison)
+        lines.append(_Line(BEST, best, _bound_note(result, comparison)))
+    lines += _baseline_lines(comparison)
 
-    columns = [
-        _column(result, figures, at, [row[1][at] for row in rows]) for at in range(len(figures))
-    ]
+    columns = [_column(result.problem, comparison, at, lines) for at in range(len(figures))]
     head, *cells = zip(*columns, strict=True)
     return Section(
         "",
         head=("", *head, ""),
-        rows=[(label, *texts, note) for (label, _, note), texts in zip(rows, cells, strict=True)],
+        rows=[(line.label, *texts, line.note) for line, texts in zip(lines, cells, strict=True)],
         note=" ".join(_sentences(result, comparison)),
     )
 
@@ -114,31 +124,31 @@ def _converted_bound(
     return None if values[0] is None else tuple(values)
 
 
-def _baseline_rows(comparison: Comparison) -> Iterator[tuple[str, Values, str]]:
+def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
     figure, *others = comparison.figures
     for position, (practice, values) in enumerate(comparison.baselines):
         if position == 0 and practice.planned != figure.value:
             # Such a baseline is known only from a replay, so it is compared with the plan's.
-            yield f"{PLAN}, replayed", (practice.planned, *(None for _ in others)), ""
+            yield _Line(f"{PLAN}, replayed", (practice.planned, *(None for _ in others)), "")
 
         notes = [practice.note]
         if practice.is_advised:
             notes.append(f"advised (method {practice.method})" if practice.method else "advised")
-        yield practice.description.removeprefix("the "), values, "; ".join(filter(None, notes))
+        label = practice.description.removeprefix("the ")
+        yield _Line(label, values, "; ".join(filter(None, notes)))
 
 
-def _column(
-    result: ResultRecord, figures: tuple[Figure, ...], at: int, values: list[float | None]
-) -> list[str]:
+def _column(problem: str, comparison: Comparison, at: int, lines: list[_Line]) -> list[str]:
     """Return the heading and the cells of a figure."""
-    figure = figures[at]
-    cells = ["" if x is None else shown.figure_text(result.problem, figure, x) for x in values]
+    figure = comparison.figures[at]
+    values = (line.values[at] for line in lines)
+    cells = ["" if x is None else shown.figure_text(problem, figure, x) for x in values]
 
-    if heading := declared_figures(result).headings.get(figure.name):
+    if heading := comparison.headings.get(figure.name):
         return [heading, *cells]
 
     # A unit such as tokens/s names its quantity, so it can be the heading.
-    is_own_unit = sum(each.unit == figure.unit for each in figures) == 1
+    is_own_unit = sum(each.unit == figure.unit for each in comparison.figures) == 1
     is_named_rate = figure.unit.endswith("/s") and figure.unit not in ("1/s", "B/s")
     if is_own_unit and is_named_rate:
         return [figure.unit, *(cell.removesuffix(f" {figure.unit}") for cell in cells)]
@@ -173,8 +183,8 @@ def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
     )
     note = _validity(result, is_beaten=is_beaten)
 
-    if not result.is_optimal and (difference := difference_text(best, figure.value)):
-        return f"at most {difference.removeprefix('under ')} better; {note}"
+    if not result.is_optimal and (most := _at_most(best, figure.value)):
+        return f"at most {most} better; {note}"
     return note
 
 
@@ -232,7 +242,7 @@ def _bound_sentence(result: ResultRecord) -> str:
 
     if min(result.bound, objective.value) <= 0:
         return "The bound is too weak to tell how much better a plan could be."
-    share = shown.number(100 * abs(result.bound / objective.value - 1), 2)
+    share = _rounded_up(100 * abs(result.bound / objective.value - 1))
     return f"No plan can {verb} the {quantity} by more than {share} % ({_validity(result)})."
 
 
@@ -243,9 +253,27 @@ def _solver_sentence(result: ResultRecord) -> str:
     claim = "a tighter bound"
     if math.isclose(result.solver_bound, result.value, rel_tol=CONTINUOUS):
         claim = "that the plan is optimal"
-    elif difference := difference_text(result.solver_bound, result.value):
-        claim = f"that a plan can be at most {difference.removeprefix('under ')} better"
+    elif most := _at_most(result.solver_bound, result.value):
+        claim = f"that a plan can be at most {most} better"
     return f"{result.solver_bound_by or 'The solver'} reports {claim}, which is not verified."
+
+
+def _at_most(bound: float, value: float) -> str:
+    """Return how far a bound is from a value, as `12 %` or `2.4x`; nothing if either is zero."""
+    low, high = sorted((bound, value))
+    if low <= 0:
+        return ""
+    if high / low >= FACTOR_FROM:
+        return f"{_rounded_up(high / low)}x"
+    return f"{_rounded_up(100 * abs(bound / value - 1))} %"
+
+
+def _rounded_up(number: float) -> str:
+    """Return a number of at least 0.1 in two digits; rounding it down would overstate a proof."""
+    number = max(number, 0.1)
+    step = 10.0 ** (math.floor(math.log10(number)) - 1)
+    # Bounds are rounded outwards already, which must not turn 25 into 26.
+    return shown.number(step * math.ceil(number / step * (1 - CONTINUOUS)), 2)
 
 
 def _as_sentence(clause: str) -> str:

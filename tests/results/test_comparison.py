@@ -48,6 +48,14 @@ def test_a_bound_on_the_time_is_converted_into_tokens_per_second(trained):
     assert "optimal" not in rows(result)["this plan"][-1]
 
 
+@pytest.mark.parametrize(
+    ("factor", "most"), [(1.0001, "0.1 %"), (1.0241, "2.5 %"), (1.07, "7 %"), (3.01, "3.1x")]
+)
+def test_what_any_plan_could_gain_is_rounded_up(trained, factor, most):
+    result = changed(trained, status="feasible", bound=trained.value / factor)
+    assert rows(result)["best possible"][-1].startswith(f"at most {most} better;")
+
+
 def test_an_optimal_plan_never_seems_to_have_a_gap(trained):
     table = rows(changed(trained, bound=0.9 * trained.value))
     assert table["best possible"][:2] == table["this plan"][:2]
@@ -103,6 +111,7 @@ def test_the_sentence_is_the_decision_and_its_gain(trained, share, flags, gain):
     )
     assert headline.headline(result) == f"Train: {gain}."
     assert rows(result)["rival"][-1] == ("advised" if flags.get("is_advised") else "")
+    assert ("you can keep to that" in comparison_table(result).note) == gain.startswith("a tie")
 
 
 def test_a_reason_replaces_the_gain_and_a_remark_follows_the_table(trained):
