@@ -12,9 +12,24 @@ Given = TypeVar("Given", bound=Fields)
 
 
 def with_corrections(given: Given) -> Given:
-    """Let pairs decohere from their herald on, and let routes take the other way round a ring."""
+    """Let pairs decohere from their herald on, and add the candidates that were missed."""
     if given.workload.kind in ("demands", "random"):
         given = switched_on(given, "hardware", "herald_wait")
     if "auto" in (given.protocols.routes, given.protocols.reservation_routes):
         given = switched_on(given, "protocols", "ring_detours")
+    if _may_distil_with_several_qubits(given):
+        given = switched_on(given, "protocols", "serial_distillation")
     return given
+
+
+def _may_distil_with_several_qubits(given: Fields) -> bool:
+    """Return whether a fitted timetable may distil on a node with several communication qubits."""
+    if given.mode == "reservations" or not given._is_fitted or not given.protocols.distillation:
+        return False
+
+    graph = given.topology.graph()
+    counts = (node.communication_qubits or graph.communication_qubits for node in graph.nodes)
+    has_several = graph.qubit_budget is not None or max(counts) > 1
+    # With a single communication qubit, only storage can hold the pair that waits.
+    has_storage = graph.storage_qubits > 0 or any(node.storage_qubits for node in graph.nodes)
+    return has_several and has_storage

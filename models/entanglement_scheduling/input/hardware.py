@@ -156,6 +156,9 @@ class Protocols(Record):
     ring_detours: Correction = None
     """Whether `routes: auto` finds the other way round a ring: it penalises a link for each used
     repeater at its ends, and takes detours of over three extra links until it has three routes."""
+    serial_distillation: Correction = None
+    """Whether fitted candidates include the distilling protocols for one communication qubit per
+    node, where nodes have more."""
     widened: bool = False
     """Under `link_success: fitted`, whether candidates may take further routes and distil. A solve
     turns it on if swaps on the shortest routes reject a demand, and stores it in the result.

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from heapq import nlargest
+from itertools import product
 
 import numpy as np
 
@@ -130,20 +131,34 @@ def _best_trees(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -> li
 
 @lru_cache(maxsize=1024)
 def distilling_protocols(
-    chain: Chain, target: Target, schemes: tuple[Scheme, ...]
+    chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
 ) -> tuple[ChainCandidate, ...]:
-    """Return the best protocols that distil, in all lengths at which they reach a target."""
+    """Return the best protocols that distil, in all lengths at which they reach a target.
+
+    With `serial`, they include the best ones for a single communication qubit per node.
+    """
+    searched = [_resampled(chain, SCREENING_SLOTS)]
+    if serial:
+        # More qubits give more small trees, which can use up `MAX_SCREENED` before a good one.
+        searched.append(replace(searched[0], communication=(1,) * (chain.hops + 1)))
+
     # Each scheme is also screened alone, so that the trees of another cannot crowd out its own.
-    coarse, choices = _resampled(chain, SCREENING_SLOTS), [schemes, *((own,) for own in schemes)]
-    trees = dict.fromkeys(tree for own in choices for tree in _best_trees(coarse, target, own))
+    choices = [schemes, *((own,) for own in schemes)]
+    trees = dict.fromkeys(
+        tree
+        for coarse, own in product(searched, choices)
+        for tree in _best_trees(coarse, target, own)
+    )
     return tuple(own for tree in trees for own in _reaching(chain, tree, MEAN_WAITS, target))
 
 
 @lru_cache(maxsize=1024)
-def survey_distillation(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -> Survey:
+def survey_distillation(
+    chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
+) -> Survey:
     """Sample the distilling protocols, in slots that are long enough for a valid protocol."""
     chain = max(chain, _resampled(chain, SURVEY_SLOTS), key=lambda own: own.physics.slot)
-    found = distilling_protocols(chain, target, schemes)
+    found = distilling_protocols(chain, target, schemes, serial)
     capacity, physics = network_of(chain).capacity, chain.physics
     return Survey(
         success=np.array([each.quality.success for each in found]),

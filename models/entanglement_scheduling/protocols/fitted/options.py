@@ -55,6 +55,8 @@ class Route(NamedTuple):
     chain: Chain
     target: Target
     distillation: tuple[Scheme, ...]
+    serial: bool = False
+    """`protocols.serial_distillation`."""
 
 
 class Generation(NamedTuple):
@@ -99,9 +101,9 @@ def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[
         # Under a budget, nodes with few qubits need protocols of their own.
         for own in filter(None, (network, network.even)):
             raise_if_stopped()
-            yield Route(
-                links, nodes_on(own, links, source), chain_of(own, links, source), target, schemes
-            )
+            nodes = nodes_on(own, links, source)
+            chain = chain_of(own, links, source)
+            yield Route(links, nodes, chain, target, schemes, bool(rules.serial_distillation))
 
 
 def survey(network: Network, demand: DemandSpec, rules: Protocols) -> Survey:
@@ -110,7 +112,9 @@ def survey(network: Network, demand: DemandSpec, rules: Protocols) -> Survey:
     for route in _routes(network, demand, rules):
         parts.append(survey_swaps(route.chain, route.target))
         if route.distillation:
-            parts.append(survey_distillation(route.chain, route.target, route.distillation))
+            parts.append(
+                survey_distillation(route.chain, route.target, route.distillation, route.serial)
+            )
     return Survey(*np.hstack(parts))
 
 
@@ -178,7 +182,7 @@ def _distilling_options(
     """Yield for each period the lightest protocols that distil."""
     capacity, nodes = network_of(route.chain).capacity, np.array(route.nodes)
     options = []
-    for own in distilling_protocols(route.chain, route.target, route.distillation):
+    for own in distilling_protocols(route.chain, route.target, route.distillation, route.serial):
         limit, load = max_lanes(own.shape, capacity), own.shape.load(capacity)
         for period in (each for each in periods if each >= own.shape.length):
             if lanes := request.lanes(own.quality.success, period, limit):

@@ -1,0 +1,81 @@
+"""One more qubit keeps a demand servable that needs distillation."""
+
+import random
+from itertools import pairwise
+
+import pytest
+from repeats import repeated
+
+import planner as pl
+from planner.models.entanglement_scheduling.costs.menus import serves_alone
+
+BOTH = ["bbpssw", "dejmps"]
+NO_STORAGE = ["topology.storage_qubits=0", "topology.nodes[*].storage_qubits=0"]
+
+
+def line(storage, rate, fidelity, schemes, swap_error):
+    """Return one demand across a line whose nodes have these storage qubits."""
+    names = [f"n{node}" for node in range(len(storage))]
+    nodes = [
+        {"name": name, "communication_qubits": 1, "storage_qubits": count}
+        for name, count in zip(names, storage, strict=True)
+    ]
+    links = [{"a": a, "b": b, "rate": "200 Hz", "fidelity": 0.96} for a, b in pairwise(names)]
+    demand = {"from": names[0], "to": names[-1], "rate": f"{rate} Hz", "min_fidelity": fidelity}
+    return {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "topology": {"nodes": nodes, "links": links},
+        "hardware": {"storage_time": "2 s", "swap_error": swap_error},
+        "protocols": {"distillation": schemes},
+        "workload": {"demands": [demand]},
+    }
+
+
+def is_servable(data, *overrides):
+    instance = pl.load(data, overrides=overrides)
+    return serves_alone(instance._with_chosen("hardware", link_success="fitted"))
+
+
+@pytest.mark.exhaustive
+def test_a_second_communication_qubit_keeps_the_protocol_that_needs_one():
+    data = line([3] * 4, 0.92, 0.93, BOTH, 0.01)
+    second = "topology.nodes[1].communication_qubits=2"
+    result = pl.solve(data, overrides=[second])
+    assert result.value == 0.92
+    assert pl.verify(result).ok
+    # Results without the correction keep the candidates for which their bounds hold.
+    assert not is_servable(data, second, "protocols.serial_distillation=false")
+
+
+@pytest.mark.parametrize(
+    ("overrides", "is_on"),
+    [
+        ([], None),
+        (["topology.qubit_budget=4"], True),
+        (["topology.nodes[1].communication_qubits=2"], True),
+        (["topology.qubit_budget=4", *NO_STORAGE], None),
+        (["topology.qubit_budget=4", "mode=reservations"], None),
+        (["topology.qubit_budget=4", "protocols.distillation=[]"], None),
+        (["topology.qubit_budget=4", "hardware.link_success=uniform"], None),
+    ],
+)
+def test_the_correction_is_set_only_where_it_can_matter(overrides, is_on):
+    instance = pl.load(line([3] * 3, 1, 0.9, BOTH, 0), overrides=overrides)
+    assert instance.protocols.serial_distillation is is_on
+
+
+@repeated("seed", [23, *range(23), *range(24, 30)], quick=0, in_ci=3)
+def test_one_more_qubit_keeps_a_demand_servable(seed):
+    draw = random.Random(seed).choice
+    storage = [draw((2, 3, 3)) for _ in range(draw((2, 3, 3)) + 1)]
+    swap_error, schemes = draw((0, 0.01)), draw((["bbpssw"], ["dejmps"], BOTH))
+    rate, fidelity = draw((0.1, 0.3, 0.9, 2)), draw((0.91, 0.92, 0.93, 0.94))
+
+    # The fidelity falls until there is a protocol to lose.
+    while not is_servable(data := line(storage, rate, fidelity, schemes, swap_error)):
+        fidelity -= 0.01
+
+    for node, count in enumerate(storage):
+        assert is_servable(data, f"topology.nodes[{node}].communication_qubits=2")
+        assert is_servable(data, f"topology.nodes[{node}].storage_qubits={count + 1}")
