@@ -1,5 +1,7 @@
 """The answer and `explain` say each thing once."""
 
+import pytest
+
 import planner as pl
 from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling.reporting.explain import explain
@@ -26,11 +28,44 @@ def test_rejections_with_one_cause_share_a_row():
         "Serve 1 of the 3 demands with standing reservations: "
         "3.0x more pairs than plain reservations."
     )
-    assert answer.comparison.rows[-1] == ("plain reservations", "10", "1", "")
+    assert answer.comparison.rows[-1] == (
+        "plain reservations",
+        "10",
+        "1",
+        "shortest routes, first come first served",
+    )
     assert "every demand" not in answer.comparison.rows[1][-1]
     ((label, text),) = answer.metrics
     assert label == "rejected"
-    assert text.startswith("each of a-b (10 Hz) and a-c (20 Hz): competes with a-d (30 Hz)")
+    assert text == "a-b (10 Hz) and a-c (20 Hz): the 2 communication qubits of hub are 100 % busy"
+    assert answer.comparison.note == (
+        "The bound covers only reservations. A timetable (time slots) might serve more, "
+        "at most what was requested: 60 ebit/s."
+    )
+
+
+def test_explain_gives_the_missing_qubits_once_and_names_the_rivals():
+    missing, rivals = pl.explain(pl.solve(STAR)).reasons
+    assert missing.where == "2 rejected demands"
+    assert missing.message == (
+        "Standing reservations can add each with more communication qubits. "
+        "For a-b (10 Hz) or a-c (20 Hz): 2 at hub."
+    )
+    assert rivals.where == "the communication qubits of hub"
+    assert rivals.message == "In use by a-d (30 Hz)."
+
+
+@pytest.mark.parametrize(("count", "end"), [(9, "and a-b (9 Hz)"), (10, "(8 Hz) and 2 more")])
+def test_a_single_further_demand_is_named(count, end):
+    demands = [
+        {"from": "a", "to": "b", "min_fidelity": 0.7, "rate": f"{rate + 1} Hz"}
+        for rate in range(count)
+    ]
+    result = pl.solve(
+        STAR | {"workload": {"demands": demands}}, overrides=["topology.communication_qubits=20"]
+    )
+    assert result.headline.startswith(f"Serve all {count}")
+    assert end in result._repr_html_()
 
 
 def tasks(*lengths):
@@ -58,3 +93,8 @@ def test_explain_gives_the_highest_load_of_a_plan_that_serves_everything():
         "Every demand is served, so more qubits would gain nothing. "
         "The highest load is 70 %, on the qubit n-C0."
     )
+
+
+def test_a_timetable_can_serve_at_most_the_demands_that_are_counted():
+    note = answer_of(pl.solve(STAR | {"objective": "demands"})).comparison.note
+    assert note.endswith("at most what was requested: 3 demands.")

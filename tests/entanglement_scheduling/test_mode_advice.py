@@ -63,10 +63,11 @@ def test_many_demands_keep_their_detours_unless_routes_are_given(tmp_path):
 def test_both_modes_explain_a_demand_that_neither_serves():
     data = network("ab bc", 4, ("ac", 100, 0.88), communication_time="100 ms")
     result = pl.solve(data)
-    timed, reserved = messages(result)
-    assert re.search("in a timetable, or 100 Hz at .* with `--set 'mode=reservations'`", timed)
-    assert "in a timetable" in result.summary
-    fidelity = re.search(r"fits with `min_fidelity` (0\.\d+)", reserved)[1]
+    (message,) = messages(result)
+    assert "it asks for 100 Hz at fidelity 0.88; alone, it can get" in message
+    assert "in a timetable; with `--set 'mode=reservations'`, it can get 100 Hz at" in message
+    assert "the timetable's periods" in result.summary
+    fidelity = re.search(r"fits with `min_fidelity` (0\.\d+)", message)[1]
     assert pl.solve(data, overrides=[f"workload.demands[0].min_fidelity={fidelity}"]).value == 100
 
 
@@ -74,7 +75,7 @@ def test_both_modes_explain_a_demand_that_neither_serves():
 def test_infeasibility_leads_with_the_mode_that_serves_each_demand_alone():
     data = network("ah bh ch dh", 4, ("ab", 100, 0.85), ("cd", 50, 0.85))
     result = pl.solve(data, overrides=["workload.demands[*].mandatory=true"])
-    assert "2 at h" in result.headline
+    assert "2 at h" in result.why[0].message
     assert "It fits" not in result.why[0].message  # The other demand holds all of h.
     assert [each.where for each in result.why] == ["c-d (50 Hz)", "a-b (100 Hz)"]
     assert "Ask for less, improve the links, or add qubits" in result.why[1].message
@@ -101,9 +102,9 @@ def test_only_a_reachable_fidelity_gets_the_command_for_a_timetable():
     demands = ("ab", 2, 0.91), ("ab", 1, 0.9999), ("ab", 150, 0.8)
     data = network("ab", 2, *demands, fidelity=0.9, communication_time="10 s")
     reachable, beyond = messages(pl.solve(data, "reservations"))
-    assert "fidelity 0.9999" not in beyond
+    assert "fidelity 0.9999" not in beyond.partition("it can get")[2]
     overrides = shlex.split(re.search(r"`(--set .*)`", reachable)[1])[1::2]
-    assert "2 Hz at fidelity 0.91 with" in reachable
+    assert "`, it can get 2 Hz at fidelity 0.91" in reachable
     overrides.append("workload.demands[0].mandatory=true")
     assert 0 in pl.solve(data, overrides=overrides).plan.demand
 
@@ -112,7 +113,7 @@ def test_only_a_reachable_fidelity_gets_the_command_for_a_timetable():
 def test_an_answer_names_the_mode_that_its_proof_leaves_open():
     data = network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8))
     result = pl.solve(data)
-    assert "A better timetable is not ruled out" in answer_of(result).comparison.note
+    assert "at most what was requested: 90 ebit/s" in answer_of(result).comparison.note
     assert "a bound of 10." in result.provenance.notes[-1]
     assert "The demands request 90 pairs/s" in pl.report(result)
     for overrides, other in (([], "reservations"), (["topology.qubit_budget=3"], "cp")):
@@ -141,7 +142,9 @@ def test_the_command_line_names_the_mean_the_memories_and_the_scope(tmp_path, mo
     (tmp_path / "link.yaml").write_text(str(network("ab", 2, ("ab", 10, 0.8))))
     axes = {"workload.demands[0].rate": ["10 Hz", "150 Hz", "900 Hz"]}
     (tmp_path / "study.yaml").write_text(str({"study": 1, "instance": "link.yaml", "axes": axes}))
-    assert "RequestApp a low target" in CliRunner().invoke(main, ["solve", "link.yaml"]).output
+    solved = CliRunner().invoke(main, ["solve", "link.yaml", "-o", "link.json"]).output
+    assert "RequestApp" not in solved
+    assert "RequestApp" in CliRunner().invoke(main, ["explain", "link.json"]).output
     shown = CliRunner().invoke(main, ["study", "run", "study.yaml"]).output
     assert "in 1 of 3 cases, bounds are valid" in shown
     assert "memories held" in shown

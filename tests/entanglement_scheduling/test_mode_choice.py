@@ -43,7 +43,11 @@ def test_reservations_that_serve_everything_need_no_timetable(monkeypatch):
     assert "4.0x more demands than plain reservations" in result.headline
     assert answer_of(result).comparison.rows[1:] == [
         ("best possible", "8", "verified, every demand served"),
-        ("plain reservations", "2", "on an even allocation"),
+        (
+            "plain reservations",
+            "2",
+            "shortest routes, first come first served, on an even allocation",
+        ),
     ]
     assert pl.verify(result)
     assert pl.evaluate(DUMBBELL, result).value == 8

@@ -1,15 +1,16 @@
-"""The cause of a rejection in one line: competitors for some qubits, or a target beyond reach."""
+"""The cause of a rejection in one line: busy qubits, or a target beyond reach."""
 
 from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.readable import counted
+from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.costs.reservations import (
     candidates_of,
     memories_held,
 )
+from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
@@ -20,9 +21,15 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.alone import (
 )
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
 from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
-from planner.models.entanglement_scheduling.view import View
+from planner.models.entanglement_scheduling.view import View, compile_view
 
-NAMED_RIVALS = 3
+REASONS = {
+    "qubits-contended": (
+        "The admitted demands that hold qubits which a rejected one needs (`planner explain`).",
+        "two demands on the qubits of `hub`",
+    ),
+}
+NAMED_RIVALS = 8
 CUT_SHORT = "the search ended before it tried detours and distillation; allow it more time"
 
 
@@ -46,6 +53,13 @@ def mean_use(view: View, plan: EntanglementPlan | ReservationPlan) -> FloatArray
         share = (rows.held.end - rows.held.begin) / view.hyperperiod
         np.add.at(use, (rows.demand[rows.held.row], rows.held.pool), share)
     return use
+
+
+def in_mode_of(view: View, plan: EntanglementPlan | ReservationPlan) -> View:
+    """Return the view in a plan's mode; `--method formulation` and given plans leave it `auto`."""
+    if isinstance(plan, ReservationPlan) and view.instance.mode != "reservations":
+        return compile_view(view.instance._with_fields(mode="reservations"))
+    return view
 
 
 def _needs(view: View, demand: int) -> list[FloatArray]:
@@ -91,7 +105,7 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         if stuck and not found:
             return f"a swap needs two qubits, and {network.names[stuck[0]]} has one"
         if found != [Attainable(spec.requested_rate, fidelity, "")]:
-            return in_words(view, found) + _limit(view, paths[0], found, demand)
+            return in_words(view, spec, found) + _limit(view, paths[0], found, demand)
         # It needs a period that does not suit the other demands.
         needs = [np.where(np.isin(range(len(view.pools)), 2 * nodes), 1e-9, 0)]
     pool, utilisation, rivals, has_capacity = _contention(view, use, needs)
@@ -99,13 +113,40 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         return "competes with all admitted demands for `topology.qubit_budget`"
     if not rivals:
         return "it can be served alone, but this search found no place for it"
-    names = ", ".join(map(view.described, rivals[:NAMED_RIVALS]))
-    more = f" and {len(rivals) - NAMED_RIVALS:,} more" if len(rivals) > NAMED_RIVALS else ""
-    qubits = counted(
-        int(view.capacity[pool]), "storage qubit" if pool % 2 else "communication qubit"
-    )
+
+    count = int(view.capacity[pool])
     node = network.names[pool // 2]
-    busy = f"{100 * utilisation:.0f} % busy"
+    kind = "storage" if pool % 2 else "communication"
+    subject = f"the {count:,} {kind} qubits of {node} are"
+    if count == 1:
+        subject = f"the only {kind} qubit of {node} is"
+    cause = f"{subject} {100 * utilisation:.0f} % busy"
     if has_capacity and view.instance.mode != "reservations":
-        busy += "; no gaps were found that are long enough along its whole route"
-    return f"competes with {names}{more} for the {qubits} of {node}, {busy}"
+        cause += "; no gaps were found that are long enough along the whole route"
+    return cause
+
+
+def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[Reason]:
+    """Return the admitted demands on each pool that `cause_of` gives as a cause."""
+    if view.is_rigid or view.network.spare:
+        return []
+    use = mean_use(view, plan)
+    view = in_mode_of(view, plan)
+
+    reasons: dict[int, Reason] = {}
+    for demand in np.setdiff1d(range(len(view.demands)), plan.demand).tolist():
+        if not (needs := _needs(view, demand)):
+            continue
+        pool, _, rivals, _ = _contention(view, use, needs)
+        if not rivals:
+            continue
+        names = list(map(view.described, rivals))
+        if len(names) > NAMED_RIVALS + 1:
+            names[NAMED_RIVALS:] = [f"{len(names) - NAMED_RIVALS:,} more"]
+        reasons[pool] = Reason(
+            code="qubits-contended",
+            constraint=pool_field(view, pool),
+            where=pool_words(view, pool),
+            message=f"In use by {', '.join(names)}.",
+        )
+    return list(reasons.values())

@@ -16,9 +16,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     NodeUseCertificate,
     UtilisationCertificate,
 )
-from planner.models.entanglement_scheduling.proofs.diagnosis.alone import is_thorough
-from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import rejection
-from planner.models.entanglement_scheduling.reporting.causes import mean_use
+from planner.models.entanglement_scheduling.reporting.causes import mean_use, rival_reasons
 from planner.models.entanglement_scheduling.reporting.rejected import rejection_reasons
 from planner.models.entanglement_scheduling.reporting.requests import explain_allocation
 from planner.models.entanglement_scheduling.reporting.reservations import explain_reservations
@@ -50,13 +48,10 @@ def explain(
 ) -> list[Reason]:
     """Return the binding constraints of the bound, and the reason for each rejection."""
     view = instance.view
-    rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
-    has_both = instance._allows_reservations and is_thorough(view)
-    unserved = (j for j in rejected if has_both and not view.candidates_of(j))
     reasons = _outdated_reasons(view, plan) or [
         *_binding_constraints(view, certificate),
         *rejection_reasons(view, plan),
-        *(rejection(view, demand, np.zeros_like(view.network.minimum)) for demand in unserved),
+        *rival_reasons(view, plan),
     ]
     return _without_repeats(reasons) or _busiest(view, plan)
 

@@ -90,9 +90,9 @@ def _settings(view: View) -> Iterator[Setting]:
     if kind == "tasks":
         return
 
-    yield duration("coherence time {}", "communication_time")
+    yield duration("coherence time {} in communication qubits", "communication_time")
     if is_timetable:
-        yield duration("coherence time {} in storage", "storage_time")
+        yield duration("coherence time {} in storage qubits", "storage_time")
     yield duration("swaps of {}", "swap")
     yield Setting(f"swap success {100 * hardware.swap_success:g} %", ("hardware.swap_success",))
     yield Setting(f"swap error {hardware.swap_error:g}", ("hardware.swap_error",))
@@ -100,8 +100,8 @@ def _settings(view: View) -> Iterator[Setting]:
     most = instance.protocols.routes
     if view.is_fitted or not is_timetable:
         most = instance.protocols.reservation_routes or most
-    routes = "alternative routes" if most == "auto" else f"{counted(most, 'route')} per demand"
-    yield Setting(routes, ("protocols.routes",))
+    routes = "a shortest route and detours" if most == "auto" else counted(most, "route")
+    yield Setting(f"{routes} per demand", ("protocols.routes",))
     if instance.protocols.fidelity != "decohered":
         yield Setting("fidelity targets without decoherence", ("protocols.fidelity",))
 
@@ -109,7 +109,10 @@ def _settings(view: View) -> Iterator[Setting]:
 def _generation(view: View) -> tuple[str, str]:
     """Return the row on how links generate pairs, or on what the fidelity of a reservation is."""
     if view.instance.mode == "reservations":
-        return "fidelity", "a mean; give SeQUeNCe's RequestApp a low target, or it can stall"
+        return "simulation", Aside(
+            "A reservation promises a mean fidelity, not that of each pair. In SeQUeNCe, "
+            "give RequestApp a low target fidelity, or it can stall."
+        )
 
     if view.is_fitted:
         length = "as long as suits the period of its demand"

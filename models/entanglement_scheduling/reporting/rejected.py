@@ -32,6 +32,7 @@ from planner.models.entanglement_scheduling.evaluation.timetable import occupati
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
+from planner.models.entanglement_scheduling.proofs.diagnosis import reservations
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import is_thorough
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     highest_rate,
@@ -216,10 +217,20 @@ def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
             if rejection.pool is None
             else pool_field(view, rejection.pool),
             where=view.described(rejection.demand),
-            message=rejection.message,
+            message=rejection.message + _in_reservations(view, rejection.demand),
         )
         for rejection in found
     ]
+
+
+def _in_reservations(view: View, demand: int) -> str:
+    """Return what standing reservations offer a demand that has no protocol in a timetable."""
+    if not view.instance._allows_reservations or not is_thorough(view):
+        return ""
+    if view.candidates_of(demand):
+        return ""
+    reason = reservations.rejection(view, demand, np.zeros_like(view.network.minimum))
+    return f" {reason.message}"
 
 
 def _analyse_rejection(

@@ -5,6 +5,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.evaluation import Reason
+from planner.models.base.readable import counted
 from planner.models.base.table import Column, Table
 from planner.models.entanglement_scheduling.costs.reservations import (
     candidates_of,
@@ -17,8 +18,17 @@ from planner.models.entanglement_scheduling.input.slot import MAX_DEMANDS
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import attainable, in_words
-from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import rejection
+from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import (
+    at_nodes,
+    lower_targets,
+    missing_qubits,
+    rejection,
+    routes_hint,
+)
+from planner.models.entanglement_scheduling.reporting.causes import rival_reasons
 from planner.models.entanglement_scheduling.view import View
+
+QUBITS = "topology.communication_qubits"
 
 
 def reservation_table(instance: EntanglementScheduling, plan: ReservationPlan) -> Table:
@@ -42,8 +52,41 @@ def reservation_table(instance: EntanglementScheduling, plan: ReservationPlan) -
 def explain_reservations(
     instance: EntanglementScheduling, plan: ReservationPlan, _: Any
 ) -> list[Reason]:
-    """Return what would admit each rejected demand beside the plan."""
-    return list(rejected_demands(instance.view, plan).values())
+    """Return each cause of a rejection once, with what would admit its demands beside the plan."""
+    view = instance.view
+    if not (rejected := rejected_demands(view, plan)):
+        return []
+
+    # Demands that only lack qubits differ in how many, but have the same cause.
+    by_cause: dict[str, list[int]] = {}
+    for demand, reason in rejected.items():
+        cause = QUBITS if reason.constraint == QUBITS else reason.message
+        by_cause.setdefault(cause, []).append(demand)
+
+    reasons = []
+    for cause, demands in by_cause.items():
+        changes = {"where": ", ".join(map(view.described, demands))}
+        if cause == QUBITS and len(demands) > 1:
+            changes["where"] = counted(len(demands), "rejected demand")
+            changes["message"] = _qubits_needed(view, plan, demands)
+        reasons.append(rejected[demands[0]].model_copy(update=changes))
+    return reasons + rival_reasons(view, plan)
+
+
+def _qubits_needed(view: View, plan: ReservationPlan, demands: list[int]) -> str:
+    """Return the further qubits that each demand needs; equal needs share a sentence."""
+    held = memories_held(view, plan.reservations)
+    by_need: dict[str, list[str]] = {}
+    for demand in demands:
+        lack = missing_qubits(view, demand, held)
+        assert lack is not None
+        other_fixes = lower_targets(view, demand, held) + _timetable_hint(view, demand)
+        need = f"{at_nodes(view, lack)}.{other_fixes}"
+        by_need.setdefault(need, []).append(view.described(demand))
+
+    needs = " ".join(f"For {' or '.join(names)}: {need}" for need, names in by_need.items())
+    cause = "Standing reservations can add each with more communication qubits."
+    return f"{cause} {needs}{routes_hint(view)}"
 
 
 def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:
@@ -59,5 +102,6 @@ def _timetable_hint(view: View, demand: int) -> str:
     """Return what either mode gives a demand that reservations do not serve even alone."""
     if len(view.demands) > MAX_DEMANDS or candidates_of(view, demand):
         return ""
-    nearest = in_words(view, attainable(view, view.demands[demand]))
+    spec = view.demands[demand]
+    nearest = in_words(view, spec, attainable(view, spec))
     return f" {nearest[0].upper()}{nearest[1:]}."

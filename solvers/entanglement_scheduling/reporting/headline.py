@@ -23,9 +23,9 @@ from planner.models.entanglement_scheduling.plan import (
     ReservationPlan,
     by_kind,
 )
-from planner.models.entanglement_scheduling.reporting.causes import cause_of, mean_use
+from planner.models.entanglement_scheduling.reporting.causes import cause_of, in_mode_of, mean_use
 from planner.models.entanglement_scheduling.reporting.question import span
-from planner.models.entanglement_scheduling.view import View, compile_view
+from planner.models.entanglement_scheduling.view import View
 from planner.solvers.entanglement_scheduling.baselines.tuned import (
     in_best_periods,
     may_choose_periods,
@@ -190,8 +190,9 @@ def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
 
 
 def _listed(view: View, demands: Sequence[int]) -> str:
-    more = [f"{len(demands) - LISTED:,} more"] if len(demands) > LISTED else []
-    return joined([*map(view.described, demands[:LISTED]), *more])
+    if len(demands) <= LISTED + 1:  # A name is hardly longer than "1 more".
+        return joined([*map(view.described, demands)])
+    return joined([*map(view.described, demands[:LISTED]), f"{len(demands) - LISTED:,} more"])
 
 
 def _by_node(metrics: Mapping[str, Any], name: str) -> str:
@@ -260,18 +261,13 @@ def _with_comparison(
 def _causes(view: View, plan: ServingPlan, rejected: Sequence[int]) -> list[Row]:
     """Return why the first demands are rejected, and the names of the others."""
     use = mean_use(view, plan)
-    # `--method formulation` and given plans leave `mode: auto` as it is.
-    if isinstance(plan, ReservationPlan) and view.instance.mode != "reservations":
-        view = compile_view(view.instance._with_fields(mode="reservations"))
+    view = in_mode_of(view, plan)
 
     by_cause: dict[str, list[int]] = {}
     for demand in rejected[:EXPLAINED]:
         by_cause.setdefault(cause_of(view, use, demand), []).append(demand)
 
-    texts = []
-    for cause, demands in by_cause.items():
-        names = _listed(view, demands)
-        texts.append(f"{names}: {cause}" if len(demands) == 1 else f"each of {names}: {cause}")
+    texts = [f"{_listed(view, demands)}: {cause}" for cause, demands in by_cause.items()]
     if others := rejected[EXPLAINED:]:
         texts.append(f"also {_listed(view, others)}")
     return [("" if at else "rejected", text) for at, text in enumerate(texts)]
@@ -291,7 +287,7 @@ def _with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode
     if other:
         parts = _with_other_mode(parts, outcome, other_mode, other)
     if other_mode == "timetable" and outcome.metrics["admitted"] < len(demands):
-        parts = _with_remark(parts, "A better timetable is not ruled out.")
+        parts = _with_remark(parts, _timetable_remark(view, outcome))
 
     tight = plain_plan(view, demands, RATE_SHARE)
     is_better = value_of(view, tight) > max(outcome.value, other or 0) * (1 + COMBINATORIAL)
@@ -304,14 +300,26 @@ def _with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode
     return parts
 
 
+def _timetable_remark(view: View, outcome: Outcome) -> str:
+    """Return how much better than standing reservations a timetable could be at most."""
+    requested = _amount(outcome, demand_values(view).sum())
+    if outcome.objective == "demands":
+        requested = counted(len(view.demands), "demand")
+
+    remark = f"A timetable (time slots) might serve more, at most what was requested: {requested}."
+    return f"The bound covers only reservations. {remark}" if outcome.bound_scope else remark
+
+
 def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: ReservationPlan) -> Headline:
     """Return the parts with a row for plain reservations, or a remark where a row would mislead."""
     if not admits_mandatory(view, plain.demand):
-        return _with_remark(parts, "Plain reservations reject a mandatory demand.")
+        remark = "Plain reservations reject a mandatory demand, so they are no baseline."
+        return _with_remark(parts, remark)
 
+    note = "shortest routes, first come first served"
     usual = Baseline(
         name="plain reservations",
-        note="on an even allocation" if view.network.even else "",
+        note=f"{note}, on an even allocation" if view.network.even else note,
         method="plain_reservations",
         value=value_of(view, plain),
         second=len(plain.demand),

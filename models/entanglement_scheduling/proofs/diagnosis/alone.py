@@ -162,14 +162,19 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
     return found + [Attainable(*targets, override) for override in islice(fixes, 1)]
 
 
-def in_words(view: View, found: list[Attainable]) -> str:
-    """Return `alone, it can get 19.3 Hz at fidelity 0.85 in a timetable`, without a full stop."""
+def in_words(view: View, demand: DemandSpec, found: list[Attainable]) -> str:
+    """Return what a demand asks for and what it can get alone, without a full stop."""
+    asked = f"it asks for {demand.requested_rate:g} Hz at fidelity {demand.ends_and_fidelity[2]:g}"
     alone = "alone" if is_thorough(view) else "alone and by swaps on its shortest route"
     if not found:
-        return f"{alone}, it gets no entangled pairs at a useful rate"
+        return f"{asked}; {alone}, it gets no entangled pairs at a useful rate"
+
     mode = "by reservations" if view.instance.mode == "reservations" else "in a timetable"
     offers = []
     for override, group in groupby(found, key=lambda each: each.override):
         targets = " or ".join(f"{each.rate:g} Hz at fidelity {each.fidelity:g}" for each in group)
-        offers.append(f"{targets} with `--set '{override}'`" if override else f"{targets} {mode}")
-    return f"{alone}, it can get {', or '.join(offers)}"
+        if override:
+            offers.append(f"with `--set '{override}'`, it can get {targets}")
+        else:
+            offers.append(f"it can get {targets} {mode}")
+    return f"{asked}; {alone}, {'; '.join(offers)}"

@@ -61,7 +61,7 @@ def _split_rate(view: View, demand: int, held: IntArray) -> float:
     return total if any(view.network.affords(held + each.held) for each in candidates) else 0.0
 
 
-def _lower_targets(view: View, demand: int, held: IntArray) -> str:
+def lower_targets(view: View, demand: int, held: IntArray) -> str:
     """Return sentences on the rate and on the fidelity at which a demand fits the free qubits."""
     spec, text = view.demands[demand], ""
     free = [(route, m) for route in routes_for(view, demand) if (m := route.most_beside(held))]
@@ -75,18 +75,37 @@ def _lower_targets(view: View, demand: int, held: IntArray) -> str:
     return text
 
 
-def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason:
-    """Return what gives a demand a reservation beside the memories (nodes,) that are held."""
+def missing_qubits(view: View, demand: int, held: IntArray) -> IntArray | None:
+    """Return the fewest further qubits (nodes,) that admit a demand, or `None` if none do."""
     spec, network, routes = view.demands[demand], view.network, routes_for(view, demand)
-    tried = f"Standing reservations on {counted(len(routes), 'candidate route')}"
     needs = [each.held for each in candidates_of(view, demand)] + [
         memories_held(view, [route.reserve(memories)])
         for route in routes
         if (memories := route.fewest(spec.rate, MAX_MEMORIES)) <= MAX_MEMORIES
     ]
-    lack = min(
+    return min(
         (np.maximum(held + need - network.minimum, 0) for need in needs), key=np.sum, default=None
     )
+
+
+def at_nodes(view: View, qubits: IntArray) -> str:
+    """Return `2 at west, 1 at east` for the qubits (nodes,)."""
+    names = view.network.names
+    return ", ".join(f"{qubits[node]} at {names[node]}" for node in np.flatnonzero(qubits))
+
+
+def routes_hint(view: View) -> str:
+    """Return a sentence on further routes, unless the network has too few links for a cycle."""
+    if len(view.network.ends) < len(view.network.names):
+        return ""
+    return " A larger `protocols.routes` may find another route."
+
+
+def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason:
+    """Return what gives a demand a reservation beside the memories (nodes,) that are held."""
+    spec, network, routes = view.demands[demand], view.network, routes_for(view, demand)
+    tried = f"Standing reservations on {counted(len(routes), 'candidate route')}"
+    lack = missing_qubits(view, demand, held)
     reason = partial(Reason, code="reservation-rejected", where=view.described(demand))
     if not routes:
         field, message = "topology.links", "No links join its nodes."
@@ -102,8 +121,7 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
         message = f"{tried} can add it with a budget of {budget} qubits."
     else:
         field = "topology.communication_qubits"
-        more = ", ".join(f"{lack[node]} at {network.names[node]}" for node in np.flatnonzero(lack))
-        message = f"{tried} can add it with more communication qubits: {more}."
-    if routes and len(network.ends) >= len(network.names):
-        hint += " A larger `protocols.routes` may find another route."
-    return reason(constraint=field, message=message + _lower_targets(view, demand, held) + hint)
+        message = f"{tried} can add it with more communication qubits: {at_nodes(view, lack)}."
+    if routes:
+        hint += routes_hint(view)
+    return reason(constraint=field, message=message + lower_targets(view, demand, held) + hint)

@@ -132,8 +132,8 @@ def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
     if demand.request.confidence is not None:
         fix += ", or lower `confidence` or lengthen `window`"
     fix += _settings_hint(view, demand)
-    nearest = in_words(view, attainable(view, demand))
-    return f"No candidate protocol {between} meets its targets; {nearest}. {fix}"
+    nearest = in_words(view, demand, attainable(view, demand))
+    return f"No candidate protocol {between} meets its targets: {nearest}. {fix}"
 
 
 def _candidates(view: View, demand: DemandSpec, fidelity: float) -> list[CandidateProtocol]:

@@ -220,7 +220,9 @@ def test_asking_for_a_stated_target_succeeds(rate, fidelity, qubits):
             star(("ab", rate, fidelity), communication_qubits=qubits), overrides=overrides
         )
 
-    for offer in row(solve(rate * qubits, fidelity), "rejected").split(", or "):
+    for offer in row(solve(rate * qubits, fidelity), "rejected").split("; ")[1:]:
+        if offer.startswith("the link"):
+            continue
         targets = re.findall(r"(\S+) Hz at fidelity ([\d.]+)", offer)
         assert targets
         for hertz, lower in targets:
@@ -229,12 +231,11 @@ def test_asking_for_a_stated_target_succeeds(rate, fidelity, qubits):
 
 
 @repeated(("mode", "qubits"), [("reservations", 2), ("timetable", 1)], quick=1, in_ci=ALL)
-def test_a_rejection_names_its_rivals_and_their_qubits(mode, qubits):
+def test_a_rejection_names_the_busy_qubits_and_explain_the_rivals(mode, qubits):
     data = star(("ab", 15, 0.8), ("cd", 14, 0.8), communication_qubits=qubits) | {"mode": mode}
-    expected = (
-        rf"c-d \(14 Hz\): competes with a-b \(15 Hz\) for the {qubits} comm.* of hub, (\d+) %"
-    )
+    expected = r"c-d \(14 Hz\): the (?:only|2) comm.* of hub (?:is|are) (\d+) % busy"
     result = pl.solve(data)
+    assert pl.explain(result).reasons[-1].message == "In use by a-b (15 Hz)."
     busy = int(re.match(expected, row(result, "rejected"))[1])
     assert busy == round(100 * result.metrics.get("busiest_utilisation", 1))
 
@@ -282,6 +283,6 @@ def test_a_second_distillation_scheme_does_not_displace_the_one_that_serves():
     data = star((("hub", "a"), 25, 0.95), storage_qubits=4)
     link = {"fidelity": 0.88, "rate": "1000 Hz"}
     data["hardware"] = {"capabilities": [link], "storage_time": "3 s"}
-    assert "25 Hz at fidelity 0.95 with `--set 'protocols.dist" in row(pl.solve(data), "rejected")
+    assert "dejmps]'`, it can get 25 Hz at fidelity 0.95" in row(pl.solve(data), "rejected")
     for schemes in (["dejmps"], ["bbpssw", "dejmps"]):
         assert pl.solve(data | {"protocols": {"distillation": schemes}}).value == 25
