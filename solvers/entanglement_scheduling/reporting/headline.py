@@ -41,6 +41,10 @@ from planner.solvers.entanglement_scheduling.search.reservations.greedy import (
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Figures, Headline, Outcome, joined
 
 EDF = "earliest deadline first"
+NO_BASELINE = (
+    "There is no baseline: plain reservations cannot be used here, and the published scheduler "
+    "would leave some communication qubits idle."
+)
 LISTED = 8
 """Demands that a row names."""
 EXPLAINED = 4
@@ -137,6 +141,8 @@ def headline(
         remark=" ".join(_caveats(view, admitted, outcome)),
         details=details,
     )
+    if not (is_fair or baselines) and instance._against_reservations():
+        parts = _with_remark(parts, NO_BASELINE)
     if below := outcome.metrics.get("below_fidelity"):
         which = "it" if len(view.demands) == 1 else f"{below:,}"
         missed = f"{which} will miss the minimum fidelity"
