@@ -135,8 +135,8 @@ def _faster_training(
         return None
     speedup = seconds / search.objective
     return FasterLayout(
-        label=f"Prefer another kind of parallelism. The job runs {speedup:.1f}x as fast "
-        f"{fix.label} "
+        label="The plan above uses data parallelism only. If you can use other kinds too, the job "
+        f"runs {speedup:.1f}x as fast {fix.label} "
         f"({quantity(search.objective, 's')} per step with "
         f"{layout_words(training, search.solution)})",
         overrides=fix.overrides,

@@ -126,7 +126,8 @@ def test_plans_for_demands_share_out_the_rest_by_use(mode):
     assert all(label in drawn for label in ("b: 2", "a-c (40 Hz)", "unused"))
     rows = dict(answer_of(result).metrics)
     assert rows["qubits"] == "1 at a, 2 at b, 1 at c, 1 at d"
-    assert "needs 5 of 41 qubits. To use all, put 10 at a, 20 at b" in rows["budget"]
+    assert "needs only 5 of the 41 qubits" in rows["budget"]
+    assert "To use all, put 10 at a, 20 at b" in rows[""]
 
 
 @pytest.mark.parametrize(

@@ -110,7 +110,7 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
         needs = [np.where(np.isin(range(len(view.pools)), 2 * nodes), 1e-9, 0)]
     pool, utilisation, rivals, has_capacity = _contention(view, use, needs)
     if network.spare and use.any() and not pool % 2:
-        return "competes with all admitted demands for `topology.qubit_budget`"
+        return "the served demands use up `topology.qubit_budget`"
     if not rivals:
         return "it can be served alone, but this search found no place for it"
 

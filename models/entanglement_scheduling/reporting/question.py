@@ -79,7 +79,8 @@ def _settings(view: View) -> Iterator[Setting]:
         text = words.format(readable(getattr(hardware, field), DURATION))
         return Setting(text, (f"hardware.{field}",))
 
-    yield qubits("communication", network.minimum)
+    fewest = qubits("communication", network.minimum)
+    yield fewest._replace(text=f"at least {fewest.text}") if network.spare else fewest
     if kind == "requests":
         return
     # Reservations hold only communication qubits, and have no slots.

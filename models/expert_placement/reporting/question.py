@@ -51,7 +51,7 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
     if view.evaluation is not None:
         yield "", Aside("`workload.held_back: 0` plans on the whole recording.")
     if instance.workload.tokens_per_pass or (instance.balances and instance.has_all_to_all):
-        yield "pass", _forward_pass(instance, view)
+        yield "batch", _forward_pass(instance, view)
     yield "objective", f"{_OBJECTIVES[instance.objective]} (`{instance.objective}`)"
 
     if view.price:
@@ -104,7 +104,7 @@ def _forward_pass(fields: Fields, view: View) -> str:
     """Return the size of a pass, or what an estimate of its time lacks."""
     if (tokens := fields.workload.tokens_per_pass) is None:
         return "for a time per layer, give `workload.tokens_per_pass`"
-    size = f"{counted(tokens, 'token')} over all GPUs"
+    size = f"{counted(tokens, 'token')} per forward pass, over all GPUs"
     if missing := missing_fields(view):
         rates = "a `cluster` in place of the GPUs of `topology`"
         needs = dict.fromkeys(rates if "topology" in path else "`model.name`" for path in missing)

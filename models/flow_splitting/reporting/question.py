@@ -51,6 +51,9 @@ def question_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
     if instance.view.unit == "s":
         rates = f"{100 * share:.3g} % of the line rate" if share else "rates count only payload"
         assumed += [rates, "no queueing", "no overlap with computation"]
+    elif instance.workload.is_steady:
+        usable = f"{100 * share:.3g} % of its line rate" if share else "its full rate"
+        assumed += ["all demands are constant and simultaneous", f"a link carries {usable}"]
     if assumed:
         yield "assumed", "; ".join(assumed)
 

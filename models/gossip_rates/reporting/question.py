@@ -56,7 +56,7 @@ def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
     if budget.bandwidth:
         yield "within the bandwidths"
     if budget.matching:
-        yield "rounds of disjoint pairs"
+        yield "in each round, a worker has at most one peer"
     if budget.clock:
         yield f"each worker calls a peer at a rate of {budget.clock:g} per {_period(view)}"
     if budget.edges:

@@ -218,7 +218,8 @@ def _spare(metrics: Mapping[str, Any]) -> Iterator[Row]:
     budget = sum(metrics.get("full_allocation", ()))
     if needed < budget:
         full = _by_node(metrics, "full_allocation")
-        yield "budget", f"The plan needs {needed:,} of {budget:,} qubits. To use all, put {full}."
+        yield "budget", f"The plan needs only {needed:,} of the {budget:,} qubits."
+        yield "", Aside(f"To use all, put {full}.")
 
 
 def _scheduler(instance: EntanglementScheduling) -> Baseline:

@@ -168,8 +168,8 @@ def _with_slower_jobs(summary: Headline, jobs: list[JobTimes]) -> Headline:
     if len(jobs) < 2 or not losers:
         return summary
     worst = min(losers, key=lambda job: job.gain)
-    remark = f"With this plan, the job `{worst.name}` takes {1 / worst.gain:.1f}x as long as with "
-    remark += summary.baselines[0].name
+    longer = f"{100 * (1 / worst.gain - 1):.0f} % longer than with {summary.baselines[0].name}"
+    remark = f"With this plan, the job `{worst.name}` takes {longer}"
     if len(losers) > 1:
         remark += f"; it is the worst of {len(losers):,} jobs that are slower"
     return _remarked(summary, f"{remark}.")

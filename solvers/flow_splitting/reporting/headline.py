@@ -167,7 +167,7 @@ def _plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str
     if steps:
         notes.append(f"for step {joined(list(map(str, steps)))} of the collective alone")
     if len(instance.workload.jobs) > 1:
-        notes.append("for all jobs")
+        notes.append("until all jobs are done")
     return "; ".join(notes)
 
 

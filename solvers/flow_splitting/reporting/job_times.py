@@ -57,7 +57,7 @@ def job_rows(
             text += f"; about {format_time(instance, job.hashed)} with {baseline}"
         rows.append((f"job {job.name}", text if job in listed else Aside(text)))
 
-    method = "their times include start-up and fair sharing, so they may exceed the table's"
+    method = "unlike the table, these times include start-up and fair sharing"
     if len(jobs) > len(listed):
         method += f"; `planner explain` lists the other {len(jobs) - len(listed):,}"
     return [*rows, ("jobs", method), *_slowdown_rows(jobs, outcome)]

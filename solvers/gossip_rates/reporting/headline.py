@@ -57,7 +57,7 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
     parts = replace(parts, overview=list(_overview(instance, rate)))
     if instance.algorithm and outcome.method != "metropolis_hastings":
-        parts = replace(parts, remark="Any gain is in averaging; training may gain less.")
+        parts = replace(parts, remark="The table is about averaging only; training may gain less.")
 
     if any(overload_warnings(instance, rate)):
         reason = "they exceed the stated bandwidths"

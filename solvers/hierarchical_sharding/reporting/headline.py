@@ -85,10 +85,18 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         gain=gain,
         failures={"memory-over-limit": "does not fit in memory"},
         remark=remark,
-        bound_note="" if "any" in view.frameworks else "for the plans named below",
+        bound_note=_bound_note(view),
         details=[(label, text) for label, text in details.items() if text],
         exports=[each.replace("_", "-") for each in frameworks] or None,
     )
+
+
+def _bound_note(view: View) -> str:
+    """Return for which plans the bound holds; it never covers other kinds of parallelism."""
+    if len(view.frameworks) > 1 or "any" in view.frameworks:
+        return "for data parallelism"
+    (framework,) = view.frameworks
+    return f"for sharding in {EXPORTED.get(framework, framework)}"
 
 
 def _decision(view: View, shardings: set[Sharding]) -> str:
@@ -210,7 +218,7 @@ def _unrestricted_gain(view: View, time: float) -> str:
     if optimum.time >= time * (1 - NEGLIGIBLE):
         return Aside(f"No sharding is over {100 * NEGLIGIBLE:g} % faster, even with custom code.")
     best = readable(optimum.time, DURATION)
-    return f"The best sharding of all (`policy.frameworks: [any]`) takes {best} per step."
+    return f"With no limit on frameworks (`policy.frameworks: [any]`), a step takes {best}."
 
 
 def _standard_name(view: View, shardings: set[Sharding]) -> str | None:

@@ -139,7 +139,7 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
     if summary.runners_up is None and not result.violations:
         yield "runners-up", "unknown: the search was stopped"
     elif summary.runners_up == () and result.metrics["gpus"] != 1:
-        yield "runners-up", f"none of another kind found within {100 * RUNNER_UP_MARGIN:.0f} %"
+        yield "runners-up", f"no clearly different layout is within {100 * RUNNER_UP_MARGIN:.0f} %"
 
 
 def _ranking(summary: TrainingSummary, instance: HeterogeneousTraining) -> Section:

@@ -49,8 +49,8 @@ FIRST_SEARCH = 0.7
 STALE_SWEEPS = 5
 """Sweeps over all layers without a gain after which the search for `fan_out` ends."""
 _DENOISED_NOTE = (
-    "The search used denoised transitions to generalise to unseen tokens; the option "
-    "`shrinkage=false` gives a smaller gap on the profile."
+    "The recorded counts were smoothed, so that the plan suits unseen tokens. The option "
+    "`shrinkage=false` fits the recorded tokens more closely."
 )
 FIRST_BOUND_SHARE = 0.35
 """Share of the remaining time for the sub-graph and spectral bounds."""

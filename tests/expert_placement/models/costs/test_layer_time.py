@@ -108,7 +108,7 @@ def test_no_time_is_stated_without_the_size_of_a_pass():
     assert not {"layer_time", "compute_time", "time_proxy"} & set(
         pl.solve(instance, "eplb").metrics
     )
-    assert "`workload.tokens_per_pass`" in dict(question(instance))["pass"]
+    assert "`workload.tokens_per_pass`" in dict(question(instance))["batch"]
 
 
 def test_even_loads_still_wait_for_the_busiest_gpu(timed):

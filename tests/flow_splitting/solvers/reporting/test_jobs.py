@@ -1,5 +1,7 @@
 """Concurrent jobs: the time of each beside tuned ECMP, and the advice that follows."""
 
+import re
+
 import numpy as np
 import pytest
 from answer_text import said
@@ -68,7 +70,7 @@ def test_a_job_that_is_all_start_up_gains_nothing():
 def test_a_job_that_loses_is_named():
     five_on_four_links = job("short", 1, *((k, 8 + k) for k in range(5)))
     result = pl.solve(load(LONG, five_on_four_links, routes="per_target"))
-    assert "the job `short` takes 1.3x as long as with tuned ECMP" in said(result)
+    assert re.search(r"the job `short` takes [23]\d % longer than with tuned ECMP", said(result))
     assert result.performance.baseline.is_advised
 
 
