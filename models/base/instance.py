@@ -13,7 +13,7 @@ from pydantic import BaseModel, Field, PrivateAttr
 from planner.models.base.artefacts import Plan
 from planner.models.base.defaults import Default, steps_of
 from planner.models.base.derivation import Derivation
-from planner.models.base.errors import CapabilityError, Issue
+from planner.models.base.errors import Issue
 from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import Sidecar
 
@@ -64,8 +64,6 @@ class Instance(Record):
     # What the user wrote, overrides applied; see `planner.loading.changes.written`.
     _derivation: Derivation | None = PrivateAttr(default=None)
     # Where its fields come from; unknown for the instance of a stored result.
-    _preparer: Callable[[Any, Callable[[], bool]], Any] | None = PrivateAttr(default=None)
-    # Runs `ProblemSolver.prepare`. The loader sets it, since models cannot import a search.
 
     if not TYPE_CHECKING:
 
@@ -180,9 +178,9 @@ class Instance(Record):
 
     def _prepared_by_solver(self, is_over: Callable[[], bool]) -> Self:
         """Run the search of `ProblemSolver.prepare`; `_prepared` calls this if it needs one."""
-        if self._preparer is None:
-            raise CapabilityError("this instance needs a search; pass it through `planner.load`")
-        prepared: Self = self._preparer(self, is_over)
+        # Searches are a layer above this one. No stored result needs one, so it is found by name.
+        prepare = pkgutil.resolve_name("planner.catalog.preparation:prepare")
+        prepared: Self = prepare(self, is_over)
         return prepared
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:

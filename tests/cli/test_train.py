@@ -65,7 +65,8 @@ def test_a_folder_with_experts_on_a_cluster_file(planner):
         *NARROW_FLAGS,
         "--set=search.sharding=gradients",
     )
-    assert re.match(r"TP \d, PP \d, .*DP \d, EP \d, ETP 1", line(done.stdout, "layout"))
+    assert re.match(r"Train on 2 GPUs with EP \d and DP \d", done.stdout)
+    assert line(done.stdout, "settings").startswith("ETP 1")
     assert "PCIe at 31.5 GB/s" in line(done.stdout, "assumed")
     assert "export torchtitan tiny.result.json -o recipe.py" in done.stderr
     assert planner("train", *words, "-o", "tiny/config.json").exit_code == 2
@@ -118,10 +119,10 @@ def test_solve_and_evaluate_show_the_same_key_metrics(planner):
     trained = planner("train", *SMALL, *words, "--fastest", "-o", "plan.json").stdout
     solved, evaluated = planner("solve", "job.yaml"), planner("evaluate", "job.yaml", "plan.json")
     assert line(solved.stdout, "memory") == line(trained, "memory")
-    assert line(evaluated.stdout, "memory").startswith(f"{line(trained, 'memory')} at the peak")
+    assert line(evaluated.stdout, "memory") == line(trained, "memory")
     for done in (solved, evaluated):
         assert "batch 16 x 1,024" in line(done.stdout, "job")
-        for label in ("step", "duration", "cost"):
+        for label in ("per GPU", "duration", "cost"):
             assert line(done.stdout, label) == line(trained, label)
 
 

@@ -31,11 +31,11 @@ PRACTICES = re.compile(
 )
 COMPARED = {
     "flow_splitting": ("fabric", {"fabric", "loads"}),
-    "heterogeneous_training": ("ring_mixed", {"layers"}),
-    "hierarchical_sharding": ("w1_a1", {"levels"}),
-    "expert_placement": (None, {"placement", "load"}),
-    "gossip_rates": (None, {"map", "rates", "error"}),
-    "entanglement_scheduling": (None, {"schedule"}),
+    "heterogeneous_training": ("ring_mixed", set()),
+    "hierarchical_sharding": ("w1_a1", set()),
+    "expert_placement": (None, {"load"}),
+    "gossip_rates": (None, {"rates", "error"}),
+    "entanglement_scheduling": (None, set()),
 }
 """An example (or else the template), and its pictures that show the baseline."""
 

@@ -29,10 +29,10 @@ def test_only_the_algorithm_has_to_change(algorithm):
     result = pl.solve(pl.load(TEMPLATE.read_text(encoding="utf-8").replace("a2cid2", algorithm)))
     assert result.status == "optimal"
     assert result.value == solve({"algorithm": algorithm}).value
-    assert "gain is in averaging" in comparison_table(result).note
+    assert "about averaging only" in comparison_table(result).note
     is_advised = algorithm == "gradient_tracking"
     assert result.headline.startswith("Use Metropolis weights") == is_advised
-    assert ("metropolis_hastings" in " ".join(answer_of(result).warnings)) == is_advised
+    assert ("metropolis_hastings" in str(answer_of(result).comparison.rows)) == is_advised
 
 
 @repeated(

@@ -94,7 +94,7 @@ def test_a_trunk_joins_only_its_own_pools(trunk, nic, tcp):
 @pytest.mark.exhaustive
 def test_a_plan_has_one_throughput():
     text = str(pl.train("llama-3-8b", "H100:16", batch=256, sequence=4096))
-    assert "predicted 173,000 tokens/s" in text
+    assert "this plan       173,000" in text
     assert "recommended   173,000" in text
 
 

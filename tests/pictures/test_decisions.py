@@ -84,7 +84,7 @@ def test_levels_show_frontier_and_the_reach_of_each_state():
     result = pl.solve(template("hierarchical_sharding"), "zero1")
     (axes,) = pl.plot(result).axes
     words = ", ".join(texts(axes))
-    assert "package, 2 x GCD, 200 GB/s, node, 4 x package, 200 GB/s, machine, 16 x node" in words
+    assert "package, 2 x GPU, 200 GB/s, node, 4 x package, 200 GB/s, machine, 16 x node" in words
     assert words.count("replicated") == 6
     assert words.endswith("128 shards of 1.14 GiB, 2 of 2, 4 of 4, 16 of 16")
     ends = np.array([bar.get_bbox().intervalx for (bar,) in axes.containers])

@@ -83,7 +83,7 @@ def test_word_of_a_solver_stands_beside_the_number(result):
     report = pl.report(
         result.model_copy(update={"bound_source": "solver", "bound_verified": False})
     )
-    assert "bound 3 periods (solver-reported, not verified" in report
+    assert re.search("best possible.*3 periods.*solver-reported, not verified", report)
     assert "without a solver" not in report
 
 

@@ -231,7 +231,7 @@ def test_large_networks_are_compared_or_the_answer_says_why_not(monkeypatch):
     assert performance_of(result.model_copy(update={"method": result.method})).gain > 1
     monkeypatch.setattr(gossip_headline, "MAX_NODES", 419)
     assert (result.performance.skipped, result.performance.baseline) == ("too_large", None)
-    assert "; the instance is too large to compare" in result.headline
+    assert "The instance is too large to compare" in str(result)
 
 
 @pytest.mark.exhaustive

@@ -468,7 +468,7 @@ def test_page_shows_warnings_and_the_notes_of_an_export(tab, client):
         page.goto(f"{client.url}/#/solves/{job['id']}")
 
     solve(OVERLOADED)
-    assert "150 %" in page.wait_for_selector("h2 + .warning").text_content()
+    assert "150 %" in page.wait_for_selector(".compared + .warning").text_content()
     assert page.query_selector(".badge.optimal.warned")
     solve(experts)
     page.wait_for_selector("h1:has-text('experts')")

@@ -173,7 +173,7 @@ def test_the_command_prints_the_plan_before_it_ranks_other_layouts(monkeypatch, 
     monkeypatch.setattr(train_module, "ranking_fields", lambda *x: echo("LATER") or rank(*x))
     arguments = f"llama-2-7b --gpus H100:4 --batch 16 --sequence 2048 -o {tmp_path}/plan.json"
     first, rest = CliRunner().invoke(command, arguments).stdout.split("LATER\n")
-    assert "\nlayout " in first
+    assert "\nsettings " in first
     assert first + rest == expected + "\n"
 
 

@@ -162,7 +162,7 @@ def test_a_file_and_train_give_one_answer_in_the_same_units():
     memory, mfu = displayed["peak memory"], displayed["MFU"]
     assert f"{memory} allocated" in str(trained)
     assert mfu.endswith(" %")
-    assert f"MFU {float(mfu.removesuffix(' %')):.0f} %" in str(trained)
+    assert f"MFU of {float(mfu.removesuffix(' %')):.0f} %" in str(trained)
 
 
 @pytest.mark.exhaustive
@@ -233,7 +233,7 @@ def test_the_search_chooses_the_chunks_of_the_loss(model, gpus, batch, sequence,
     }
     assert summary.result.plan.loss_chunks == best
     assert summary.result.value == min(x.value for x in fixed.values() if x.has_plan)
-    assert ("; chunked loss" in str(summary)) == (best > 1)
+    assert ("chunked loss" in str(summary).partition("ranking")[0]) == (best > 1)
 
 
 @pytest.mark.exhaustive

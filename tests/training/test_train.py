@@ -196,7 +196,7 @@ def test_a_stored_recommendation_has_the_same_metrics_and_ranking(tmp_path):
     assert summary.fastest is not None
     first, again = outline(summary), outline(summary_of(stored(summary.result, tmp_path)))
     labels = [each.label for each in first.metrics]
-    assert labels == ["throughput", "step", "duration", "cost", "memory"]
+    assert labels == ["per GPU", "duration", "cost", "memory"]
     assert again.metrics == first.metrics
     assert [each.rows for each in again.answer] == [each.rows for each in first.answer]
 
@@ -216,13 +216,12 @@ def test_a_given_slower_plan_is_not_called_recommended(summary):
 
 @pytest.mark.exhaustive
 def test_every_view_gives_the_answer_before_the_proof(summary):
-    throughput, *others = (x.value for x in outline(summary).metrics)
-    parts = ["16 x 8,192", *others, "runner-up", "verified"]
+    metrics = (x.value for x in outline(summary).metrics)
+    parts = ["this plan", "best possible", *metrics, "runner-up", "16 x 8,192", "Branch and bound"]
     report = re.sub("<figure.*?</figure>", "", pl.report(summary.result), flags=re.DOTALL)
     for view in (str(summary), summary._repr_html_(), report):
         positions = [view.index(part) for part in parts]
         assert positions == sorted(positions)
-        assert view.index(throughput) < positions[1]
 
 
 def test_what_does_not_fit_has_its_breakdown_and_remedies_also_when_stored(tmp_path):

@@ -23,7 +23,7 @@ _UNUSED = {
         "job.prompt",
         "job.output",
     ),
-    "`training.collectives` chooses the algorithm": ("job.collectives",),
+    "the algorithm is chosen by `collectives` under `training`": ("job.collectives",),
 }
 
 

@@ -29,7 +29,7 @@
 - {set: {job.expert_load: 2}, objective: unused, says: job.expert_load}
 - {set: {precision.gradients: 4}, objective: refused, says: job.gradient_bytes}
 - {set: {job.tokens: 1T}, objective: unused, says: job.tokens}
-- {set: {job.collectives: best}, objective: unused, says: training.collectives}
+- {set: {job.collectives: best}, objective: unused, says: "`collectives` under `training`"}
 - {set: {policy.frameworks: [any]}, objective: falls}
 - {set: {policy.frameworks: [fsdp2]}, objective: rises}
 - {set: {policy.frameworks: [deepspeed]}, objective: rises}

@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import shlex
 
 import numpy as np
@@ -398,7 +399,7 @@ def calibrated(tmp_path, monkeypatch):
 def test_a_calibrated_cluster_keeps_the_times_of_its_table(calibrated):
     summary = pl.train("llama-3-8b", **calibrated, overrides={"search.pipeline": [1, 2]})
     assert (summary.result.metrics["tensor"], summary.result.value) == (2, 13)
-    assert "measured 13" in str(summary)
+    assert re.search(r"\nthis plan +[\d,]+ +13(\.0)? s +measured", str(summary))
     few = {"search.pipeline": 1, "search.sharding": "optimizer"}
     others = pl.train("llama-3-8b", **calibrated, overrides=few)
     assert str(others).count("(measured)") >= 2

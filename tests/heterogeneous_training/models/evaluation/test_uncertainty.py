@@ -66,8 +66,8 @@ def test_nics_get_the_figures_of_nccl_unless_given(nic, efficiency, latency):
 def test_the_margin_is_not_offered_as_the_gain_of_unrestricted_sharding(tmp_path):
     pl.new("hierarchical_sharding", tmp_path / "a.yaml")
     explanation = str(pl.explain(tmp_path / "a.yaml"))
-    assert explanation.startswith("In Megatron-FSDP")
-    assert "within 1 % of the best" in explanation
+    assert "in Megatron-FSDP: " in explanation
+    assert "No sharding is over 1 % faster" in explanation
 
 
 def test_the_data_of_an_older_result_keeps_its_tcp():

@@ -133,11 +133,11 @@ class Pinned(NamedTuple):
 
 MODELS = "planner.models.heterogeneous_training"
 SOLVERS = "planner.solvers.heterogeneous_training"
-NO_POOLS = {f"{MODELS}.profiles.pooled.pools._MAX_ENTRIES": 0}
-FEW_PLACEMENTS = {f"{MODELS}.profiles.contiguous.tables.MAX_PLACES": 4}
+NO_POOLS = {f"{MODELS}.proofs.profiles.pooled.pools._MAX_ENTRIES": 0}
+FEW_PLACEMENTS = {f"{MODELS}.proofs.profiles.contiguous.tables.MAX_PLACES": 4}
 LOW_EFFORT = {
-    f"{SOLVERS}.profiles.contiguous_stages.FIND_STEPS": 2e8,
-    f"{SOLVERS}.profiles.contiguous_stages.PROOF_STEPS": 1e7,
+    f"{SOLVERS}.search.profiles.contiguous_stages.FIND_STEPS": 2e8,
+    f"{SOLVERS}.search.profiles.contiguous_stages.PROOF_STEPS": 1e7,
     f"{SOLVERS}.proof.CHECK_STEPS": 1e6,
 }
 

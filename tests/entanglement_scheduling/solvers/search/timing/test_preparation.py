@@ -1,11 +1,10 @@
-"""An instance reaches the search for its periods through the loader, and only if it needs it."""
+"""An instance reaches the search for its periods, and only if it needs it."""
 
 import pickle
 
 import pytest
 
 import planner as pl
-from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling import Instance
 from planner.solvers.entanglement_scheduling.search.timing import preparation
 
@@ -36,9 +35,7 @@ def test_verifying_a_stored_result_runs_no_search(monkeypatch, tmp_path):
     assert pl.verify(pl.Result.load(tmp_path / "result.json"))
 
 
-def test_an_instance_that_bypassed_the_loader_gets_its_periods_through_it():
+def test_an_instance_that_bypassed_the_loader_gets_the_same_periods():
     loaded = pl.load(ONE_LINK)
     bare = Instance.model_validate(loaded.data())
-    with pytest.raises(CapabilityError, match=r"planner\.load"):
-        bare._prepared()
-    assert pl.load(bare).view.period.tolist() == loaded.view.period.tolist()
+    assert bare.view.period.tolist() == loaded.view.period.tolist()
