@@ -52,8 +52,10 @@ def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) 
     answer = replace(answer, notes=[note for note in answer.notes if note not in printed])
 
     if all_metrics:
-        metrics = [row for row in metric_rows(found, every=True) if row not in answer.metrics]
-        facts(metrics)
+        labels = {label for label, _ in answer.metrics}
+        facts(
+            [(label, text) for label, text in metric_rows(found, every=True) if label not in labels]
+        )
         answer = replace(answer, plan=Section(""))
     elif answer.plan.head:
         _table(answer.plan, may_hide_columns=True)

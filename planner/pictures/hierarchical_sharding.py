@@ -92,7 +92,7 @@ def _step(metrics: dict[str, float]) -> Picture:
     if compute:
         caption += f"; exposed communication is {text(1 - compute / step, SHARE)} of the step."
     else:
-        caption += "; the instance gives no compute time."
+        caption = "The step consists of collectives only, since the instance gives no compute time."
     times["compute"] = compute
     table = [{"part": label, "time": text(time, "s")} for label, time in times.items() if time]
     return Picture("step", "Step time breakdown", caption, figure, table)

@@ -174,7 +174,8 @@ def test_the_command_prints_the_plan_before_it_ranks_other_layouts(monkeypatch, 
     arguments = f"llama-2-7b --gpus H100:4 --batch 16 --sequence 2048 -o {tmp_path}/plan.json"
     first, rest = CliRunner().invoke(command, arguments).stdout.split("LATER\n")
     assert "\nsettings " in first
-    assert first + rest == expected + "\n"
+    seconds = re.compile(r"(?<=`\), )[\d.]+ s")  # Of the method.
+    assert seconds.sub("", first + rest) == seconds.sub("", expected) + "\n"
 
 
 @pytest.mark.exhaustive

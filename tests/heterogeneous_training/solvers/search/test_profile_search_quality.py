@@ -138,7 +138,7 @@ FEW_PLACEMENTS = {f"{MODELS}.proofs.profiles.contiguous.tables.MAX_PLACES": 4}
 LOW_EFFORT = {
     f"{SOLVERS}.search.profiles.contiguous_stages.FIND_STEPS": 2e8,
     f"{SOLVERS}.search.profiles.contiguous_stages.PROOF_STEPS": 1e7,
-    f"{SOLVERS}.proof.CHECK_STEPS": 1e6,
+    f"{SOLVERS}.common.proof.CHECK_STEPS": 1e6,
 }
 
 SMALL = {

@@ -57,7 +57,8 @@ def test_the_planned_export_is_that_of_the_policy():
     result = pl.solve(instance)
     assert headline_parts(result).exports == ["deepspeed"]
     assert (
-        "(`policy.frameworks: [any]`) takes 16.6 s" in dict(answer_of(result).metrics)["frameworks"]
+        "(`policy.frameworks: [any]`), a step takes 16.6 s"
+        in dict(answer_of(result).metrics)["frameworks"]
     )
 
 
