@@ -40,7 +40,7 @@ def test_disconnected_names_the_hosts(planner) -> None:
     """An infeasible fabric names the field and the hosts that are cut off."""
     done = planner("solve", INSTANCES / "disconnected.yaml")
     assert done.exit_code == 3
-    assert "topology.failed_links, trainer4, trainer5 (rack2)" in done.stdout
+    assert "`topology.failed_links`, trainer4, trainer5 (rack2)" in done.stdout
 
 
 @pytest.mark.exhaustive

@@ -107,7 +107,7 @@ def test_an_ample_budget_says_what_is_needed():
     assert result.value == pytest.approx(3600 / 16.45)
     assert result.metrics["allocation"] == [3, 6, 3]
     assert dict(result.to_networkx().nodes("communication_qubits")) == {"a": 10, "b": 20, "c": 10}
-    assert "needs 12 of 40 qubits" in dict(answer_of(result).metrics)["budget"]
+    assert "needs only 12 of the 40 qubits" in dict(answer_of(result).metrics)["budget"]
 
 
 @pytest.mark.parametrize("mode", ["timetable", "reservations"])
