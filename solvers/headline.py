@@ -48,8 +48,9 @@ class Baseline:
 
     name: str
     """As it stands in a sentence and in the table: `tuned ECMP`, `the best pool alone`."""
-    note: str = ""
-    """How it was set up, at the end of its row: `16 queue pairs`."""
+    note: str | Callable[[], str] = ""
+    """How it was set up, at the end of its row: `16 queue pairs`. A function is called once the
+    baseline has run."""
     short: str = ""
     """Its name in a column, if that is shorter."""
     method: str | None = None

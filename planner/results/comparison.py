@@ -216,7 +216,7 @@ def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
     baseline = performance.baseline
     is_quoted = not (parts.reason or parts.against)
     if baseline and baseline.is_tie and is_quoted and not baseline.is_advised:
-        yield f"If you use {baseline.description} today, you can keep to that."
+        yield f"If you use {baseline.description} today, there is no need to change."
     if performance.infeasible_baseline and baseline:
         yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
     if performance.skipped:

@@ -105,7 +105,11 @@ def test_a_plan_that_spreads_groups_is_also_compared_with_global_eplb(are_kept):
 
 @pytest.mark.parametrize(
     ("gains", "verdict"),
-    [((3, 3), "a tie within noise"), ((34, 26), "a tie within noise"), ((31, 29), "3 % lower")],
+    [
+        ((3, 3), "no measurable difference"),
+        ((34, 26), "no measurable difference"),
+        ((31, 29), "3 % lower"),
+    ],
 )
 def test_a_held_out_gain_within_noise_is_a_tie(gains, verdict):
     """EPLB pairs experts 0 and 3, for a peak of 1,000; the plan pairs 0 and 1.

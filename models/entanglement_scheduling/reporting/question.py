@@ -58,10 +58,10 @@ def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
 
 def _demands(view: View) -> str:
     instance = view.instance
-    rates = "pairs" if instance.limits.rates == "delivered" else "attempts"
+    unit = "ebit/s (entangled pairs)" if instance.limits.rates == "delivered" else "attempts/s"
     total = span([sum(demand.requested_rate for demand in view.demands)])
     goal = _GOALS[instance.objective]
-    return f"{len(view.demands):,}, for {total} {rates}/s in all; the goal is {goal}"
+    return f"{len(view.demands):,}, for {total} {unit} in all; the goal is {goal}"
 
 
 def _settings(view: View) -> Iterator[Setting]:

@@ -271,10 +271,9 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
         yield PlanWarning(
             code="pipelines-share-nics",
             field="search.tensor",
-            message="Several pipelines share the NICs of a node. Of 22 such published runs "
-            "(vTrain), "
-            "9 took 10 to 65 % longer than predicted; pipelines whose TP groups filled a node "
-            "were within 7 %.",
+            message="A step may take longer than predicted, because several pipelines share the "
+            "NICs of a node. In 9 of 22 such published runs (vTrain), it took 10 to 65 % longer. "
+            "Where a TP group filled the node, the prediction was within 7 %.",
         )
     if view.transformer.moe_layers:
         yield from routing_warnings(iteration, is_calibrated=not with_shipped_constants)

@@ -94,8 +94,8 @@ def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[st
     if batch is None or (chosen := batch.recomputation_of(number)).activations == 1:
         return ()
     return (
-        f"The plan needs {chosen.name} recomputation. Turn on activation checkpointing in your "
-        "training code; only the exports `fsdp2` and `megatron-fsdp` do that, for all layers.",
+        f"The plan needs {chosen.name} recomputation. The exports `fsdp2` and `megatron-fsdp` "
+        "turn it on for all layers. With any other, turn on activation checkpointing yourself.",
     )
 
 

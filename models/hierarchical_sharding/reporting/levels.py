@@ -42,7 +42,7 @@ def is_consecutive(machine: MachineArrays, degrees: Sequence[int]) -> bool:
 
 
 def group_words(machine: MachineArrays, degrees: Sequence[int]) -> str:
-    """Return over what a state is sharded: `within each node`, `over 16 GPUs`."""
+    """Return over what a state is sharded: `within each node`, `in 4 groups of 16 GPUs`."""
     size = math.prod(degrees)
     if size == machine.devices:
         return f"over all {device_count(machine, size)}"
@@ -51,4 +51,4 @@ def group_words(machine: MachineArrays, degrees: Sequence[int]) -> str:
         units = dict(zip(machine.unit_devices.tolist(), unit_names(machine), strict=False))
         if size in units:
             return f"within each {units[size]}"
-    return f"over {device_count(machine, size)}"
+    return f"in {machine.devices // size:,} groups of {device_count(machine, size)}"

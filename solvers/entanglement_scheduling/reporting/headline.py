@@ -314,6 +314,9 @@ def _timetable_remark(view: View, outcome: Outcome) -> str:
         requested = counted(len(view.demands), "demand")
 
     remark = f"A timetable (time slots) might serve more, at most what was requested: {requested}."
+    if tried := outcome.baselines.get("timetable"):
+        best = f"The best timetable (time slots) that was found reaches {_amount(outcome, tried)}"
+        remark = f"{best}; none can exceed what was requested, {requested}."
     return f"The bound covers only reservations. {remark}" if outcome.bound_scope else remark
 
 

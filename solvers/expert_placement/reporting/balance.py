@@ -53,7 +53,7 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
     if earlier.evaluation is not None:
         plan_note = f"on {counted(earlier.evaluation.step_count, 'held-out step')}"
         remark = _single_step_remark(view, earlier, outcome)
-        bounded += " on the planned steps"
+        bounded += " over all recorded steps"
     parts = Headline(
         decision=decision_of(view, outcome),
         baselines=baselines,
@@ -131,7 +131,7 @@ def _single_step_remark(view: View, earlier: View, outcome: Outcome) -> str:
     # The trial lacks what may be a whole kind of traffic, and the plan does not.
     _, placed, shares = engine_eplb(view)
     change = versus(outcome.metrics["step_balance"], step_balance(view, placed, shares))
-    return f"One step is a noisy test. On the planned steps, the peak load is {change} EPLB's."
+    return f"One step is a noisy test. Over all recorded steps, the peak load is {change} EPLB's."
 
 
 def _trial(view: View, earlier: View) -> Iterator[tuple[str, str]]:

@@ -99,6 +99,18 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     return replace(weighted, unweighted=plain)
 
 
+def with_count_if_faster(instance: FlowSplitting, tuning: Tuning, count: int) -> Tuning:
+    """Return the tuning with `count` queue pairs, if ECMP was found to be faster with them."""
+    if count not in tuning.times or tuning.times[count].mean >= tuning.time:
+        return tuning
+
+    job_times = None
+    if tuning.job_times is not None:
+        with suppress(CapabilityError):  # There are too many flows to simulate.
+            job_times = _job_times(instance.under_nccl, count, tuning.is_weighted)
+    return replace(tuning, count=count, job_times=job_times)
+
+
 def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
     """Return the times and the best count for one kind of hash."""
     times, limit = _times_by_count(instance, is_weighted)

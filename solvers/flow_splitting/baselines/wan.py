@@ -26,7 +26,7 @@ def wan_baselines(view: View) -> list[Baseline]:
 
 
 def _baseline(scheme: str, routing: IgpRouting, method: str | None = None) -> Baseline:
-    name = f"{scheme} with OSPF's costs" if routing.is_ospf else scheme
+    name = f"{scheme} under OSPF" if routing.is_ospf else scheme
     return Baseline(name=name, short=scheme, method=method, value=routing.utilisation)
 
 

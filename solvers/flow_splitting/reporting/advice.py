@@ -23,6 +23,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     Tuning,
     format_time,
     tune_queue_pairs,
+    with_count_if_faster,
 )
 from planner.solvers.flow_splitting.reporting.job_times import JobTimes, job_rows, job_times
 from planner.solvers.headline import Baseline, Headline, Outcome
@@ -46,6 +47,10 @@ def against_ecmp(
 ) -> Headline:
     """Return the summary with tuned ECMP as its baseline, and with the advice that follows."""
     tuning = tune_queue_pairs(instance)
+    if tuning is not None and uses_ecmp(plan):
+        # Otherwise the routes would be credited with the gain of the plan's further queue pairs.
+        tuning = with_count_if_faster(instance, tuning, plan.queue_pairs)
+
     rows = [*summary.details, *job_rows(instance, outcome, tuning)]
     if instance.under_nccl is not instance and instance.view.splitting == "whole":
         rows.append(("planes", ONE_PORT))
@@ -59,7 +64,7 @@ def against_ecmp(
 
     if instance.is_infiniband:
         name, short = "random static routes", "static routes"
-        static = Baseline(name=name, short=short, note="on average", value=tuning.time)
+        static = Baseline(name=name, short=short, note="mean of many draws", value=tuning.time)
         return on_infiniband(replace(summary, baselines=[static]), outcome)
     if uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan):
         return _as_tuned_ecmp(instance, summary, outcome, tuning)

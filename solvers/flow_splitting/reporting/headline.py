@@ -159,7 +159,7 @@ def _plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str
         mean = format_time(instance, _mean_transfer(plan, outcome))
         notes.append(f"one random sample; {mean} on average")
     elif _is_one_sample(plan, outcome) or uses_ecmp(plan):
-        notes.append("on average")
+        notes.append("mean of many random hashes")
     elif outcome.options.get("method") in SPRAYING:
         notes.append("if spraying is ideal")
 
@@ -208,7 +208,8 @@ def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list
     if metrics["split_flows"] and metrics["parts"] is not None and not uses_ecmp(plan):
         rows.append(("subflows", f"{metrics['parts']:,.0f} in all, each on one path"))
 
-    limit = f"the links, such as {metrics['busiest_link']}"
+    # A link can tie as the busiest without limiting the optimum; `explain` names those that do.
+    limit = f"the links; none is busier than {metrics['busiest_link']}"
     if (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value:
         remedy = "more spines" if view.fabric else "faster links between switches"
         limit = f"{host_limit(view, view.steps)}; {remedy} would not help"

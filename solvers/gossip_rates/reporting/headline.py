@@ -168,8 +168,10 @@ def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headli
 
     is_compared = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
     if metropolis.is_advised and is_compared:
-        reason = "with stochastic gradients, gradient tracking trains equally well with them"
-        decision = "Use Metropolis weights instead of this plan"
+        reason = (
+            "the optimised weights below average faster, but do not speed up stochastic training"
+        )
+        decision = "Use plain Metropolis weights"
         return replace(parts, decision=decision, reason=reason, can_run=False)
     return parts
 

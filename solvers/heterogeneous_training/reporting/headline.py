@@ -224,11 +224,14 @@ def _baselines(
     # The pool comes first and wins a tie: the best even split often leaves the other pools idle.
     alone = cache(partial(_plan_on_one_pool, instance))
     if has_pools:
-        baselines.append(
-            Baseline(
-                name="the best pool alone", short="best pool", method="single_cluster", plan=alone
-            )
+        best_pool = Baseline(
+            name="the best pool alone",
+            short="best pool",
+            note=lambda: _pool_of(alone()),
+            method="single_cluster",
+            plan=alone,
         )
+        baselines.append(best_pool)
     if has_layer_split and _is_quick_to_split_evenly(instance):
         name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
         even = None
@@ -236,6 +239,13 @@ def _baselines(
             even = partial(_even_split_faster_than, instance, alone)
         baselines.append(Baseline(name=name, short="even split", method="uniform", plan=even))
     return baselines, has_layer_split and not baselines
+
+
+def _pool_of(plan: Plan | None) -> str:
+    """Return the name of the pool of a plan that uses only one."""
+    if not isinstance(plan, PipelinePlan):
+        return ""
+    return f"the pool `{plan.stages[0].hosts[0].cluster}`"
 
 
 def _even_split_faster_than(

@@ -137,7 +137,7 @@ def _memory(result: Result, iteration: Iteration) -> KeyMetric:
     for at, (allocated, reserved) in sorted(fullest.items(), key=lambda x: x[1], reverse=True):
         pool = view.clusters[at]
         is_tight |= reserved > pool.gpu.memory
-        where = f" of {pool.name}" if len(view.alive) > 1 else ""
+        where = f" in `{pool.name}`" if len(view.alive) > 1 else ""
         lines.append(
             f"{allocated / GIB:.1f} GiB allocated, about {reserved / GIB:.1f} reserved, of "
             f"{pool.gpu.memory / GIB:.1f} per GPU{where}"

@@ -311,3 +311,20 @@ def test_a_ring_keeps_its_connections_after_a_link_failure(is_pinned):
 
     probe = {"name": "probe", "flows": [{"from": "host0", "to": "host1", "size": "1 B"}]}
     assert time(probe) == pytest.approx(time(), rel=0.04)
+
+
+@repeated("seed", [2, 6, 0, 1, 7], quick=1, in_ci=ALL)
+def test_routes_are_not_credited_with_the_gain_of_more_queue_pairs(seed):
+    rng = random.Random(seed)
+    failed = [["leaf1", "spine0"], ["leaf2", f"spine{rng.randrange(4)}"]]
+    topology = {"kind": "leaf_spine", "leaves": 3, "spines": 4, "link_rate": "400 Gbit/s"}
+    topology |= {"hosts_per_leaf": rng.choice([8, 10, 12]), "failed_links": failed}
+    collective = {"operation": "all_to_all", "size": "512 MB"}
+    workload = {"routes": "per_target_or_ecmp", "collective": collective}
+    instance = pl.load({"problem": "flow_splitting", "topology": topology, "workload": workload})
+
+    result = pl.solve(instance)
+
+    # A plan that pins every flow has no queue pairs of its own, so NCCL's default counts.
+    without_routes = tune_queue_pairs(instance).times[result.plan.queue_pairs or 1]
+    assert result.performance.baseline.objective <= without_routes.mean

@@ -28,8 +28,8 @@ def evaluated(parameters, optimizer=(2, 4, 4), **overrides):
     [
         ((2, 1, 1), "within each package", []),
         ((2, 4, 1), "within each node", []),
-        ((2, 4, 2), "over 16 GPUs", []),
-        ((1, 2, 1), "over 2 GPUs", ["in package", "in node", "in machine"]),
+        ((2, 4, 2), "in 2 groups of 16 GPUs", []),
+        ((1, 2, 1), "in 16 groups of 2 GPUs", ["in package", "in node", "in machine"]),
     ],
 )
 def test_the_table_lists_the_levels_only_where_the_sentence_leaves_them_open(
