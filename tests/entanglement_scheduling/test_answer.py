@@ -5,6 +5,8 @@ import pytest
 import planner as pl
 from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling.reporting.explain import explain
+from planner.solvers.entanglement_scheduling.reporting.headline import _timetable_remark
+from planner.solvers.headline import Outcome
 
 STAR = {
     "problem": "entanglement_scheduling",
@@ -41,6 +43,16 @@ def test_rejections_with_one_cause_share_a_row():
     assert answer.comparison.note == (
         "The bound covers only reservations. A timetable (time slots) might serve more, "
         "at most what was requested: 60 ebit/s."
+    )
+
+
+def test_a_timetable_that_was_tried_is_quoted():
+    outcome = Outcome(
+        method="", objective="throughput", value=30, metrics={}, baselines={"timetable": 20}
+    )
+    assert _timetable_remark(pl.load(STAR).view, outcome) == (
+        "The best timetable (time slots) that was found reaches 20 ebit/s; "
+        "none can exceed what was requested, 60 ebit/s."
     )
 
 

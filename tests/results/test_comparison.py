@@ -8,9 +8,11 @@ import pytest
 
 import planner as pl
 from planner.results import headline
+from planner.results.caveats import is_caveat
 from planner.results.comparison import comparison_table
 from planner.results.document import seal
 from planner.results.performance import headline_parts, with_performance
+from planner.results.proof import proof_sentences
 from planner.solvers.headline import Headline
 
 ROOT = Path(__file__).parents[2]
@@ -145,3 +147,22 @@ def test_baselines_that_were_stored_without_notes_keep_their_digest(tmp_path):
     result = pl.Result.load(tmp_path / "old.json")
     assert result.sealed().sha256 == data["sha256"]
     assert result.data() == data
+
+
+def test_the_baseline_that_the_sentence_names_is_in_the_table(trained):
+    baselines = [("a", 30.0, {}), ("b", 20.0, {}), ("status quo", 10.0, {})]
+    result = changed(trained, Headline(decision="Train", against="the status quo"), baselines)
+    assert list(rows(result))[2:] == ["a", "status quo"]
+
+
+def test_a_warning_on_accuracy_is_shown_where_no_likely_range_expresses_it(trained):
+    warning = pl.PlanWarning(code="estimate-uncertain", field="job", message="It is a guess.")
+    assert is_caveat(trained, warning)
+    assert not is_caveat(changed(trained, metrics={}), warning)
+
+
+def test_the_proof_says_on_which_side_of_the_bound_no_plan_is(trained):
+    for sense, side in [("min", "below"), ("max", "above")]:
+        objective = trained.objective.model_copy(update={"sense": sense})
+        result = changed(trained, status="feasible", objective=objective)
+        assert proof_sentences(result).startswith(f"No plan brings the step time {side} ")

@@ -38,3 +38,9 @@ def test_an_even_split_is_quoted_only_if_it_beats_the_best_pool(data, quoted):
     rivals = [pl.solve(data, method) for method in ("uniform", "single_cluster")]
     best = min(rival.value for rival in rivals if not rival.violations)
     assert found.baseline.objective == pytest.approx(best)
+
+
+@pytest.mark.exhaustive
+def test_the_best_pool_is_named():
+    baseline = pl.solve(two_pools("A100-80G")).performance.baseline
+    assert (baseline.description, baseline.note) == ("the best pool alone", "the pool `first`")
