@@ -64,6 +64,8 @@ def proof_rows(result: Result, comparing: float = 0.0) -> list[Row]:
         method.append(f"{timing.solve + (timing.evaluate or 0.0) + comparing:.2f} s")
     if result.stopped_by is not None:
         method.append(f"stopped by {STOPS[result.stopped_by]}")
+        if result.is_optimal:
+            method.append("but the bound shows that the plan is optimal")
     return [("proof", proof), ("method", ", ".join(method))]
 
 

@@ -12,7 +12,7 @@ from planner.results.caveats import is_caveat
 from planner.results.comparison import comparison_table
 from planner.results.document import seal
 from planner.results.performance import headline_parts, with_performance
-from planner.results.proof import proof_sentences
+from planner.results.proof import proof_rows, proof_sentences
 from planner.solvers.headline import Headline
 
 ROOT = Path(__file__).parents[2]
@@ -166,3 +166,9 @@ def test_the_proof_says_on_which_side_of_the_bound_no_plan_is(trained):
         objective = trained.objective.model_copy(update={"sense": sense})
         result = changed(trained, status="feasible", objective=objective)
         assert proof_sentences(result).startswith(f"No plan brings the step time {side} ")
+
+
+def test_a_stopped_search_says_why_its_plan_is_optimal_all_the_same(trained):
+    for status, end in [("optimal", "the plan is optimal"), ("feasible", "the time limit")]:
+        result = changed(trained, status=status, stopped_by="time")
+        assert dict(proof_rows(result))["method"].endswith(end)
