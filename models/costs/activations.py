@@ -1,8 +1,15 @@
-"""Bytes that one GPU keeps of a micro-batch in a layer, for the backward pass.
+"""Activation memory: the bytes that one GPU keeps of a micro-batch for a layer's backward pass.
+
+`whole_layer` lists the saved tensors without recomputation. From that list, `kept_bytes` derives
+the bytes that remain with recomputation, and `backward_bytes` the peak during the backward pass.
 
 The terms are the tensors that Megatron-Core and Transformer Engine save (Korthikanti et al. 2022,
-arXiv 2205.05198). Frozen weights and eager kernels change them as in `transformers` 5.27. Routed
-experts keep the tokens of the busiest GPU, at the recipe's `expert_load`.
+arXiv 2205.05198). Fine-tuning corrects them as in `transformers` 5.27: for frozen weights, for
+unfused ("eager") kernels, and for the code of a model's family, which `hf_modules.toml` describes.
+Routed experts keep the tokens of the busiest GPU, at the recipe's `expert_load`.
+
+`widths` holds the layer's dimensions in elements per token. The attention "core" is
+softmax(Q K^T) V. `ACTIVATION_BYTES` is 2, and `MASTER_BYTES` is 4.
 """
 
 from collections import Counter
@@ -11,7 +18,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.costs.adapters import adapted, merged_parameters
-from planner.models.costs.layout import Layout, Values
+from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.setting import Setting
 from planner.models.costs.state import MASTER_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES
@@ -41,65 +48,89 @@ class Kept(NamedTuple):
     dropout_masks: Values
     queries_keys_values: Values
     scores: Values
+    """Attention scores; 0 with FlashAttention."""
     core_output: Values
     latents: Values
+    """Compressed vectors of latent attention, and the low-rank activations of adapters."""
     mixer: Values
+    """Inside DeltaNet or Mamba, and the gate of attention."""
     feed_forward: Values
     """Of the dense block, or of the shared experts."""
     expert_inputs: Values
     expert_inner: Values
-    """What the activation function of the routed experts reads."""
+    """The input of the activation function of the routed experts."""
     expert_activated: Values
-    """What it writes."""
+    """The output of that activation function."""
     further: Values = 0.0
-    """What the model's own code in `transformers` saves in addition."""
+    """Further tensors and weight copies that the model's code in `transformers` saves."""
 
 
 def whole_layer(setting: Setting, widths: Widths) -> Kept:
-    """Return what a layer keeps if nothing is recomputed."""
+    """Return the tensors that a layer keeps if nothing is recomputed."""
     layout = setting.layout
-    is_narrow = layout.recipe.precision != "bf16" and layout.framework == "megatron"
-    input_bytes = 1 if is_narrow else ACTIVATION_BYTES  # Of what a matrix reads.
+    recipe = layout.recipe
+
+    # Bytes per element of a matrix's saved input, which Megatron keeps in the narrow precision.
+    is_narrow = recipe.precision != "bf16" and layout.framework == "megatron"
+    input_bytes = 1 if is_narrow else ACTIVATION_BYTES
+    whole = _standard_layer(setting, widths, input_bytes)
+
+    # The corrections for fine-tuning.
+    if recipe.adapter or layout.uses_autocast:
+        whole = _with_saved_inputs(setting, widths, whole, input_bytes)
+    if recipe.uses_trainer:
+        per_token = _family_bytes(setting, widths) if recipe.follows_family else 0.0
+        further = setting.gpu_tokens * per_token + _weight_copies(setting, widths)
+        whole = whole._replace(further=further)
+    if recipe.fine_tuning_options:
+        whole = _with_kernels(setting, widths, whole)
+    return whole
+
+
+def _standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
+    """Return the tensors that a layer keeps with fused kernels if all its weights are trained."""
+    layout = setting.layout
+    tokens = setting.gpu_tokens
+    # Inside a block, a GPU has all tokens of its tensor group, but only its share of each width.
+    block_tokens = setting.group_tokens / layout.tensor
+    # Bytes per inner element that the activation function reads; a gated one has two inputs.
     inner_bytes = ACTIVATION_BYTES * (2 if widths.is_gated else 1)
-    own = setting.own_tokens
-    divided = setting.group_tokens / layout.tensor
-    residual = own * widths.hidden * widths.norms
-    # TorchTitan keeps the gathered input of a block; Transformer Engine gathers it again.
-    gathered = residual * (layout.sequence_split if layout.follows_torchtitan else 1)
     # Code without FlashAttention is of the time when models were trained with dropout.
     is_unfused = not layout.recipe.flash_attention
 
+    norm_elements = tokens * widths.hidden * widths.norms
+    # TorchTitan keeps the gathered input of a block; Transformer Engine gathers it again.
+    block_inputs = norm_elements * (layout.sequence_split if layout.follows_torchtitan else 1)
+
     queries_keys_values = scores = core_output = latents = 0.0
     if attention := widths.attention:
-        shared = setting.group_tokens * attention.keys_and_values / setting.key_value_split(widths)
-        queries_keys_values = ACTIVATION_BYTES * (divided * attention.queries + shared)
-        scores = is_unfused * SCORE_BYTES * attention.heads * setting.sequence * divided
-        core_output = ACTIVATION_BYTES * attention.output * divided
-        latents = (ACTIVATION_BYTES + input_bytes) * attention.latents * own
+        key_value_split = setting.key_value_split(widths)
+        keys_and_values = setting.group_tokens * attention.keys_and_values / key_value_split
+        queries = block_tokens * attention.queries
+        queries_keys_values = ACTIVATION_BYTES * (queries + keys_and_values)
+        all_scores = SCORE_BYTES * attention.heads * setting.sequence * block_tokens
+        scores = only_if(is_unfused, all_scores)
+        core_output = ACTIVATION_BYTES * attention.output * block_tokens
+        latents = (ACTIVATION_BYTES + input_bytes) * attention.latents * tokens
 
-    copies = own * _experts_passed(setting, widths) * _expert_load(layout, widths)
+    routed_tokens = tokens * _experts_per_token(setting, widths) * _expert_load(layout, widths)
     expert_width = widths.experts.width if widths.experts else 0
-    sent_width = widths.experts.token if widths.experts else 0
-    whole = Kept(
-        norm_inputs=ACTIVATION_BYTES * residual,
-        norm_outputs=input_bytes * gathered,
-        dropout_masks=is_unfused * residual,
+    dispatched_width = widths.experts.token if widths.experts else 0
+
+    return Kept(
+        norm_inputs=ACTIVATION_BYTES * norm_elements,
+        norm_outputs=input_bytes * block_inputs,
+        dropout_masks=only_if(is_unfused, norm_elements),
         queries_keys_values=queries_keys_values,
         scores=scores,
         core_output=core_output,
         latents=latents,
-        mixer=ACTIVATION_BYTES * widths.mixer * divided,
-        feed_forward=(inner_bytes + input_bytes) * widths.feed_forward * divided,
-        expert_inputs=input_bytes * sent_width * copies * layout.expert_tensor,
-        expert_inner=inner_bytes * expert_width * copies,
-        expert_activated=input_bytes * expert_width * copies,
+        mixer=ACTIVATION_BYTES * widths.mixer * block_tokens,
+        feed_forward=(inner_bytes + input_bytes) * widths.feed_forward * block_tokens,
+        expert_inputs=input_bytes * dispatched_width * routed_tokens * layout.expert_tensor,
+        expert_inner=inner_bytes * expert_width * routed_tokens,
+        expert_activated=input_bytes * expert_width * routed_tokens,
     )
-    if layout.recipe.adapter or layout.uses_autocast:
-        whole = _with_saved_inputs(setting, widths, whole, input_bytes)
-    if layout.recipe.uses_trainer:
-        per_token = _family_bytes(setting, widths) if layout.recipe.follows_family else 0.0
-        whole = whole._replace(further=own * per_token + _weight_copies(setting, widths))
-    return _with_kernels(setting, widths, whole) if layout.recipe.fine_tuning_options else whole
 
 
 def worst_expert_load(ranks: Values, experts: int, per_token: int) -> Values:
@@ -108,14 +139,16 @@ def worst_expert_load(ranks: Values, experts: int, per_token: int) -> Values:
 
 
 def _expert_load(layout: Layout, widths: Widths) -> Values:
-    load, experts = layout.recipe.effective_expert_load, widths.experts
+    """Return the routed tokens of the busiest GPU over the mean, at most the worst possible."""
+    load = layout.recipe.effective_expert_load
+    experts = widths.experts
     if load == 1 or experts is None:
         return 1.0
     return np.minimum(load, worst_expert_load(layout.expert, experts.total, experts.per_token))
 
 
-def _experts_passed(setting: Setting, widths: Widths) -> int:
-    """Return the routed experts that compute with each token."""
+def _experts_per_token(setting: Setting, widths: Widths) -> int:
+    """Return the number of routed experts that compute with each token."""
     if widths.experts is None:
         return 0
     family = family_of(widths.model)
@@ -125,87 +158,136 @@ def _experts_passed(setting: Setting, widths: Widths) -> int:
 
 def _family_bytes(setting: Setting, widths: Widths) -> float:
     """Return the bytes per token by which a layer differs from one of Llama or Mixtral."""
-    recipe, family = setting.layout.recipe, family_of(widths.model)
-    attention, experts, passed = widths.attention, widths.experts, _experts_passed(setting, widths)
-    elements = Counter(hidden=widths.hidden, feed_forward=widths.feed_forward)
-    elements["recurrent"] = sum(x.inputs for x in widths.projections if x.source == "recurrent")
-    is_wide = _stream_bytes(setting) == MASTER_BYTES
-    if recipe.effective_kernels == "eager":  # Only norms of the residual stream can read 32 bits.
-        of_blocks, settings = widths.norms * widths.hidden, widths.model.settings
-        reads_stream = not (settings and settings.norm_placement == "post")
-        elements["wide_norms"] = (is_wide and reads_stream) * of_blocks
-        elements["narrow_norms"] = of_blocks + widths.further_norms - elements["wide_norms"]
-    if attention:
-        elements.update(queries=attention.queries, keys=attention.keys_and_values // 2)
-        elements.update(values=attention.output, latents=attention.latents)
-    if experts:
-        elements.update(routed=passed * experts.width, dispatched=passed * experts.token)
-        elements["router"] = widths.hidden
-    tables = [family["saved"]] + [family["saved_if_trained"]] * (recipe.adapter is None)
-    tables += [family["saved_if_wide"]] * is_wide
-    tables += [family["saved_by_fallback"]] * (not recipe.fused_deltanet)
+    recipe = setting.layout.recipe
+    family = family_of(widths.model)
+    has_wide_stream = _stream_bytes(setting) == MASTER_BYTES
+    elements = _elements_by_name(setting, widths, has_wide_stream=has_wide_stream)
+
+    # Each table of the family gives further bytes per element of some named tensors.
+    tables = [family["saved"]]
+    if recipe.adapter is None:
+        tables.append(family["saved_if_trained"])
+    if has_wide_stream:
+        tables.append(family["saved_if_wide"])
+    if not recipe.fused_deltanet:
+        tables.append(family["saved_by_fallback"])
     saved: float = sum(size * elements[name] for table in tables for name, size in table.items())
-    saved -= is_wide * (MASTER_BYTES - ACTIVATION_BYTES) * elements["narrow_norms"]
-    # The inputs of trained matrices that no other term holds.
+
+    # `_with_kernels` counts all norms at the width of the residual stream.
+    if has_wide_stream:
+        saved -= (MASTER_BYTES - ACTIVATION_BYTES) * elements["narrow_norms"]
+
+    # The inputs of trained matrices that no other term holds, by the tensor that a matrix reads.
     copies = Counter(query_latent=1, key_value_latent=1)
     if recipe.adapter:
-        copies.update(routed=passed, recurrent=1)
+        copies.update(routed=_experts_per_token(setting, widths), recurrent=1)
     trained = adapted(widths, recipe) if recipe.adapter else widths.projections
-    return saved + ACTIVATION_BYTES * sum(copies[each.source] * each.inputs for each in trained)
+    saved_inputs = sum(copies[matrix.source] * matrix.inputs for matrix in trained)
+    return saved + ACTIVATION_BYTES * saved_inputs
+
+
+def _elements_by_name(setting: Setting, widths: Widths, *, has_wide_stream: bool) -> Counter[str]:
+    """Return the elements per token of the tensors that `hf_modules.toml` names; 0 for others."""
+    elements = Counter(hidden=widths.hidden, feed_forward=widths.feed_forward)
+    elements["recurrent"] = sum(
+        matrix.inputs for matrix in widths.projections if matrix.source == "recurrent"
+    )
+
+    if setting.layout.recipe.effective_kernels == "eager":
+        # Only norms of the residual stream can read 32 bits ("wide"); the others read 16.
+        block_norms = widths.norms * widths.hidden
+        model_settings = widths.model.settings
+        has_post_norms = model_settings is not None and model_settings.norm_placement == "post"
+        elements["wide_norms"] = block_norms if has_wide_stream and not has_post_norms else 0
+        elements["narrow_norms"] = block_norms + widths.further_norms - elements["wide_norms"]
+
+    if attention := widths.attention:
+        elements.update(queries=attention.queries, keys=attention.keys_and_values // 2)
+        elements.update(values=attention.output, latents=attention.latents)
+    if experts := widths.experts:
+        per_token = _experts_per_token(setting, widths)
+        elements.update(routed=per_token * experts.width, dispatched=per_token * experts.token)
+        elements["router"] = widths.hidden
+    return elements
 
 
 def _weight_copies(setting: Setting, widths: Widths) -> Values:
     """Return the bytes of dequantised or merged experts, which their products save."""
     recipe = setting.layout.recipe
-    dequantised = recipe.quantised_experts * setting.routed_parameters(widths)
+    dequantised = only_if(recipe.quantised_experts, setting.routed_parameters(widths))
     return ACTIVATION_BYTES * np.maximum(dequantised, merged_parameters(widths, recipe))
 
 
 def _with_saved_inputs(setting: Setting, widths: Widths, whole: Kept, input_bytes: int) -> Kept:
-    """Keep only the inputs of trained matrices; autocast or dropout gives each its own copy."""
-    layout, adapter = setting.layout, setting.layout.recipe.adapter
-    usual = [each for each in widths.projections if each.targets]
-    sources = [each.source for each in (adapted(widths, layout.recipe) if adapter else usual)]
+    """Return `whole` with the inputs of trained matrices only.
+
+    Matrices that read the same tensor share it, unless autocast or dropout gives each its own copy.
+    """
+    layout = setting.layout
+    adapter = layout.recipe.adapter
+    if adapter:
+        trained = list(adapted(widths, layout.recipe))
+    else:
+        trained = [matrix for matrix in widths.projections if matrix.targets]
+
+    # The number of saved copies of each tensor. `attention` and `feed_forward` are norm outputs.
+    sources = [matrix.source for matrix in trained]
     has_dropout = bool(adapter and adapter.dropout)
     has_copies = layout.uses_autocast or has_dropout
     copies = Counter(sources if has_copies else set(sources))
-    per_norm = (copies["attention"] + copies["feed_forward"]) / widths.norms
+    copies_per_norm = (copies["attention"] + copies["feed_forward"]) / widths.norms
     if adapter is None:
-        return whole._replace(norm_outputs=max(per_norm, 1) * whole.norm_outputs)
+        return whole._replace(norm_outputs=max(copies_per_norm, 1) * whole.norm_outputs)
+
+    # The attention core saves its output itself, so only copies of it are added.
+    core_copies = copies["core"] if has_copies else 0
+
+    # The output of the activation function is not kept unless the down matrix has an adapter.
     activated = input_bytes * widths.feed_forward * setting.group_tokens / layout.tensor
-    low_rank = ACTIVATION_BYTES * adapter.rank * len(sources) * setting.group_tokens
-    masked = has_dropout * sum(each.inputs for each in adapted(widths, layout.recipe))
+    not_kept = only_if(not copies["activation"], activated)
+
+    low_rank = ACTIVATION_BYTES * adapter.rank * len(trained) * setting.group_tokens
+    mask_width = sum(matrix.inputs for matrix in trained) if has_dropout else 0
     return whole._replace(
-        dropout_masks=whole.dropout_masks + masked * setting.own_tokens,
-        norm_outputs=per_norm * whole.norm_outputs,
-        core_output=(1 + has_copies * copies["core"]) * whole.core_output,
+        dropout_masks=whole.dropout_masks + mask_width * setting.gpu_tokens,
+        norm_outputs=copies_per_norm * whole.norm_outputs,
+        core_output=(1 + core_copies) * whole.core_output,
         latents=whole.latents + low_rank,
-        feed_forward=whole.feed_forward - (not copies["activation"]) * activated,
+        feed_forward=whole.feed_forward - not_kept,
         expert_inputs=0.0,
         expert_activated=0.0,
     )
 
 
 def _with_kernels(setting: Setting, widths: Widths, whole: Kept) -> Kept:
-    """Add what PyTorch saves between operations that Transformer Engine fuses."""
+    """Return `whole` with the tensors that PyTorch saves where Transformer Engine fuses kernels."""
     recipe = setting.layout.recipe
-    normalised = setting.own_tokens * (widths.norms * widths.hidden + widths.further_norms)
     is_fused = recipe.effective_kernels == "fused"
-    has_own_code = recipe.follows_family and "own_experts" in family_of(widths.model)
-    if widths.experts and (has_own_code or not is_fused):
+
+    has_custom_experts = recipe.follows_family and "own_experts" in family_of(widths.model)
+    if widths.experts and (has_custom_experts or not is_fused):
         # Weighting and combining their results saves two more copies of the routed tokens.
-        results = 2 * _experts_passed(setting, widths) * widths.experts.token
+        results = 2 * _experts_per_token(setting, widths) * widths.experts.token
         whole = whole._replace(
-            expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.own_tokens,
-            expert_inner=(1 + widths.is_gated / 2) * whole.expert_inner,
+            expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.gpu_tokens
         )
+        if widths.is_gated:
+            # The activated gate is saved beside the gate and the linear half.
+            whole = whole._replace(expert_inner=1.5 * whole.expert_inner)
+
+    norm_elements = setting.gpu_tokens * (widths.norms * widths.hidden + widths.further_norms)
     if is_fused:
-        return whole._replace(norm_inputs=_stream_bytes(setting) * normalised)
-    # A norm saves its input in 32 bits, and the normalised input if its weight is trained.
-    norm_bytes = MASTER_BYTES + (recipe.adapter is None) * _stream_bytes(setting)
+        return whole._replace(norm_inputs=_stream_bytes(setting) * norm_elements)
+
+    # An unfused norm saves its input in 32 bits, and the normalised input if its weight is trained.
+    norm_bytes = MASTER_BYTES
+    if recipe.adapter is None:
+        norm_bytes += _stream_bytes(setting)
+
+    # An unfused gated block also saves the activated gate.
     gate = ACTIVATION_BYTES * widths.feed_forward * setting.group_tokens / setting.layout.tensor
-    feed_forward = whole.feed_forward + widths.is_gated * gate
-    return whole._replace(norm_inputs=norm_bytes * normalised, feed_forward=feed_forward)
+    feed_forward = whole.feed_forward + only_if(widths.is_gated, gate)
+    return whole._replace(norm_inputs=norm_bytes * norm_elements, feed_forward=feed_forward)
 
 
 def _stream_bytes(setting: Setting) -> float:
@@ -217,47 +299,73 @@ def _stream_bytes(setting: Setting) -> float:
 def backward_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
     """Return the activations of a layer and their gradients at the peak of its backward pass.
 
-    A gated block then holds the gate, its activation and the linear half, and three gradients.
+    `whole` is the result of `whole_layer`.
     """
-    inner = widths.feed_forward * setting.group_tokens / setting.layout.tensor
+    layout = setting.layout
+
+    # A gated block then holds the gate, its activation and the linear half, and three gradients.
+    inner_elements = widths.feed_forward * setting.group_tokens / layout.tensor
     if experts := widths.experts:
-        inner = inner + _experts_passed(setting, widths) * experts.width * setting.own_tokens
-    block = ACTIVATION_BYTES * (6 if widths.is_gated else 3) * inner
+        routed_width = _experts_per_token(setting, widths) * experts.width
+        inner_elements = inner_elements + routed_width * setting.gpu_tokens
+    inner_tensors = 6 if widths.is_gated else 3
+    block = ACTIVATION_BYTES * inner_tensors * inner_elements
+
     # Adapters of experts get their gradients from those of the whole merged weights.
-    block = block + ACTIVATION_BYTES * merged_parameters(widths, setting.layout.recipe)
-    adapts_down = any("down" in each.targets for each in adapted(widths, setting.layout.recipe))
-    if adapts_down and setting.layout.uses_autocast:  # peft casts its input to 32 bits.
+    block = block + ACTIVATION_BYTES * merged_parameters(widths, layout.recipe)
+    adapts_down = any("down" in matrix.targets for matrix in adapted(widths, layout.recipe))
+    if adapts_down and layout.uses_autocast:
+        # peft casts the input of that adapter to 32 bits.
         block = block + MASTER_BYTES * widths.feed_forward * setting.group_tokens
-    # Without FlashAttention, the softmax then holds three 32-bit tensors in place of those kept.
-    block = np.maximum(block, (3 * MASTER_BYTES / SCORE_BYTES - 1) * whole.scores)
-    others = sum(whole._replace(feed_forward=0.0, expert_inner=0.0, expert_activated=0.0))
-    streams = 2 if setting.layout.recompute == "full" else 1  # The gradient, and the checkpoint.
-    return block + others + streams * _stream_bytes(setting) * setting.own_tokens * widths.hidden
+
+    # Without FlashAttention, the peak may instead be in the softmax, which holds three 32-bit
+    # tensors in place of the kept scores.
+    softmax = (3 * MASTER_BYTES / SCORE_BYTES - 1) * whole.scores
+    transient = np.maximum(block, softmax)
+
+    outside_block = sum(whole._replace(feed_forward=0.0, expert_inner=0.0, expert_activated=0.0))
+    # The gradient of the residual stream and, with full recomputation, its checkpoint.
+    streams = 2 if layout.recompute == "full" else 1
+    residuals = streams * _stream_bytes(setting) * setting.gpu_tokens * widths.hidden
+    return transient + outside_block + residuals
 
 
 def logit_bytes(setting: Setting, vocabulary: int) -> Values:
     """Return the bytes of the logits and their gradients at the peak of the loss."""
-    tokens, columns = setting.group_tokens, vocabulary / setting.layout.tensor
-    loss = setting.layout.recipe.effective_loss
+    layout = setting.layout
+    loss = layout.recipe.effective_loss
+    tokens = setting.group_tokens
+    gpu_vocabulary = vocabulary / layout.tensor
     if loss == "fused":
-        tile = np.minimum(tokens, TILE_TOKENS) * np.minimum(columns, TILE_VOCABULARY)
+        tile = np.minimum(tokens, TILE_TOKENS) * np.minimum(gpu_vocabulary, TILE_VOCABULARY)
         return ACTIVATION_BYTES * tile
-    per_logit = LOGIT_BYTES[loss] if loss else setting.fit.logit_memory / setting.loss_chunks
-    if not loss and setting.layout.recipe.native_loss and setting.layout.framework == "megatron":
+
+    per_logit: Values
+    if loss:
+        per_logit = LOGIT_BYTES[loss]
+    elif layout.recipe.native_loss and layout.framework == "megatron":
         per_logit = np.maximum(setting.fit.logit_memory, NATIVE_LOGIT_BYTES)
-    return per_logit * tokens * columns
+    else:
+        per_logit = setting.fit.logit_memory / setting.loss_chunks
+    return per_logit * tokens * gpu_vocabulary
 
 
 def kept_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
-    """Return what is left of `whole` under the recomputation of the layout."""
+    """Return the bytes of `whole`, the result of `whole_layer`, that are not recomputed."""
     layout = setting.layout
     if layout.recompute == "full":
-        return _stream_bytes(setting) * setting.own_tokens * widths.hidden
+        # Only the layer's input is kept.
+        return _stream_bytes(setting) * setting.gpu_tokens * widths.hidden
+
+    # TorchTitan selects operations.
     if layout.recomputes_operations and layout.follows_torchtitan:
-        return _outputs_of_regions(setting, widths, whole)
+        return _kept_by_torchtitan(setting, widths, whole)
     if layout.recomputes_operations:
         return SELECTIVE_OPERATIONS_KEPT * sum(whole._replace(scores=0.0))
+
+    # Other frameworks select modules, which have the names of Megatron-LM.
     modules = layout.recomputed_modules
+    feed_forward_module = "moe" if widths.experts else "mlp"
     dropped = []
     if "core_attn" in modules:
         dropped += ["scores"]
@@ -265,20 +373,20 @@ def kept_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
         dropped += ["norm_outputs"]
     if "mla_up_proj" in modules and widths.attention and widths.attention.latents:
         dropped += ["queries_keys_values"]
-    if ("moe" if widths.experts else "mlp") in modules:
+    if feed_forward_module in modules:
         dropped += ["feed_forward", "expert_inputs", "expert_inner", "expert_activated"]
     if "moe_act" in modules:
         dropped += ["expert_activated"]
     return sum(size for name, size in whole._asdict().items() if name not in dropped)
 
 
-def _outputs_of_regions(setting: Setting, widths: Widths, whole: Kept) -> Values:
-    """Return what `DefaultActivationRematConfig` of TorchTitan 0.4 keeps.
+def _kept_by_torchtitan(setting: Setting, widths: Widths, whole: Kept) -> Values:
+    """Return the bytes that `DefaultActivationRematConfig` of TorchTitan 0.4 keeps.
 
     It saves the results of products, attention and collectives, except inside routed experts.
     """
     kept = whole._replace(
-        norm_outputs=(setting.layout.tensor > 1) * whole.norm_outputs,
+        norm_outputs=only_if(setting.layout.tensor > 1, whole.norm_outputs),
         dropout_masks=0.0,
         scores=0.0,
         feed_forward=whole.feed_forward * (2 / 3 if widths.is_gated else 1 / 2),

@@ -1,7 +1,13 @@
-"""The matrices that get a low-rank adapter, and the parameters that a job trains.
+"""Which matrices get a LoRA adapter, and how many parameters a fine-tuning job trains.
 
 An adapter has rank x (inputs + outputs) parameters (Hu et al. 2021, arXiv 2106.09685). Matrices
-that are stored as one share an adapter. Names are resolved as in PEFT 0.22.
+that are stored as one share an adapter. `adapted` is the main function. It matches the job's
+targets against the module paths of a layer, such as `model.layers.3.self_attn.q_proj`, as PEFT 0.22
+does.
+
+`Widths` describes one kind of layer, and a `Projection` is one of its matrices. A model's "family"
+holds its module names (`hf_modules.toml`). Its entry `renamed` lists the modules of experts and
+router in transformers 4, whose names PEFT translates to the stacked parameters of transformers 5.
 """
 
 import functools
@@ -14,116 +20,184 @@ from planner.models.descriptions.job import Adapter, Recipe
 from planner.models.descriptions.transformer import Transformer
 
 Names = tuple[str, ...] | str
-"""The ends of paths, or a regular expression for whole paths."""
+"""PEFT's ways to select modules: suffixes of their paths, or a regular expression for the whole."""
 
 _RENAMED_TO = ("gate_up_proj", "gate_up_proj", "down_proj", "gate.weight")
-"""The parameters that the `renamed` modules of a family have become."""
+"""The parameters that replace a family's `renamed` modules: gate, up, down and router."""
+
+_LINEAR_KINDS = ("linear", "subclass")
+"""The kinds of `Projection` that are an `nn.Linear`, which `target_modules` can select."""
 
 
 def _matches(names: Names, path: str) -> bool:
+    """Return whether `names` selects the module or parameter at `path`."""
     # Beside a vision encoder, the same layers have a longer path.
-    paths = (path, path.replace("model.", "model.language_model.", 1))
+    spellings = (path, path.replace("model.", "model.language_model.", 1))
     if isinstance(names, str):
-        return any(re.fullmatch(names, each) for each in paths)
-    return any(f".{each}".endswith(f".{name}") for each in paths for name in names)
+        return any(re.fullmatch(names, spelling) for spelling in spellings)
+    return any(f".{spelling}".endswith(f".{name}") for spelling in spellings for name in names)
 
 
 def _paths(widths: Widths, matrix: Projection) -> list[str]:
+    """Return the full path of a matrix in each layer of a kind."""
     prefix = family_of(widths.model)["layers"]
     return [f"{prefix}.{layer}.{matrix.path}" for layer in widths.layers]
 
 
-def _leaf(path: str) -> str:
+def _last_word(path: str) -> str:
     return path.rpartition(".")[2]
 
 
 @functools.lru_cache(maxsize=256)
 def module_names(model: Transformer, adapter: Adapter) -> Names:
-    """Return `target_modules` with its shorthands written out."""
-    family, names = family_of(model), adapter.named_targets or ()
-    matrices = [(kind, each) for kind in widths_of(model).kinds for each in kind.projections]
-    if isinstance(names, str):
-        if not family["renamed"]:
-            return names
-        # PEFT then keeps only the last word of each match, which selects it in all layers.
-        paths = [path for kind, each in matrices for path in _paths(kind, each)]
-        blocks = [x.removesuffix("gate_up_proj") for x in paths if x.endswith("gate_up_proj")]
-        paths += [block + name for block in blocks for name in family["renamed"][:-1]]
-        paths += [family["embedding"], "lm_head"]
-        return tuple(dict.fromkeys(_leaf(path) for path in paths if _matches(names, path)))
-    linear = [_leaf(each.path) for _, each in matrices if each.kind in ("linear", "subclass")]
+    """Return the adapter's `target_modules`, with shorthands such as `all-linear` written out."""
+    family = family_of(model)
+    targets = adapter.named_targets or ()
+    if isinstance(targets, str):
+        return _names_matching(model, targets) if family["renamed"] else targets
+
+    matrices = [matrix for kind in widths_of(model).kinds for matrix in kind.projections]
+    linear = [_last_word(matrix.path) for matrix in matrices if matrix.kind in _LINEAR_KINDS]
     shorthands = {
         "all-linear": linear + family["renamed"],
         "linear-names": linear,
-        "all": [_leaf(each.path) for _, each in matrices if each.kind == "linear"],
+        "all": [_last_word(matrix.path) for matrix in matrices if matrix.kind == "linear"],
         "default": family["default"],
     }
-    return tuple(dict.fromkeys(x for name in names for x in shorthands.get(name, [name])))
+
+    names = []
+    for target in targets:
+        names += shorthands.get(target, [target])
+    return tuple(dict.fromkeys(names))
+
+
+def _names_matching(model: Transformer, pattern: str) -> tuple[str, ...]:
+    """Return the module names that PEFT makes of a regular expression, if the family has `renamed`.
+
+    It keeps only the last word of each matching path, which selects that module in all layers.
+    """
+    family = family_of(model)
+    paths = []
+    for kind in widths_of(model).kinds:
+        for matrix in kind.projections:
+            paths += _paths(kind, matrix)
+
+    # The experts also match under their names in transformers 4; the last name is the router's.
+    blocks = [path.removesuffix("gate_up_proj") for path in paths if path.endswith("gate_up_proj")]
+    for block in blocks:
+        paths += [block + name for name in family["renamed"][:-1]]
+    paths += [family["embedding"], "lm_head"]
+
+    return tuple(dict.fromkeys(_last_word(path) for path in paths if _matches(pattern, path)))
+
+
+def _translated_names(model: Transformer, names: Names) -> list[str]:
+    """Return the parameter that replaces each of the `names` that is a `renamed` module."""
+    replacements = dict(zip(family_of(model)["renamed"], _RENAMED_TO, strict=False))
+    translated = []
+    for name in names:
+        module = _last_word(name)
+        if module in replacements:
+            translated.append(name.removesuffix(module) + replacements[module])
+    return translated
 
 
 @functools.lru_cache(maxsize=1024)
-def _resolved(widths: Widths, adapter: Adapter, fuses: bool) -> Mapping[Projection, float]:
+def _adapter_sizes(widths: Widths, adapter: Adapter, fuses: bool) -> Mapping[Projection, float]:
+    """Return the result of `adapted`; with `fuses`, matrices with the same input count as one."""
     names = module_names(widths.model, adapter)
-    renamed = dict(zip(family_of(widths.model)["renamed"], _RENAMED_TO, strict=False))
-    converted = [x.removesuffix(_leaf(x)) + renamed[_leaf(x)] for x in names if _leaf(x) in renamed]
+    translated_names = _translated_names(widths.model, names)
 
-    def parameters(matrix: Projection, path: str) -> int:
-        stack = widths.experts.total if widths.experts and matrix.kind == "experts" else 1
-        module = path.rpartition(".")[0] if matrix.kind == "experts" else path
-        if any(f"{name}." in f"{module}." for name in adapter.modules_to_save):
+    def trained_parameters(matrix: Projection, path: str) -> int:
+        # The path of stacked experts names a parameter, and every other path a module.
+        if matrix.kind == "experts":
+            stack = widths.experts.total if widths.experts else 1
+            module = path.rpartition(".")[0]
+            weight = path
+        else:
+            stack = 1
+            module = path
+            weight = f"{path}.weight"
+
+        is_trained_in_full = any(f"{name}." in f"{module}." for name in adapter.modules_to_save)
+        if is_trained_in_full:
             return stack * matrix.inputs * matrix.outputs
-        weight = path if matrix.kind == "experts" else f"{path}.weight"
+
         is_target = _matches(adapter.target_parameters, weight)
         if adapter.named_targets is None:
             is_target |= not set(matrix.targets).isdisjoint(adapter.targets)
-        elif matrix.kind in ("linear", "subclass"):
+        elif matrix.kind in _LINEAR_KINDS:
             is_target |= _matches(names, path)
-        # Where two former modules are one parameter, their ranks add up.
-        former = sum(_matches((name,), weight) for name in converted)
-        ranks = min(max(former, is_target), 2 if weight.endswith("gate_up_proj") else 1)
-        return stack * ranks * adapter.rank * (matrix.inputs + matrix.outputs)
 
-    matrices = _by_source(widths) if fuses else widths.projections
-    totals = {x: sum(parameters(x, path) for path in _paths(widths, x)) for x in matrices}
-    return {matrix: total / len(widths.layers) for matrix, total in totals.items() if total}
+        # Where two `renamed` modules are one parameter, their ranks add up.
+        adapters = len([name for name in translated_names if _matches((name,), weight)])
+        if is_target:
+            adapters = max(adapters, 1)
+        adapters = min(adapters, 2 if weight.endswith("gate_up_proj") else 1)
+        return stack * adapters * adapter.rank * (matrix.inputs + matrix.outputs)
+
+    sizes = {}
+    matrices = _fused_by_input(widths) if fuses else widths.projections
+    for matrix in matrices:
+        total = sum(trained_parameters(matrix, path) for path in _paths(widths, matrix))
+        if total:
+            sizes[matrix] = total / len(widths.layers)
+    return sizes
 
 
-def _by_source(widths: Widths) -> Iterable[Projection]:
-    """Return the adaptable matrices of Megatron-LM, which fuses those with one source."""
-    found: dict[str, Projection] = {}
-    for each in (x for x in widths.projections if x.targets):
-        found[each.source] = found[each.source].joined(each) if each.source in found else each
-    return found.values()
+def _fused_by_input(widths: Widths) -> Iterable[Projection]:
+    """Return the adaptable matrices of Megatron-LM, which fuses those that read the same tensor."""
+    by_source: dict[str, Projection] = {}
+    for matrix in widths.projections:
+        if not matrix.targets:
+            continue
+        if matrix.source in by_source:
+            by_source[matrix.source] = by_source[matrix.source].joined(matrix)
+        else:
+            by_source[matrix.source] = matrix
+    return by_source.values()
 
 
 def adapted(widths: Widths, recipe: Recipe) -> Mapping[Projection, float]:
-    """Return the trained parameters of each adapted matrix, as a mean over the layers of a kind."""
+    """Return the trained parameters of each adapted matrix, as a mean over the layers of a kind.
+
+    The result is empty for a job without adapters.
+    """
     if recipe.adapter is None:
         return {}
-    return _resolved(widths, recipe.adapter, recipe.effective_framework == "megatron")
+    fuses = recipe.effective_framework == "megatron"
+    return _adapter_sizes(widths, recipe.adapter, fuses)
 
 
 def adapted_width(widths: Widths, recipe: Recipe) -> int:
     """Return the inputs plus outputs of the adapted dense matrices, in elements per token."""
-    return sum(x.inputs + x.outputs for x in adapted(widths, recipe) if x.kind != "experts")
+    matrices = adapted(widths, recipe)
+    return sum(matrix.inputs + matrix.outputs for matrix in matrices if matrix.kind != "experts")
 
 
 def adapter_parameters(widths: Widths, recipe: Recipe, *, with_experts: bool = True) -> float:
     """Return the parameters of the adapters of a layer; 0 without adapters."""
     sizes = adapted(widths, recipe)
-    return sum(size for each, size in sizes.items() if with_experts or each.kind != "experts")
+    return sum(size for matrix, size in sizes.items() if with_experts or matrix.kind != "experts")
 
 
 def merged_parameters(widths: Widths, recipe: Recipe) -> int:
     """Return the weights of routed experts that PEFT copies in each pass, to add their adapters."""
-    of_one = sum(x.inputs * x.outputs for x in adapted(widths, recipe) if x.kind == "experts")
-    return widths.experts.total * of_one if widths.experts else 0
+    if widths.experts is None:
+        return 0
+    stacks = [matrix for matrix in adapted(widths, recipe) if matrix.kind == "experts"]
+    return widths.experts.total * sum(matrix.inputs * matrix.outputs for matrix in stacks)
 
 
 def reached_targets(model: Transformer, recipe: Recipe) -> list[str]:
     """Return those values of `Adapter.targets` whose matrices exist and are adapted."""
-    matrices = [each for kind in widths_of(model).kinds for each in adapted(kind, recipe)]
-    return [x for x in Adapter(rank=1).targets if any(x in each.targets for each in matrices)]
+    reached: set[str] = set()
+    for kind in widths_of(model).kinds:
+        for matrix in adapted(kind, recipe):
+            reached.update(matrix.targets)
+
+    all_targets = Adapter(rank=1).targets
+    return [target for target in all_targets if target in reached]
 
 
 def adapts_experts(model: Transformer, recipe: Recipe) -> bool:
@@ -132,17 +206,30 @@ def adapts_experts(model: Transformer, recipe: Recipe) -> bool:
 
 
 def trained_copies(model: Transformer, recipe: Recipe) -> list[int]:
-    """Return the parameters that are trained beside the frozen embedding and output layer."""
-    if (adapter := recipe.adapter) is None:
+    """Return the parameters that are trained beside the frozen embedding and output layer.
+
+    Each of the two entries is a whole copy of the matrix (`also_trained`), an adapter, or 0.
+    """
+    adapter = recipe.adapter
+    if adapter is None:
         return [0, 0]
-    names, whole = module_names(model, adapter), model.vocabulary * model.hidden
-    low_rank = adapter.rank * (model.vocabulary + model.hidden)
-    has_bias = model.settings is not None and "lm_head_bias" in model.settings.unsupported
-    sizes = {"embedding": whole, "output": whole + has_bias * model.vocabulary}
-    return [
-        sizes[table] if table in adapter.also_trained else _matches(names, path) * low_rank
-        for table, path in (("embedding", family_of(model)["embedding"]), ("output", "lm_head"))
-    ]
+
+    names = module_names(model, adapter)
+    paths = {"embedding": family_of(model)["embedding"], "output": "lm_head"}
+    matrix_size = model.vocabulary * model.hidden
+    full_sizes = {"embedding": matrix_size, "output": matrix_size}
+    if model.settings is not None and "lm_head_bias" in model.settings.unsupported:
+        full_sizes["output"] += model.vocabulary
+
+    trained = []
+    for table, path in paths.items():
+        if table in adapter.also_trained:
+            trained.append(full_sizes[table])
+        elif _matches(names, path):
+            trained.append(adapter.rank * (model.vocabulary + model.hidden))
+        else:
+            trained.append(0)
+    return trained
 
 
 def trainable_parameters(model: Transformer, recipe: Recipe) -> int:

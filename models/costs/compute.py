@@ -1,14 +1,20 @@
-"""FLOP and seconds of the layers, the loss and the optimizer.
+"""FLOP and compute time of dense transformer layers, the loss and the optimizer step.
+
+A matrix product takes its FLOP divided by a calibrated share of the GPU's peak. Every other kernel
+takes its memory traffic divided by the memory bandwidth. A pass cannot be faster than the host
+launches its kernels. The attention "core" is softmax(Q K^T) V, and `sequence` is the number of
+tokens of a sample.
 
 FLOP follow Narayanan et al. 2021 (arXiv 2104.04473, appendix), written for any feed-forward width,
-head size and grouped keys. The constants of a `Calibration` were fitted to runs of dense models.
+head size and grouped keys. The constants of a `Calibration` (`fit`) were fitted to runs of dense
+models.
 """
 
 from typing import NamedTuple, Protocol
 
 import numpy as np
 
-from planner.models.costs.layout import Layout, Values
+from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.tensors import Shape, shape_of
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.hardware import Calibration
@@ -28,7 +34,9 @@ class Device(NamedTuple):
     """A GPU's data-sheet rates, and how far software stays below them."""
 
     peak: float
+    """FLOP/s of 16-bit matrix products."""
     memory_bandwidth: float
+    """Bytes per second."""
     fit: Calibration
     peak_8bit: float | None = None
     peak_4bit: float | None = None
@@ -51,7 +59,7 @@ class LayerFlop(NamedTuple):
     """FLOP per token of the forward pass of one layer; the backward pass has twice as many."""
 
     products: Values
-    """With the weights."""
+    """Of the matrix products with the weights."""
     core: Values
     """Of scores and weighted values, without those that the causal mask hides."""
 
@@ -66,7 +74,7 @@ class Seconds(NamedTuple):
 
     @property
     def total(self) -> Values:
-        """All three."""
+        """The seconds of both passes, with recomputation."""
         return self.forward + self.backward + self.recomputation
 
 
@@ -82,23 +90,26 @@ def mean_layer_flop(model: Transformer, sequence: Values) -> LayerFlop:
     attention, and prediction layers are left out.
     """
     routed_share = (model.experts_per_token or 1) / (model.experts or 1)
-    passed = sum(
+    active_parameters = sum(
         tensor.parameters * (routed_share if tensor.kind == "experts" else 1)
         for tensor in model.tensors()
         if tensor.is_matrix and tensor.layers
     )
-    # The mean number of keys that a query sees.
+
+    # The mean number of keys that a query sees under the causal mask.
     seen_in_full = sequence / 2
     window = np.minimum(model.window or sequence, sequence)
     seen_in_window = window / 2 if model.chunked else window - window**2 / (2 * sequence)
+
+    # Their sum over the layers. Wider heads in full attention count as proportionally more keys.
     window_layers = len(model.window_layers)
     full_layers = len(model.attention_layers) - window_layers
-    # Wider heads in full attention count as so many more keys.
     widening = model.with_full_heads().effective_head_size / model.effective_head_size
-    seen = full_layers * seen_in_full * widening + window_layers * seen_in_window
+    keys_seen = full_layers * seen_in_full * widening + window_layers * seen_in_window
+
     key_and_value = model.effective_head_size + (model.rope_size or 0) + model.effective_value_size
-    core = 2 * model.heads * key_and_value * seen
-    return LayerFlop(products=2 * passed / model.layers, core=core / model.layers)
+    core = 2 * model.heads * key_and_value * keys_seen
+    return LayerFlop(products=2 * active_parameters / model.layers, core=core / model.layers)
 
 
 def layer_seconds(
@@ -124,6 +135,7 @@ def layer_seconds(
     flop = flop or layer_flop(shape, sequence)
     tokens = sequence * layout.micro_batch
     rate = device.matrix_rate(shape.hidden, layout.tensor)
+
     products = tokens * flop.products / rate
     core = tokens * flop.core / rate
     if not layout.recipe.flash_attention:
@@ -132,7 +144,9 @@ def layer_seconds(
         core = 2 * core + fit.score_bytes * scores / device.memory_bandwidth
     norm_traffic = fit.token_bytes * tokens * shape.hidden / layout.sequence_split
     compute = products + core + fit.kernel_time + norm_traffic / device.memory_bandwidth
-    launch = fit.launch_time + (layout.tensor > 1) * fit.collective_launch
+
+    # Each pass takes as long as the slower of the GPU and the host that launches its kernels.
+    launch = fit.launch_time + only_if(layout.tensor > 1, fit.collective_launch)
     forward = np.maximum(compute + 2 * all_reduce, launch)
     backward = np.maximum(2 * compute + 2 * all_reduce, 2 * launch)
     recomputation = {"none": 0.0, "selective": core, "full": forward}[layout.recompute]

@@ -1,4 +1,7 @@
-"""The buckets and temporary copies of DeepSpeed 0.20.3, which `tests/peers` measures."""
+"""GPU memory of the communication buckets and temporary copies of DeepSpeed ZeRO.
+
+The terms are those of DeepSpeed 0.20.3 with its default settings, which `tests/peers` measures.
+"""
 
 from typing import NamedTuple
 
@@ -7,17 +10,22 @@ import numpy as np
 from planner.models.costs.layout import Values
 
 FLOAT32 = 4
+"""Bytes of a 32-bit number."""
 
 # Defaults of DeepSpeed, in parameters.
 BUCKET = 500_000_000
+"""Gradients that are reduced in one collective."""
 LIVE_PARAMETERS = 1_000_000_000
+"""The most parameters that ZeRO-3 keeps gathered."""
 SUB_GROUP = 1_000_000_000
+"""Parameters that ZeRO-3 updates at a time."""
 
 
 class Buffers(NamedTuple):
     """Bytes of a GPU beside its weights, gradients and optimizer state."""
 
     resident: Values = 0.0
+    """Throughout the step."""
     backward: Values = 0.0
     """In addition, during the backward pass."""
     update: Values = 0.0
@@ -34,21 +42,44 @@ def zero_buffers(
     gradient_bytes: float,
     overlaps: bool,
 ) -> Buffers:
-    """Return the buffers of a GPU that updates `owned` of the model's `trained` parameters."""
+    """Return the buffers of one GPU.
+
+    Parameters
+    ----------
+    stage
+        The ZeRO stage, from 0 to 3.
+    parameters
+        All parameters of the model.
+    trained
+        Its parameters that are not frozen.
+    owned
+        The trained parameters that this GPU updates.
+    parameter_bytes, gradient_bytes
+        Bytes of one weight and of one gradient.
+    overlaps
+        Whether reduction overlaps with the backward pass, which needs a second bucket.
+    """
     bucket = BUCKET * gradient_bytes
-    # What is sent is flattened into a temporary copy first.
+    # Gradients are flattened into a temporary copy before they are sent.
     flattened = np.minimum(BUCKET, trained) * gradient_bytes
+    # Bytes per parameter of the 32-bit copy that the optimizer makes of narrower gradients.
     float32_copy = FLOAT32 if gradient_bytes < FLOAT32 else 0
+
     if stage == 0:
         return Buffers(update=np.maximum(flattened, float32_copy * owned))
+
     if stage == 1 and parameter_bytes < gradient_bytes:
         # `BF16_Optimizer` never frees autograd's gradients.
         return Buffers(resident=parameter_bytes * trained, update=flattened)
+
     if stage < 3:
-        buckets = (2 if overlaps else 1) * bucket
+        buckets = 2 * bucket if overlaps else bucket
         # The rank's reduced partition is assembled beside the gradients that it is made from.
         partition = gradient_bytes * owned
-        return Buffers(0.0, buckets + flattened + partition, partition + float32_copy * owned)
+        return Buffers(
+            backward=buckets + flattened + partition, update=partition + float32_copy * owned
+        )
+
     return Buffers(
         resident=bucket,
         backward=flattened + np.minimum(LIVE_PARAMETERS, parameters) * parameter_bytes,

@@ -1,6 +1,12 @@
-"""Bytes and seconds of the communication in tensor, context and expert groups.
+"""Latency-bandwidth model of the communication in tensor-, context- and expert-parallel groups.
 
-Each function prices the forward pass of one layer on one GPU.
+The main functions are `tensor_seconds`, `context_seconds` and `expert_seconds`, for the forward
+pass of one micro-batch on one GPU. Each computes the time over the links inside an NVLink domain,
+and over the NICs if the group spans several domains. Both run at once, so the slower one counts.
+
+A group's `span` is the number of consecutive GPUs over which its members lie. `links.inside` is a
+GPU's bandwidth in its domain, and `links.outside` that of all NICs of a domain. `setting.fit` holds
+the calibration constants. Degrees may be arrays, so conditions on them use `only_if`.
 """
 
 import functools
@@ -8,7 +14,7 @@ import functools
 import numpy as np
 
 from planner.models.costs.collectives import ring_seconds
-from planner.models.costs.layout import Values
+from planner.models.costs.layout import Values, only_if
 from planner.models.costs.parts import Links
 from planner.models.costs.setting import Setting
 from planner.models.costs.tensors import ACTIVATION_BYTES
@@ -16,9 +22,9 @@ from planner.models.costs.widths import Experts, Widths
 
 
 def exposed(seconds: Values, cover: Values, share: Values) -> Values:
-    """Return what communication adds to `cover` seconds of computing that it overlaps with.
+    """Return the delay from `seconds` of communication that overlap `cover` seconds of computation.
 
-    What exceeds the cover counts in full. The rest slows the computing down by `share` of itself.
+    Communication beyond the computation counts in full. Of the overlapped part, `share` counts.
     """
     return seconds - (1 - share) * np.minimum(seconds, cover)
 
@@ -30,21 +36,29 @@ def _leaves_domain(links: Links, span: Values) -> Values:
 
 @functools.lru_cache(maxsize=4_096)
 def smallest_piece(span: int, domain: int, gpus: int) -> int:
-    """Return the fewest GPUs that a group has in one domain, if groups of `span` fill `gpus`."""
-    end = gpus - gpus % span
-    cuts = np.union1d(np.arange(0, end + 1, span), np.arange(0, end, domain))
-    return int(np.diff(cuts).min(initial=span))
+    """Return the fewest GPUs that any group has in one of its NVLink domains.
+
+    Groups of `span` consecutive GPUs fill a cluster of `gpus`, whose domains have `domain` GPUs.
+    """
+    used_gpus = gpus - gpus % span
+    group_boundaries = np.arange(0, used_gpus + 1, span)
+    domain_boundaries = np.arange(0, used_gpus, domain)
+    piece_sizes = np.diff(np.union1d(group_boundaries, domain_boundaries))
+    return int(piece_sizes.min(initial=span))
 
 
 def link_share(links: Links, members: Values, span: Values) -> Values:
-    """Return the multiple of `links.inside` that a group among `span` consecutive GPUs reaches."""
+    """Return the bandwidth of a group inside a domain, as a multiple of `links.inside`."""
+    # On a mesh, a GPU uses only its direct links to the other members.
     share: Values = 1.0
     if links.is_mesh and links.domain > 1:
         share = np.clip(members - 1, 1, links.domain - 1) / (links.domain - 1)
     if links.package is None:
         return share
+
+    # A group on the dies of one package can use the link between them instead.
     is_in_package = links.package.dies % span == 0
-    return np.maximum(share, is_in_package * links.package.bandwidth / links.inside)
+    return np.maximum(share, only_if(is_in_package, links.package.bandwidth / links.inside))
 
 
 def _inside_rate(setting: Setting, members: Values, span: Values) -> Values:
@@ -54,35 +68,47 @@ def _inside_rate(setting: Setting, members: Values, span: Values) -> Values:
     return rate * link_share(links, members, span)
 
 
-def _outside_rate(setting: Setting, senders: Values, uplinks: Values) -> Values:
-    """Return the B/s of each of a domain's `senders`, where the `uplinks` take so many s/B."""
+def _outside_rate(setting: Setting, senders: Values, uplink_time: Values) -> Values:
+    """Return the bytes per second of each of the `senders` that share the NICs of a domain.
+
+    The switch uplinks limit it too: they need `uplink_time` seconds per byte of one sender.
+    """
     efficiency = setting.fit.network_efficiency
-    rate = np.maximum(setting.links.outside * efficiency, 1.0) / senders  # Keeps costs finite.
-    return rate / np.maximum(rate * uplinks / efficiency, 1.0)
+    # At least 1 B/s keeps the costs finite.
+    nic_rate = np.maximum(setting.links.outside * efficiency, 1.0) / senders
+    uplink_slowdown = np.maximum(nic_rate * uplink_time / efficiency, 1.0)
+    return nic_rate / uplink_slowdown
 
 
-def _exchange_uplinks(links: Links, gpus: Values, places: Values) -> Values:
-    """Return the uplinks' seconds per byte that leaves one of the `places` of an all-to-all."""
+def _all_to_all_uplink_time(links: Links, gpus: Values, places: Values) -> Values:
+    """Return the uplinks' seconds per byte that is sent between `places` of a group of `gpus`.
+
+    `links.uplinks` counts all bytes of the all-to-all, of which 1 / `places` stay where they are.
+    """
     return links.uplinks("all_to_all", gpus, 1) * places / np.maximum(places - 1, 1)
 
 
-def _ring(setting: Setting, size: Values, members: Values) -> Values:
-    """Return the seconds of a reduce-scatter or all-gather round consecutive GPUs."""
+def _ring_seconds(setting: Setting, size: Values, members: Values) -> Values:
+    """Return the seconds of a reduce-scatter or all-gather of `size` bytes on consecutive GPUs."""
     links = setting.links
-    rate = _inside_rate(setting, members, members)
-    inside = ring_seconds(size, members, rate, setting.fit.hop_time)
-    # Groups that straddle domains share a domain's NICs with a neighbour.
-    sharers = 1 + (members % links.domain != 0)
-    outside_rate = _outside_rate(setting, sharers, links.uplinks("ring", members, 1))
+    inside_rate = _inside_rate(setting, members, span=members)
+    inside = ring_seconds(size, members, inside_rate, setting.fit.hop_time)
+
+    # A group that fills only part of a domain shares that domain's NICs with a neighbour.
+    senders = 1 + only_if(members % links.domain != 0, 1)
+    outside_rate = _outside_rate(setting, senders, links.uplinks("ring", members, 1))
     outside = ring_seconds(size, members, outside_rate, links.latency)
-    return np.maximum(inside * (links.domain > 1), outside * _leaves_domain(links, members))
+
+    uses_nics = _leaves_domain(links, members)
+    return np.maximum(only_if(links.domain > 1, inside), only_if(uses_nics, outside))
 
 
 def tensor_seconds(setting: Setting, hidden: int) -> Values:
-    """Return the seconds of one all-reduce of a block's output, or of its two halves."""
+    """Return the seconds of one all-reduce (reduce-scatter and all-gather) of a block's output."""
     tensor = setting.layout.tensor
-    output = ACTIVATION_BYTES * setting.group_tokens * hidden
-    return (tensor > 1) * setting.fit.collective_time + 2 * _ring(setting, output, tensor)
+    output_bytes = ACTIVATION_BYTES * setting.group_tokens * hidden
+    start_up = only_if(tensor > 1, setting.fit.collective_time)
+    return start_up + 2 * _ring_seconds(setting, output_bytes, tensor)
 
 
 def exchanges_heads(setting: Setting, widths: Widths) -> bool:
@@ -96,9 +122,12 @@ def exchanges_heads(setting: Setting, widths: Widths) -> bool:
 
 def context_bytes(setting: Setting, widths: Widths) -> Values:
     """Return the bytes that a GPU sends to its context group in a forward pass."""
-    layout, attention = setting.layout, widths.attention
+    layout = setting.layout
+    attention = widths.attention
     if attention is None:
         return 0.0
+
+    # Elements per token that reach each other rank. A ring passes on all keys and values.
     width = attention.keys_and_values / setting.key_value_split(widths)
     if exchanges_heads(setting, widths):
         # Each other rank gets its share of the heads, of the queries and the output too.
@@ -107,65 +136,96 @@ def context_bytes(setting: Setting, widths: Widths) -> Values:
 
 
 def context_seconds(setting: Setting, widths: Widths) -> Values:
-    """Return the seconds of a context ring, in which a GPU sends to one peer, on its own NIC."""
+    """Return the seconds of context parallelism, where a GPU sends to one peer on its own NIC."""
     layout = setting.layout
     links = setting.links
     size = context_bytes(setting, widths)
     steps = layout.context - 1
-    inside = size / _inside_rate(setting, 2, layout.tensor * layout.context) * (links.domain > 1)
-    uplinks = links.uplinks("ring", layout.context, layout.tensor)
+    span = layout.tensor * layout.context
+
+    inside = only_if(links.domain > 1, size / _inside_rate(setting, members=2, span=span))
+
+    uplink_time = links.uplinks("ring", layout.context, layout.tensor)
     if exchanges_heads(setting, widths):
-        uplinks = _exchange_uplinks(links, layout.tensor * layout.context, layout.context)
-    outside = size / _outside_rate(setting, links.domain, uplinks) + steps * links.latency
-    leaves = _leaves_domain(links, layout.tensor * layout.context)
+        uplink_time = _all_to_all_uplink_time(links, span, layout.context)
+    over_nics = size / _outside_rate(setting, links.domain, uplink_time) + steps * links.latency
+    outside = only_if(_leaves_domain(links, span), over_nics)
+
     # DeltaNet and Mamba hand on a small state, so only the steps count for them.
-    return np.maximum(inside, outside * leaves) + steps * setting.fit.context_time
+    return np.maximum(inside, outside) + steps * setting.fit.context_time
 
 
 def copies_sent(experts: Experts, places: Values, *, one_per_place: bool) -> Values:
-    """Return how many copies of a token leave one of `places` that hold equally many experts."""
-    elsewhere = 1 - 1 / places
+    """Return the expected number of copies of a token that are sent away, under uniform routing.
+
+    The experts are spread evenly over `places`, such as GPUs, nodes or domains. With
+    `one_per_place`, a place gets one copy however many of its experts the token has chosen.
+    """
+    miss_probability = 1 - 1 / places  # That one chosen expert is not at a given place.
     if one_per_place:
-        return (places - 1) * (1 - elsewhere**experts.per_token)
-    return experts.per_token * elsewhere
+        return (places - 1) * (1 - miss_probability**experts.per_token)
+    return experts.per_token * miss_probability
 
 
 def expert_bytes(setting: Setting, experts: Experts, hidden: int, places: Values) -> Values:
     """Return the bytes that a GPU dispatches to the other `places` of its expert group."""
-    tokens = ACTIVATION_BYTES * setting.own_tokens * hidden
+    token_bytes = ACTIVATION_BYTES * setting.gpu_tokens * hidden
     one_per_place = setting.layout.recipe.dispatcher != "alltoall"
-    return tokens * copies_sent(experts, places, one_per_place=one_per_place)
+    return token_bytes * copies_sent(experts, places, one_per_place=one_per_place)
 
 
 def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
-    """Return the seconds in which tokens go to their experts and come back."""
+    """Return the seconds in which tokens of `hidden` elements go to their experts and come back."""
     fit = setting.fit
     layout = setting.layout
-    links = setting.links
-    one_per_place = layout.recipe.dispatcher != "alltoall"
-    tokens = ACTIVATION_BYTES * setting.own_tokens * hidden
-    leaves = _leaves_domain(links, layout.expert_gpus)
-    spanned = np.maximum(np.ceil(layout.expert_gpus / links.domain), 2)
-    domains = np.minimum(1 + leaves * (spanned - 1), layout.expert)
-    neighbours = np.ceil(layout.expert / domains)
 
-    inside_bytes = expert_bytes(setting, experts, hidden, layout.expert)
-    inside = (
-        inside_bytes / _inside_rate(setting, neighbours, layout.expert_gpus) * (links.domain > 1)
-    )
-    # The smallest piece has the busiest NICs: it receives as if all pieces were that small.
-    spans = np.unique(layout.expert_gpus)
-    pieces = np.array([smallest_piece(span, links.domain, links.gpus) for span in spans.tolist()])
-    piece = pieces[np.searchsorted(spans, layout.expert_gpus)]
+    # `collective_time` is the start-up of an all-reduce, which is two collectives.
+    all_to_all_start = only_if(layout.expert > 1, fit.collective_time / 2)
+    all_to_all = _dispatch_seconds(setting, experts, hidden) + all_to_all_start
+
+    # The GPUs that divide an expert's matrices gather each other's tokens.
+    token_bytes = ACTIVATION_BYTES * setting.gpu_tokens * hidden
+    gathered_bytes = token_bytes * experts.per_token * layout.expert_tensor
+    gather = _ring_seconds(setting, gathered_bytes, layout.expert_tensor)
+    gather_start = only_if(layout.expert_tensor > 1, fit.collective_time / 2)
+
+    return 2 * (all_to_all + gather + gather_start)
+
+
+def _dispatch_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
+    """Return the seconds of the all-to-all that takes tokens to their experts, without start-up."""
+    layout = setting.layout
+    links = setting.links
+
+    # A group that leaves its domain spans at least two, and at most one per expert rank.
+    spanned = np.maximum(np.ceil(layout.expert_gpus / links.domain), 2)
+    other_domains = only_if(_leaves_domain(links, layout.expert_gpus), spanned - 1)
+    domains = np.minimum(1 + other_domains, layout.expert)
+    ranks_per_domain = np.ceil(layout.expert / domains)
+
+    inside_bytes = expert_bytes(setting, experts, hidden, places=layout.expert)
+    inside_rate = _inside_rate(setting, ranks_per_domain, layout.expert_gpus)
+    inside = only_if(links.domain > 1, inside_bytes / inside_rate)
+
+    # Domain boundaries may split a group unevenly. The smallest piece has the busiest NICs: it
+    # receives as if all pieces were that small.
+    piece = _smallest_pieces(links, layout.expert_gpus)
     places = np.clip(layout.expert_gpus / piece, domains, layout.expert)
     outside_bytes = expert_bytes(setting, experts, hidden, places)
-    uplinks = _exchange_uplinks(links, layout.expert_gpus, places)
-    outside_rate = _outside_rate(setting, links.domain, uplinks) * fit.exchange_efficiency
-    messages = (domains - 1) * (1 if one_per_place else neighbours)
-    outside = outside_bytes / outside_rate + messages * links.latency
-    exchange = np.maximum(inside, outside) + (layout.expert > 1) * fit.collective_time / 2
+    uplink_time = _all_to_all_uplink_time(links, layout.expert_gpus, places)
+    nic_rate = _outside_rate(setting, links.domain, uplink_time)
+    outside_rate = nic_rate * setting.fit.exchange_efficiency
 
-    gathered = tokens * experts.per_token * layout.expert_tensor
-    gather = _ring(setting, gathered, layout.expert_tensor)
-    gather_start = (layout.expert_tensor > 1) * fit.collective_time / 2
-    return 2 * (exchange + gather + gather_start)
+    # `alltoall` sends a message to every remote rank, and the other dispatchers one per domain.
+    messages = domains - 1
+    if layout.recipe.dispatcher == "alltoall":
+        messages = messages * ranks_per_domain
+    outside = outside_bytes / outside_rate + messages * links.latency
+    return np.maximum(inside, outside)
+
+
+def _smallest_pieces(links: Links, spans: Values) -> Values:
+    """Return `smallest_piece` for each entry of `spans`, computed once per distinct value."""
+    distinct = np.unique(spans)
+    pieces = [smallest_piece(span, links.domain, links.gpus) for span in distinct.tolist()]
+    return np.array(pieces)[np.searchsorted(distinct, spans)]

@@ -1,8 +1,14 @@
-"""Seconds that a GPU and its host compute in a pass of a layer or of the loss.
+"""Compute time of one GPU, and launch time of its host, in a pass of a layer or of the loss.
 
-Products run at a share of the peak, and everything else is memory traffic. The backward pass takes
-twice as long as the forward pass, except that a frozen matrix needs no weight gradient. For a dense
-layer and a released calibration the terms are those of `compute`.
+A matrix product takes its FLOP divided by a calibrated share of the GPU's peak. Every other kernel
+takes its memory traffic divided by the memory bandwidth. The backward pass takes twice as long as
+the forward pass, except that a frozen matrix needs no weight gradient. `layer_kernels` is the main
+function; communication is added in `passes`. For a dense layer and a released calibration the terms
+are those of `compute`.
+
+All times are seconds per micro-batch. `setting.fit` holds the calibration constants, which
+`Calibration` explains, and `widths` the dimensions of the layer. "Dense" weights are all but those
+of routed experts. The attention "core" is softmax(Q K^T) V, and an adapter is a LoRA adapter.
 """
 
 from typing import NamedTuple
@@ -13,7 +19,7 @@ from planner.models.costs.adapters import (
     adapter_parameters,
     merged_parameters,
 )
-from planner.models.costs.layout import Values
+from planner.models.costs.layout import Values, only_if
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Attention, Experts, Widths
 
@@ -21,11 +27,11 @@ from planner.models.costs.widths import Attention, Experts, Widths
 EAGER_ROTARY_SHARE = 1 / 2
 """Share of `eager_bytes` per element of the rotary embedding, which stays in 16 bits."""
 EAGER_GATE_SHARE = 1 / 8
-"""The same for SwiGLU, which writes and reads one more tensor."""
+"""Share of `eager_bytes` per element of SwiGLU, which writes and reads one more tensor."""
 BF16_ADAPTER_SHARE = 0.56
 """Share of `adapter_bytes` of a 16-bit adapter, which needs no casts."""
 NO_DROPOUT_SHARE = 0.75
-"""Share of either that remains without dropout."""
+"""Share of an adapter's memory traffic that remains without dropout."""
 FUSED_SOFTMAX_SHARE = 1 / 6
 """Share of `logit_bytes` of a cross-entropy kernel that works in place on 16-bit logits."""
 WRAPPER_LAUNCH_SHARE = 5 / 38
@@ -33,9 +39,9 @@ WRAPPER_LAUNCH_SHARE = 5 / 38
 DEQUANTISATION_BYTES = {"bf16": 0.0, "nf4": 0.5 + 2, "int8": 1.0 + 2}
 """Bytes read and written per frozen weight in each pass."""
 MERGE_BYTES = 2 + 2
-"""The same for the weight of an expert to which its adapter is added."""
+"""Bytes read and written per weight of an expert, when its adapter is added to it."""
 AUTOCAST_BYTES = 4 + 2
-"""The same for a 32-bit weight, or its gradient."""
+"""Bytes read and written to cast a 32-bit weight, or its gradient."""
 NEWTON_SCHULZ_FLOP = 5 * 5
 """Muon's FLOP per parameter and row: five steps of 4 m^2 n + 2 m^3, for a typical n = 2 m."""
 
@@ -44,31 +50,32 @@ class Kernels(NamedTuple):
     """Seconds of the GPU in the forward pass of a layer."""
 
     products: Values
-    """With the dense weights."""
+    """Matrix products with the dense weights."""
     core: Values
     """Scores and weighted values of attention."""
     norms: Values
-    """With residuals and dropout."""
+    """Norms, residual additions and dropout."""
     inner: Values
     """Rotary embedding, activation function and casts between the dense matrices."""
     experts: Values
     """Products with the routed experts."""
     expert_inner: Values
-    """Their activation function and casts."""
+    """Activation function and casts inside the routed experts."""
     routing: Values
     """Choosing experts, sorting tokens for them, and adding up their results."""
     adapters: Values
-    """Their products, dropout, casts and sums."""
+    """Products, dropout, casts and sums of the adapters."""
     fixed: Values
+    """Overhead that does not depend on the number of tokens."""
 
     @property
     def total(self) -> Values:
-        """All of them."""
+        """The seconds of all kernels together."""
         return sum(self)
 
 
 def precision_gain(setting: Setting) -> Values:
-    """Return how many times as fast as in 16 bits the products of the layers are.
+    """Return the speed-up of the layers' matrix products in the recipe's precision over 16 bits.
 
     It is 1 on a GPU that has no peak for the precision.
     """
@@ -80,17 +87,22 @@ def precision_gain(setting: Setting) -> Values:
         "mxfp8": (device.peak_8bit, fit.mxfp8_efficiency),
         "nvfp4": (device.peak_4bit, fit.nvfp4_efficiency),
     }[setting.layout.recipe.precision]
-    return 1.0 if peak is None else efficiency * peak / device.peak
+    if peak is None:
+        return 1.0
+    return efficiency * peak / device.peak
 
 
 def matrix_rate(setting: Setting, hidden: int, split: Values) -> Values:
-    """Return the 16-bit FLOP/s of one of `split` GPUs that divide some matrices."""
+    """Return the 16-bit FLOP/s of one GPU, if each matrix is divided among `split` GPUs.
+
+    Narrow matrices are less efficient: the rate halves where hidden / split is `matrix_width`.
+    """
     narrowness = 1 + setting.fit.matrix_width * split / hidden
     return setting.device.peak * setting.fit.matrix_efficiency / narrowness
 
 
 def product_seconds(setting: Setting, hidden: int, parameters: Values) -> Values:
-    """Return the seconds of the products with so many parameters that a tensor group divides."""
+    """Return the forward seconds of matrices with so many `parameters` in a whole tensor group."""
     tensor = setting.layout.tensor
     rate = matrix_rate(setting, hidden, tensor) * precision_gain(setting)
     return 2 * setting.group_tokens * parameters / tensor / rate
@@ -100,19 +112,36 @@ def layer_kernels(setting: Setting, widths: Widths) -> Kernels:
     """Return the seconds of one GPU in the forward pass of a layer."""
     fit = setting.fit
     bandwidth = setting.device.memory_bandwidth
-    norm_elements = setting.own_tokens * widths.hidden * widths.norms / 2
+
+    # `token_bytes` and `kernel_time` are given for a usual layer, which has two norms.
+    norm_elements = setting.gpu_tokens * widths.hidden * widths.norms / 2
     norm_traffic = fit.token_bytes * norm_elements + _eager_traffic(setting, widths)
-    experts = widths.experts
+    fixed = fit.kernel_time * widths.norms / 2
+
+    core = 0.0
+    if widths.attention:
+        core = _core_seconds(setting, widths.attention, widths.hidden)
+
+    expert_products = expert_inner = routing = 0.0
+    if widths.experts:
+        expert_products = _expert_product_seconds(setting, widths.experts)
+        expert_inner = _expert_inner_seconds(setting, widths.experts, is_gated=widths.is_gated)
+        routing = _routing_seconds(setting, widths.experts)
+
+    adapters = 0.0
+    if setting.layout.recipe.adapter:
+        adapters = _adapter_seconds(setting, widths)
+
     return Kernels(
-        products=_dense_products(setting, widths),
-        core=_core(setting, widths.attention, widths.hidden) if widths.attention else 0.0,
+        products=_dense_product_seconds(setting, widths),
+        core=core,
         norms=norm_traffic / bandwidth,
-        inner=_inner_bytes(setting) * _inner_elements(setting, widths) / bandwidth,
-        experts=_expert_products(setting, experts, experts.token) if experts else 0.0,
-        expert_inner=_expert_inner(setting, experts, widths) if experts else 0.0,
-        routing=_routing(setting, experts, experts.token) if experts else 0.0,
-        adapters=_adapters(setting, widths) if setting.layout.recipe.adapter else 0.0,
-        fixed=fit.kernel_time * widths.norms / 2,
+        inner=_traffic_per_inner_element(setting) * _inner_elements(setting, widths) / bandwidth,
+        experts=expert_products,
+        expert_inner=expert_inner,
+        routing=routing,
+        adapters=adapters,
+        fixed=fixed,
     )
 
 
@@ -121,42 +150,50 @@ def backward_seconds(setting: Setting, widths: Widths, forward: Kernels) -> Valu
     recipe = setting.layout.recipe
     if recipe.adapter is None:
         return 2 * forward.total
+
     # Frozen products and the adapters' memory traffic cost the same in both passes.
-    once = forward.products + forward.experts + forward.adapters
-    gradients = _adapter_products(setting, widths)
-    if experts := widths.experts:  # Merged weights get a whole gradient.
-        share = merged_parameters(widths, recipe) / (experts.total * experts.parameters)
-        gradients = gradients + share * forward.experts
-    return 2 * forward.total - once + gradients
+    not_doubled = forward.products + forward.experts + forward.adapters
+
+    weight_gradients = _adapter_product_seconds(setting, widths)
+    if experts := widths.experts:
+        # An expert's weight to which its adapter is added gets a whole gradient.
+        merged_share = merged_parameters(widths, recipe) / (experts.total * experts.parameters)
+        weight_gradients = weight_gradients + merged_share * forward.experts
+    return 2 * forward.total - not_doubled + weight_gradients
 
 
-def _adapter_products(setting: Setting, widths: Widths) -> Values:
-    dense = adapter_parameters(widths, setting.layout.recipe, with_experts=False)
-    return product_seconds(setting, widths.hidden, dense)
+def _adapter_product_seconds(setting: Setting, widths: Widths) -> Values:
+    """Return the seconds of the matrix products with the adapters of the dense weights."""
+    parameters = adapter_parameters(widths, setting.layout.recipe, with_experts=False)
+    return product_seconds(setting, widths.hidden, parameters)
 
 
-def _adapters(setting: Setting, widths: Widths) -> Values:
+def _adapter_seconds(setting: Setting, widths: Widths) -> Values:
+    """Return the seconds of the adapters' products and memory traffic."""
     recipe = setting.layout.recipe
     has_dropout = recipe.adapter and recipe.adapter.dropout
     per_element = setting.fit.adapter_bytes * (1.0 if has_dropout else NO_DROPOUT_SHARE)
+
     # Only peft has 32-bit adapters. TRL casts those of a quantised model. FSDP2 casts them too,
     # but gets no credit: its own work per parameter is not priced, and no run shows it beating DDP.
     if recipe.parameter_bytes < 4:
         per_element = per_element * BF16_ADAPTER_SHARE
-    traffic = per_element * setting.own_tokens * adapted_width(widths, recipe)
+
+    traffic = per_element * setting.gpu_tokens * adapted_width(widths, recipe)
     traffic = traffic + MERGE_BYTES * merged_parameters(widths, recipe)
-    return _adapter_products(setting, widths) + traffic / setting.device.memory_bandwidth
+    return _adapter_product_seconds(setting, widths) + traffic / setting.device.memory_bandwidth
 
 
 def _eager_traffic(setting: Setting, widths: Widths) -> Values:
-    """Return the bytes that unfused norms, rotary embedding and SwiGLU move in addition."""
+    """Return the bytes that unfused norms, rotary embedding and SwiGLU move beyond fused ones."""
     if setting.layout.recipe.effective_kernels == "fused":
         return 0.0
-    gates = widths.is_gated * widths.feed_forward
-    elements = widths.norms * widths.hidden + widths.further_norms + EAGER_GATE_SHARE * gates
+
+    gate_width = widths.feed_forward if widths.is_gated else 0
+    elements = widths.norms * widths.hidden + widths.further_norms + EAGER_GATE_SHARE * gate_width
     if attention := widths.attention:
         elements += EAGER_ROTARY_SHARE * (attention.queries + attention.keys_and_values / 2)
-    return setting.fit.eager_bytes * setting.own_tokens * elements
+    return setting.fit.eager_bytes * setting.gpu_tokens * elements
 
 
 def _conversion_bytes(setting: Setting) -> float:
@@ -164,87 +201,106 @@ def _conversion_bytes(setting: Setting) -> float:
     recipe = setting.layout.recipe
     if recipe.adapter:
         return DEQUANTISATION_BYTES[recipe.frozen_precision]
-    return (setting.layout.framework == "transformers" and recipe.master_weights) * AUTOCAST_BYTES
+    if setting.layout.framework == "transformers" and recipe.master_weights:
+        return AUTOCAST_BYTES
+    return 0
 
 
-def _dense_products(setting: Setting, widths: Widths) -> Values:
+def _dense_product_seconds(setting: Setting, widths: Widths) -> Values:
+    """Return the seconds of the matrix products with the dense weights."""
     layout = setting.layout
+
+    # Work that several GPUs of a tensor group repeat counts once for each of them.
     key_value = widths.key_value * layout.tensor / setting.key_value_split(widths)
     replicated = widths.replicated * layout.tensor / layout.sequence_split
     arithmetic = product_seconds(setting, widths.hidden, widths.divided + key_value + replicated)
+
     # However few the tokens, the weights are read and their gradients accumulated.
     per_weight = setting.fit.weight_bytes + _conversion_bytes(setting)
     weight_traffic = per_weight * setting.dense_parameters(widths)
     return arithmetic + weight_traffic / setting.device.memory_bandwidth
 
 
-def _core(setting: Setting, attention: Attention, hidden: int) -> Values:
+def _core_seconds(setting: Setting, attention: Attention, hidden: int) -> Values:
+    """Return the seconds of the attention core."""
     fit = setting.fit
     layout = setting.layout
     rate = matrix_rate(setting, hidden, layout.tensor)
     queries = setting.group_tokens / layout.tensor
+
     if not layout.recipe.flash_attention:
         # Masked scores are computed too, and every score passes through memory.
         products = queries * setting.sequence * attention.flop_per_key / rate
         score_traffic = fit.score_bytes * queries * attention.heads * setting.sequence
         return products + score_traffic / setting.device.memory_bandwidth
-    # Each step of a context ring launches the kernel again.
+
+    # The kernel's start-up counts as `attention_keys` more keys, in each step of a context ring.
     keys = attention.seen(setting.sequence) + fit.attention_keys * layout.context
     softmax_flop = fit.softmax_flop * attention.heads
     return queries * keys * (attention.flop_per_key + softmax_flop) / (rate * fit.attention_speed)
 
 
-def _inner_bytes(setting: Setting) -> Values:
-    """Return the memory traffic per element between two matrices."""
+def _traffic_per_inner_element(setting: Setting) -> Values:
+    """Return the bytes of memory traffic per activation element between two matrices."""
     is_cast = setting.layout.recipe.precision != "bf16"
-    return setting.fit.inner_bytes + is_cast * setting.fit.cast_bytes
+    return setting.fit.inner_bytes + only_if(is_cast, setting.fit.cast_bytes)
 
 
 def _inner_elements(setting: Setting, widths: Widths) -> Values:
-    """Return the elements of one GPU between the dense matrices."""
-    divided = (3 if widths.is_gated else 2) * widths.feed_forward + widths.mixer
+    """Return the activation elements of one GPU between the dense matrices."""
+    feed_forward_matrices = 3 if widths.is_gated else 2
+    divided_width = feed_forward_matrices * widths.feed_forward + widths.mixer
     keys_and_values = 0.0
     if attention := widths.attention:
-        divided += attention.queries + attention.output
+        divided_width += attention.queries + attention.output
         keys_and_values = attention.keys_and_values / setting.key_value_split(widths)
-    return setting.group_tokens * (divided / setting.layout.tensor + keys_and_values)
+    return setting.group_tokens * (divided_width / setting.layout.tensor + keys_and_values)
 
 
-def _expert_products(setting: Setting, experts: Experts, hidden: int) -> Values:
+def _expert_product_seconds(setting: Setting, experts: Experts) -> Values:
+    """Return the seconds of the matrix products with the routed experts, under even routing."""
     fit = setting.fit
     layout = setting.layout
-    rate = matrix_rate(setting, hidden, layout.expert_tensor) * precision_gain(setting)
-    flop = 2 * setting.own_tokens * experts.per_token * experts.parameters
+    rate = matrix_rate(setting, experts.token, layout.expert_tensor) * precision_gain(setting)
+    flop = 2 * setting.gpu_tokens * experts.per_token * experts.parameters
+
     # The more experts a GPU has, the fewer tokens share the traffic of each weight.
-    own_parameters = experts.total * experts.parameters / layout.expert_gpus
-    conversion = layout.recipe.quantised_experts * _conversion_bytes(setting)
-    weight_traffic = (fit.expert_weight_bytes + conversion) * own_parameters
+    local_parameters = experts.total * experts.parameters / layout.expert_gpus
+    conversion = _conversion_bytes(setting) if layout.recipe.quantised_experts else 0
+    weight_traffic = (fit.expert_weight_bytes + conversion) * local_parameters
     return flop / (rate * fit.expert_efficiency) + weight_traffic / setting.device.memory_bandwidth
 
 
-def _expert_inner(setting: Setting, experts: Experts, widths: Widths) -> Values:
-    width = (3 if widths.is_gated else 2) * experts.width
-    elements = setting.own_tokens * experts.per_token * width
-    return _inner_bytes(setting) * elements / setting.device.memory_bandwidth
+def _expert_inner_seconds(setting: Setting, experts: Experts, *, is_gated: bool) -> Values:
+    """Return the seconds of the activation function and the casts inside the routed experts."""
+    matrices = 3 if is_gated else 2
+    inner_width = matrices * experts.width
+    elements = setting.gpu_tokens * experts.per_token * inner_width
+    return _traffic_per_inner_element(setting) * elements / setting.device.memory_bandwidth
 
 
-def _routing(setting: Setting, experts: Experts, hidden: int) -> Values:
+def _routing_seconds(setting: Setting, experts: Experts) -> Values:
+    """Return the seconds of sorting tokens by expert, and of waiting for the host meanwhile."""
     fit = setting.fit
     layout = setting.layout
-    elements = setting.own_tokens * experts.per_token * hidden
-    # `alltoall` sorts what arrives again, by expert, for the whole expert-tensor group.
+    elements = setting.gpu_tokens * experts.per_token * experts.token
+
+    # `alltoall` sorts the arriving tokens again, by expert, for the whole expert-tensor group.
     sorts_again = (layout.recipe.dispatcher == "alltoall") & (layout.expert < experts.total)
-    per_element = fit.routing_bytes + sorts_again * fit.alltoall_bytes * layout.expert_tensor
-    sorting = per_element * elements / setting.device.memory_bandwidth
-    # Unless the whole step is a graph, the GPU waits while the host reads the token counts.
-    wait = fit.routing_time * _share_outside_graphs(setting)
+    second_sort = only_if(sorts_again, fit.alltoall_bytes * layout.expert_tensor)
+    sorting = (fit.routing_bytes + second_sort) * elements / setting.device.memory_bandwidth
+
+    # Unless the whole step is a CUDA graph, the GPU waits while the host reads the token counts.
+    host_wait = fit.routing_time * _share_outside_graphs(setting)
+
     # Only then does Megatron-Core launch the experts, one by one; partial graphs end before them.
     launches_each = layout.framework == "megatron" and layout.recipe.cuda_graphs != "full"
-    launches = launches_each * fit.expert_time * experts.total / layout.expert
-    return sorting + wait + launches
+    launches = only_if(launches_each, fit.expert_time * experts.total / layout.expert)
+    return sorting + host_wait + launches
 
 
 def _share_outside_graphs(setting: Setting) -> Values:
+    """Return the share of the host's launch time that CUDA graphs do not remove."""
     shares = {"none": 1.0, "partial": setting.fit.partial_graph_launch, "full": 0.0}
     return shares[setting.layout.recipe.cuda_graphs]
 
@@ -253,25 +309,35 @@ def host_seconds(setting: Setting, widths: Widths) -> Values:
     """Return the seconds in which the host launches the forward pass of a layer."""
     fit = setting.fit
     layout = setting.layout
-    kernels = fit.launch_time * widths.norms / 2
-    collectives = (layout.tensor > 1) * fit.collective_launch
+    kernels = fit.launch_time * widths.norms / 2  # `launch_time` is for a layer with two norms.
+    collectives = only_if(layout.tensor > 1, fit.collective_launch)
     context_steps = (layout.context - 1) * fit.context_launch if widths.attention else 0.0
     experts = fit.expert_launch if widths.experts else 0.0
-    quantised = layout.recipe.is_quantised * sum(x.matrices for x in widths.projections)
-    wrappers = WRAPPER_LAUNCH_SHARE * (len(adapted(widths, layout.recipe)) + quantised)
-    launches = kernels + collectives + context_steps + experts + wrappers * fit.launch_time
+
+    # Each adapter and each quantised matrix wraps a product in further kernels.
+    wrapped_matrices = len(adapted(widths, layout.recipe))
+    if layout.recipe.is_quantised:
+        wrapped_matrices += sum(projection.matrices for projection in widths.projections)
+    wrappers = WRAPPER_LAUNCH_SHARE * wrapped_matrices * fit.launch_time
+
+    launches = kernels + collectives + context_steps + experts + wrappers
     return launches * _share_outside_graphs(setting)
 
 
 def muon_seconds(setting: Setting, widths: Widths) -> Values:
-    """Return the seconds per step to orthogonalise a layer's updates, divided as its state is."""
+    """Return the seconds per step in which Muon orthogonalises a GPU's share of a layer's updates.
+
+    The work is proportional to the parameters of each matrix times its shorter side.
+    """
     layout = setting.layout
     if layout.recipe.optimizer != "muon" or layout.recipe.adapter:
         return 0.0  # The few rows of an adapter cost next to nothing.
+
     work = setting.dense_parameters(widths) * widths.hidden / layout.optimizer_shards
     if experts := widths.experts:
         gpus = layout.optimizer_shards * layout.tensor if layout.zero_stage else layout.expert_gpus
-        work = work + experts.total * experts.parameters / gpus * min(experts.width, experts.token)
+        shorter_side = min(experts.width, experts.token)
+        work = work + experts.total * experts.parameters / gpus * shorter_side
     return NEWTON_SCHULZ_FLOP * work / matrix_rate(setting, widths.hidden, 1)
 
 
@@ -281,13 +347,19 @@ def loss_seconds(setting: Setting, hidden: int, vocabulary: int) -> tuple[Values
     recipe = setting.layout.recipe
     tensor = setting.layout.tensor
     bandwidth = setting.device.memory_bandwidth
+
     logits = setting.group_tokens * vocabulary / tensor
     product = 2 * logits * hidden / matrix_rate(setting, hidden, tensor)
     is_one_kernel = recipe.effective_loss in ("in_place", "fused")
     softmax_traffic = fit.logit_bytes * logits * (FUSED_SOFTMAX_SHARE if is_one_kernel else 1.0)
     weight_traffic = setting.loss_chunks * fit.weight_bytes * vocabulary * hidden / tensor
     forward = product + (softmax_traffic + weight_traffic) / bandwidth
-    # TRL's fused loss computes the logits again, and a frozen layer has no weight gradient.
-    is_frozen = recipe.adapter is not None and "output" not in recipe.adapter.also_trained
-    further_products = (recipe.effective_loss == "fused") - is_frozen
-    return forward, 2 * forward + further_products * (product + weight_traffic / bandwidth)
+
+    # The backward pass usually has two products: for the input gradient and the weight gradient.
+    further_products = 0
+    if recipe.effective_loss == "fused":
+        further_products += 1  # TRL's fused loss computes the logits again.
+    if recipe.adapter is not None and "output" not in recipe.adapter.also_trained:
+        further_products -= 1  # A frozen output layer has no weight gradient.
+    backward = 2 * forward + further_products * (product + weight_traffic / bandwidth)
+    return forward, backward

@@ -1,4 +1,12 @@
-"""How a training job is laid out on its GPUs: what is priced, and what is launched."""
+"""The parallel layout of a training job: degrees, batch, sharding and recomputation.
+
+The cost model predicts time and memory for a `Layout`, and launch files are written from it. The
+job has tensor x context x data x pipeline GPUs. The properties derive group sizes, and say how the
+chosen framework behaves in this layout. A search evaluates many layouts at once by giving numpy
+arrays as degrees, so conditions on degrees use `&`, `|` and `only_if`.
+
+"Dense" parameters are all but those of routed experts. "Trainer" is Hugging Face's.
+"""
 
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -22,7 +30,12 @@ FSDP = ZERO_STAGES[2:]
 """The kinds of sharding under which a GPU gathers parameters to compute with them."""
 
 LOSS_CHUNKS = 8
-"""TorchTitan's default."""
+"""TorchTitan's default number of chunks in which the loss is computed."""
+
+
+def only_if(condition: Values, value: Values) -> Values:
+    """Return `value` where `condition` holds and 0 elsewhere; both may be arrays."""
+    return condition * value
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,7 +47,7 @@ class Layout:
     data: int = 1
     context: int = 1
     expert: int = 1
-    """Experts use the GPUs of a stage again, so this is no further factor of their number."""
+    """Expert groups repartition the GPUs of a stage, so this degree adds no GPUs."""
     expert_tensor: int = 1
     shard_group: int | None = None
     """Of the `replicas`, how many divide one copy of the state under FSDP; all if `None`."""
@@ -55,7 +68,7 @@ class Layout:
 
     @cached_property
     def framework(self) -> Framework:
-        """That of the recipe, or the default."""
+        """The training framework that the recipe names or implies."""
         return self.recipe.effective_framework
 
     @property
@@ -95,7 +108,7 @@ class Layout:
 
     @property
     def has_outer_sharding(self) -> bool:
-        """Whether all `replicas` divide the optimizer state, although a shard group is smaller."""
+        """Whether hybrid sharding still divides the optimizer state among all `replicas`."""
         is_hybrid = self.sharding in FSDP and self.shard_group is not None
         return is_hybrid and self.framework == "megatron" and bool(self.recipe.outer_sharding)
 
@@ -112,9 +125,10 @@ class Layout:
 
     @property
     def margin(self) -> float:
-        """The share that is added to all predicted times."""
-        is_charged = self.framework == "megatron" and self.uses_fsdp
-        return (self.recipe.megatron_fsdp_margin or 0.0) if is_charged else 0.0
+        """The safety margin on all predicted times, as a fraction; only Megatron-FSDP has one."""
+        if self.framework == "megatron" and self.uses_fsdp:
+            return self.recipe.megatron_fsdp_margin or 0.0
+        return 0.0
 
     @cached_property
     def uses_trainer_fsdp(self) -> bool:
@@ -128,7 +142,7 @@ class Layout:
 
     @cached_property
     def has_moving_peak(self) -> bool:
-        """Whether memory is a maximum over the moments of a step, instead of the sum of all terms.
+        """Whether peak memory is the maximum over the phases of a step, not the sum of all terms.
 
         Megatron-LM preallocates its gradients, and pre-training is calibrated with the sum.
         """
@@ -144,7 +158,7 @@ class Layout:
         return self.recompute != "none" or not self.recipe.as_exported
 
     def loss_chunks(self, sequence: int) -> Values:
-        """Return the number of chunks in such a recipe; it must divide the tokens of a rank."""
+        """Return the number of chunks of TorchTitan's loss, which must divide a rank's tokens."""
         if not self.chunks_loss:
             return 1
         rank_tokens = self.micro_batch * sequence // self.context
@@ -163,8 +177,9 @@ class Layout:
         """
         if self.recompute == "full" or self.recomputes_operations:
             return ()
-        modules = self.recipe.recompute_modules
-        return modules or (("core_attn",) if self.recompute == "selective" else ())
+        if self.recipe.recompute_modules:
+            return self.recipe.recompute_modules
+        return ("core_attn",) if self.recompute == "selective" else ()
 
     @property
     def overlaps_tensor(self) -> bool:
@@ -185,7 +200,8 @@ class Layout:
             or (is_fsdp and self.recipe.cuda_graphs == "partial")
         )
         is_possible = self.recipe.overlap_experts and not is_excluded
-        return is_possible & (self.expert > 1) & ((self.pipeline == 1) | (self.interleave > 1))
+        has_suitable_schedule = (self.pipeline == 1) | (self.interleave > 1)
+        return is_possible & (self.expert > 1) & has_suitable_schedule
 
     @cached_property
     def zero_stage(self) -> int:

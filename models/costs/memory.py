@@ -1,7 +1,9 @@
-"""Bytes that a GPU holds: training state, activations and the KV cache.
+"""GPU memory of dense transformer layers in training, and of the KV cache in serving.
 
 Activations follow Korthikanti et al. 2022 (arXiv 2205.05198, table 2), written for any
-feed-forward width, head size and grouped keys.
+feed-forward width, head size and grouped keys. In their symbols, s is the tokens of a sample
+(`sequence`), b the micro-batch size, h the hidden size, a the number of heads and t the
+tensor-parallel degree. A width is a number of elements per token, and results are in bytes.
 """
 
 from dataclasses import replace
@@ -38,17 +40,21 @@ def activation_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
     """
     if layout.recompute == "full":
         return output_bytes(shape, layout, sequence) / layout.sequence_split
-    # Per token. The inputs and outputs of two norms have 2 bytes, two dropout masks have 1.
+
+    # Bytes per token. The inputs and outputs of two norms have 2 bytes, two dropout masks have 1.
     norms_and_masks = 10 * shape.hidden
     queries_and_core_output = 2 * ACTIVATION_BYTES * shape.queries
     keys_and_values = 2 * ACTIVATION_BYTES * shape.keys
     feed_forward = ACTIVATION_BYTES * shape.inner
-    # The softmax's output, its dropout mask and the dropout's output.
+
+    # The softmax's output (2 bytes), its dropout mask (1) and the dropout's output (2).
     has_scores = layout.recompute == "none" and not layout.recipe.flash_attention
     scores = 5 * shape.heads * sequence if has_scores else 0
-    inside = queries_and_core_output + keys_and_values + feed_forward + scores
+
+    # Tensor parallelism divides the inside of the blocks, and sequence parallelism the rest.
+    in_blocks = queries_and_core_output + keys_and_values + feed_forward + scores
     tokens = sequence * layout.micro_batch
-    return tokens * (norms_and_masks / layout.sequence_split + inside / layout.tensor)
+    return tokens * (norms_and_masks / layout.sequence_split + in_blocks / layout.tensor)
 
 
 def logit_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
@@ -75,20 +81,27 @@ def model_activation_bytes(model: Transformer, layout: Layout, sequence: Values)
 
 
 def unfused_activation_bytes(model: Transformer, layout: Layout, sequence: Values) -> Values:
-    """Return what the plain PyTorch of `transformers` holds beyond `model_activation_bytes`."""
+    """Return the bytes that the unfused code of `transformers` adds to `model_activation_bytes`."""
     dense = _equivalent_dense_shape(model)
-    # Each of two RMSNorms keeps its input in float32, and a gate keeps its activation.
-    in_layer: float = 8 * dense.hidden if model.gated else 4 * dense.hidden
-    in_layer += model.gated * ACTIVATION_BYTES * dense.inner / 3
+
+    # Bytes per token and layer.
+    layer_bytes: float
+    if model.gated:
+        # Each of two RMSNorms keeps its input in float32, and the gate keeps its activation.
+        layer_bytes = 8 * dense.hidden + ACTIVATION_BYTES * dense.inner / 3
+    else:
+        layer_bytes = 4.0 * dense.hidden
     if model.settings and model.settings.qk_norm != "none":
-        in_layer += 6 * (dense.queries + dense.keys)
+        # The norms of queries and keys keep a float32 and a 16-bit tensor.
+        layer_bytes += 6 * (dense.queries + dense.keys)
+
     layers = 1 if layout.recompute == "full" else model.layers
     # The backward pass of the loss holds two float32 gradients of the logits.
-    return sequence * layout.micro_batch * (layers * in_layer + 8 * dense.vocabulary)
+    return sequence * layout.micro_batch * (layers * layer_bytes + 8 * dense.vocabulary)
 
 
 def _equivalent_dense_shape(model: Transformer) -> Shape:
-    """Return the dense model whose layers keep as many elements."""
+    """Return the dense shape whose layers keep as many elements as the model's mean layer."""
     dense = shape_of(model)
     in_attention = 2 * dense.queries + 2 * dense.keys
     return dense._replace(inner=_mean_kept_width(model) - in_attention)
@@ -101,10 +114,12 @@ def _mean_kept_width(model: Transformer) -> float:
     """
     experts_per_token = model.experts_per_token or 1
     dispatched_copies = len(model.moe_layers) * experts_per_token * model.effective_expert_latent
+
     between_matrices = 0
     for tensor in model.tensors():
         if tensor.is_matrix and tensor.layers:
             *stack, outputs, inputs = tensor.shape
+            # Tensor parallelism divides only the last matrix of a block by columns.
             is_last = tensor.cut == len(stack) + COLUMNS
             passes = experts_per_token if tensor.kind == "experts" else 1
             between_matrices += tensor.count * passes * (inputs if is_last else outputs)
@@ -133,6 +148,7 @@ def kv_bytes(model: Transformer, tokens: Values = 1, element_bytes: Values = 2) 
 
 
 def _cached_width(model: Transformer) -> int:
+    """Return the elements that one layer caches per token."""
     if model.key_value_rank:
         return model.key_value_rank + (model.rope_size or 0) + (model.index_head_size or 0)
     return 2 * model.effective_key_value_heads * model.effective_head_size

@@ -1,4 +1,9 @@
-"""The inputs and results of `pricing`: what each part of a model costs one GPU of a stage.
+"""The inputs and results of the training cost model in `pricing`.
+
+`Links` describes the network of a pipeline stage. `ModelCosts` gives the time and memory that each
+part of a model costs one GPU of that stage. A part is a layer, the embedding, or the output layer
+with the loss. "Dense" parameters are all but those of routed experts, and "state" is parameters,
+gradients and optimizer state.
 
 A stage costs the sum of its parts, and no cost falls when a link gets slower. The bounds of
 `heterogeneous_training` rest on these two properties.
@@ -49,19 +54,21 @@ class Links(NamedTuple):
     shard: Ring = Ring()
     """The `Layout.shards` GPUs that divide the dense state; all replicas without FSDP."""
     expert_shard: Ring = Ring()
-    """The same for routed experts."""
+    """The GPUs that divide the state of a routed expert."""
     copies: Ring = Ring()
     """Under hybrid sharding, the GPUs that hold the same shard of the dense state."""
     expert_copies: Ring = Ring()
-    """The same for routed experts."""
+    """Under hybrid sharding, the GPUs that hold the same shard of a routed expert."""
     fsdp_latency_factor: float = 1.0
     """Multiplies the latency of the rings where FSDP runs them for each layer."""
     package: Package | None = None
-    """The consecutive GPUs that have a link of their own, if there are such."""
+    """The package of several GPU dies with a link between them, as in an MI250X; else `None`."""
     uplinks: Callable[[Pattern, Values, Values], Values] = lambda *_: 0.0
-    """Seconds per byte of a GPU on the busiest uplinks, by a group's pattern, size and stride."""
+    """Given the pattern, size and rank stride of concurrent groups, returns the seconds that the
+    busiest switch uplinks need for each byte that a GPU sends."""
     gpus: int = 0
-    """GPUs of the cluster, which say where domains cut an expert group; if 0, they cut evenly."""
+    """GPUs of the cluster, to find where domain boundaries split expert groups. If 0, every group
+    is assumed to be split evenly."""
 
 
 class Memory(NamedTuple):
@@ -85,15 +92,15 @@ class PartCosts(NamedTuple):
     """Seconds and bytes of a layer, the embedding or the output on one GPU."""
 
     forward: Values
-    """Per micro-batch, with the communication that is not hidden."""
+    """Seconds per micro-batch, including the communication that computation does not hide."""
     backward: Values
-    """Likewise, with recomputation."""
+    """Seconds per micro-batch, including such communication and any recomputation."""
     communication: Values
-    """The part of both that is communication."""
+    """The seconds of `forward` and `backward` that are spent waiting for communication."""
     sync: Values
-    """Per iteration: reduction of gradients and gathering of parameters that no pass hides."""
+    """Seconds per iteration of gradient reduction and parameter gathering that no pass hides."""
     update: Values
-    """Per iteration: the optimizer step on this GPU's shard."""
+    """Seconds per iteration of the optimizer step on this GPU's shard."""
     state: Values
     """Bytes of parameters, gradients and optimizer state."""
     kept: Values
@@ -101,10 +108,11 @@ class PartCosts(NamedTuple):
     buffers: Values
     """Bytes that are held once, such as the logits."""
     gradients: Values = 0.0
+    """The bytes of `state` that are gradients."""
     optimizer: Values = 0.0
-    """Both are part of `state`."""
+    """The bytes of `state` that are optimizer state."""
     logits: Values = 0.0
-    """Part of `buffers`."""
+    """The bytes of `buffers` that are logits."""
 
 
 class ModelCosts(NamedTuple):
@@ -124,9 +132,10 @@ class ModelCosts(NamedTuple):
     sent: Values
     """Bytes that a tensor group hands to the next stage for one micro-batch."""
     peak: Memory | None = None
-    """With `Layout.has_moving_peak`. The only stage has all parts, so `workspace` is the peak
-    minus their sum, and may be negative."""
+    """The memory at the fullest moment of a step, if `Layout.has_moving_peak`. There is then one
+    stage with all parts, and `workspace` is this peak minus their sum, which may be negative."""
     peak_moment: Moment | None = None
+    """When `peak` is reached."""
 
     @property
     def parts(self) -> list[PartCosts]:

@@ -1,4 +1,14 @@
-"""Seconds of the forward and backward pass of one layer, with recomputation and communication."""
+"""Time of the forward and backward pass of one layer, with communication and recomputation.
+
+    pass time = max(GPU compute time + exposed communication, the host's launch time)
+
+Communication is "exposed" as far as computation does not hide it. It occurs in the tensor-,
+context- and expert-parallel groups; data-parallel collectives are added in `pricing`. Recomputation
+repeats all or some of the forward pass, and is counted in the backward pass.
+
+All times are seconds per micro-batch on one GPU. `setting.fit` holds the calibration constants, and
+`widths` the dimensions of the layer. The attention "core" is softmax(Q K^T) V.
+"""
 
 from typing import NamedTuple
 
@@ -12,7 +22,7 @@ from planner.models.costs.kernels import (
     layer_kernels,
     product_seconds,
 )
-from planner.models.costs.layout import Layout, Values
+from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Widths
 
@@ -20,7 +30,8 @@ SELECTIVE_OPERATIONS_REDONE = 0.3
 """Share of TorchTitan's forward pass, without the core, that `selective` repeated before 0.4."""
 
 FITTED_PAIRED_SHARE = 0.8
-"""The least share of passes with a partner in the runs to which `experts_exposed` is fitted."""
+"""The smallest share of passes that overlap with a pass of another micro-batch, among the runs to
+which `experts_exposed` is fitted."""
 
 
 class Passes(NamedTuple):
@@ -30,15 +41,15 @@ class Passes(NamedTuple):
     backward: Values
     """With recomputation."""
     communication: Values
-    """The part of both that is communication."""
+    """The seconds of both passes that are spent waiting for communication."""
     forward_cover: Values
-    """The computing of the forward pass, behind which transfers of the state can hide."""
+    """Compute time of the forward pass, with which data-parallel collectives can overlap."""
     backward_cover: Values
-    """The same of the backward pass."""
+    """The same for the backward pass, with recomputation."""
 
 
 class _Waits(NamedTuple):
-    """Seconds of communication that a pass does not hide."""
+    """Seconds of exposed communication in one pass, by parallel group."""
 
     tensor: Values
     context: Values
@@ -46,71 +57,107 @@ class _Waits(NamedTuple):
 
 
 def layer_passes(setting: Setting, widths: Widths) -> Passes:
-    """Return the passes of a layer; each waits for the slower of the GPU and its host."""
-    fit = setting.fit
-    layout = setting.layout
+    """Return the times of both passes of a layer."""
     kernels = layer_kernels(setting, widths)
-    compute = kernels.total
+    forward_compute = kernels.total
     backward_compute = backward_seconds(setting, widths, kernels)
-    host = host_seconds(setting, widths)
-    tensor = widths.tensor_blocks * groups.tensor_seconds(setting, widths.hidden)
-    context = groups.context_seconds(setting, widths)
-    exchange = 0.0
-    if widths.experts:
-        exchange = groups.expert_seconds(setting, widths.experts, widths.experts.token)
-    tensor_share = fit.tensor_exposed if layout.overlaps_tensor else 1.0
+    launch = host_seconds(setting, widths)
 
-    def waits(work: int) -> _Waits:
-        """Return the waits of a pass that computes `work` times as much as a forward pass."""
-        # Keys and values go round backwards too, together with their gradients.
-        context_wait = work * groups.exposed(context, kernels.core, fit.context_exposed)
-        if groups.exchanges_heads(setting, widths):
-            context_wait = context  # Attention waits for it, and backwards it is as large.
-        # Overlapped exchanges hide behind either pass of another micro-batch.
-        hidden = exchange - groups.exposed(exchange, 1.5 * compute, fit.experts_exposed)
-        products = kernels.products * (1 if layout.recipe.adapter else work)
-        return _Waits(
-            tensor=groups.exposed(tensor, products, tensor_share),
-            context=context_wait,
-            experts=exchange - _overlapped_share(layout) * hidden,
-        )
-
-    forward_waits = waits(1)
+    forward_waits, backward_waits = _exposed_waits(setting, widths, kernels, forward_compute)
     forward_wait = sum(forward_waits)
-    backward_wait = sum(waits(2))
-    forward = np.maximum(compute + forward_wait, host)
-    backward = np.maximum(backward_compute + backward_wait, 2 * host)
-    if layout.recompute == "full":
-        redone, redone_wait, repeated = compute, forward_wait, forward
+    backward_wait = sum(backward_waits)
+
+    # The backward pass launches twice as many kernels.
+    forward = np.maximum(forward_compute + forward_wait, launch)
+    backward = np.maximum(backward_compute + backward_wait, 2 * launch)
+
+    if setting.layout.recompute == "full":
+        repeated_compute = forward_compute
+        repeated_wait = forward_wait
+        recomputation = forward
     else:
-        redone, redone_wait = _selective(setting, widths, kernels, forward_waits)
-        repeated = redone + redone_wait
+        repeated_compute, repeated_wait = _selective_recomputation(
+            setting, widths, kernels, forward_waits
+        )
+        recomputation = repeated_compute + repeated_wait
+
     return Passes(
         forward=forward,
-        backward=backward + repeated,
-        communication=forward_wait + backward_wait + redone_wait,
-        forward_cover=np.maximum(compute, host),
-        backward_cover=np.maximum(backward_compute, 2 * host) + redone,
+        backward=backward + recomputation,
+        communication=forward_wait + backward_wait + repeated_wait,
+        forward_cover=np.maximum(forward_compute, launch),
+        backward_cover=np.maximum(backward_compute, 2 * launch) + repeated_compute,
     )
 
 
+def _exposed_waits(
+    setting: Setting, widths: Widths, kernels: Kernels, forward_compute: Values
+) -> tuple[_Waits, _Waits]:
+    """Return the exposed communication of the forward pass and of the backward pass."""
+    fit = setting.fit
+    layout = setting.layout
+
+    # Tensor-parallel collectives overlap with the matrix products, which are twice as long
+    # backwards unless the weights are frozen.
+    all_reduces = widths.tensor_blocks * groups.tensor_seconds(setting, widths.hidden)
+    exposed_share = fit.tensor_exposed if layout.overlaps_tensor else 1.0
+    backward_products = kernels.products if layout.recipe.adapter else 2 * kernels.products
+    tensor_forward = groups.exposed(all_reduces, kernels.products, exposed_share)
+    tensor_backward = groups.exposed(all_reduces, backward_products, exposed_share)
+
+    context = groups.context_seconds(setting, widths)
+    if groups.exchanges_heads(setting, widths):
+        # Attention waits for the all-to-all, which is equally large in both passes.
+        context_forward = context_backward = context
+    else:
+        # The ring overlaps with the core. Backwards, it carries keys, values and their gradients.
+        context_forward = groups.exposed(context, kernels.core, fit.context_exposed)
+        context_backward = 2 * context_forward
+
+    # The expert all-to-all overlaps with either pass of another micro-batch: on average, with 1.5
+    # times the compute time of a forward pass.
+    exchange = 0.0
+    if widths.experts:
+        exchange = groups.expert_seconds(setting, widths.experts, widths.experts.token)
+    hideable = exchange - groups.exposed(exchange, 1.5 * forward_compute, fit.experts_exposed)
+    experts = exchange - _overlapped_share(layout) * hideable
+
+    forward = _Waits(tensor_forward, context_forward, experts)
+    backward = _Waits(tensor_backward, context_backward, experts)
+    return forward, backward
+
+
 def sent_in_passes(setting: Setting, widths: Widths, context: Values, experts: Values) -> Values:
-    """Return the bytes of all passes of a micro-batch, from those of a layer's forward pass."""
+    """Return the bytes that a GPU sends in both passes of a layer and in its recomputation.
+
+    `context` and `experts` are the bytes that it sends to these groups in the forward pass.
+    """
     forward = context + experts
-    # In a ring, keys and values go round again, with their gradients.
-    backward = (1 if groups.exchanges_heads(setting, widths) else 2) * context + experts
+    if groups.exchanges_heads(setting, widths):
+        backward = context + experts
+    else:
+        # In a ring, keys and values go round again, with their gradients.
+        backward = 2 * context + experts
+
     if setting.layout.recompute == "full":
         return 2 * forward + backward
+
+    # The repeated communication is linear in the waits, so bytes can stand in for seconds.
     sent = _Waits(tensor=0.0, context=context, experts=experts)
-    _, repeated = _selective(setting, widths, layer_kernels(setting, widths), sent)
+    _, repeated = _selective_recomputation(setting, widths, layer_kernels(setting, widths), sent)
     return forward + backward + repeated
 
 
-def _selective(
+def _selective_recomputation(
     setting: Setting, widths: Widths, kernels: Kernels, waits: _Waits
 ) -> tuple[Values, Values]:
-    """Return the seconds of computing and of communication that recomputing some modules adds."""
+    """Return the compute time and the exposed communication of recomputing part of a layer.
+
+    `kernels` and `waits` are those of the forward pass. Both results are 0 without recomputation.
+    """
     layout = setting.layout
+
+    # TorchTitan selects operations.
     if layout.recomputes_operations and layout.follows_torchtitan:
         # Norms, rotary embedding and activation functions, and the experts' first product.
         first_product = kernels.experts * (2 / 3 if widths.is_gated else 1 / 2)
@@ -118,6 +165,8 @@ def _selective(
     if layout.recomputes_operations:
         share = SELECTIVE_OPERATIONS_REDONE
         return share * (kernels.total - kernels.core), share * (waits.tensor + waits.experts)
+
+    # Other frameworks select modules, which have the names of Megatron-LM.
     modules = layout.recomputed_modules
     attention = widths.attention
     compute = wait = 0.0
@@ -128,10 +177,13 @@ def _selective(
         compute = compute + kernels.norms / 2  # The other half is residuals.
     if "mla_up_proj" in modules and attention and attention.latents:
         compute = compute + product_seconds(setting, widths.hidden, attention.up_parameters)
-    if ("moe" if widths.experts else "mlp") in modules:
-        block = (3 if widths.is_gated else 2) * widths.hidden * widths.feed_forward
+
+    feed_forward_module = "moe" if widths.experts else "mlp"
+    if feed_forward_module in modules:
+        matrices = 3 if widths.is_gated else 2
+        dense_parameters = matrices * widths.hidden * widths.feed_forward
         routed = kernels.experts + kernels.expert_inner + kernels.routing
-        compute = compute + product_seconds(setting, widths.hidden, block) + routed
+        compute = compute + product_seconds(setting, widths.hidden, dense_parameters) + routed
         block_wait = waits.tensor / widths.tensor_blocks if widths.feed_forward else 0.0
         wait = wait + block_wait + waits.experts
     elif "moe_act" in modules:
@@ -142,9 +194,10 @@ def _selective(
 def _overlapped_share(layout: Layout) -> Values:
     """Return how much of the fitted overlap of expert exchanges a layout reaches, from 0 to 1."""
     if not layout.recipe.paired_passes:
-        return layout.overlaps_experts
+        return only_if(layout.overlaps_experts, 1)
 
     # One stage pairs each backward pass but the last with the next forward pass.
-    paired = 1 - 1 / layout.micro_batches
-    share = np.where(layout.pipeline == 1, np.minimum(paired / FITTED_PAIRED_SHARE, 1), 1)
-    return layout.overlaps_experts * share
+    paired_share = 1 - 1 / layout.micro_batches
+    single_stage_share = np.minimum(paired_share / FITTED_PAIRED_SHARE, 1)
+    share = np.where(layout.pipeline == 1, single_stage_share, 1)
+    return only_if(layout.overlaps_experts, share)

@@ -1,8 +1,14 @@
-"""Peak memory of a GPU that runs the whole model: the maximum over the moments of a step.
+"""Peak memory of fine-tuning on a GPU that runs the whole model: the maximum over a training step.
 
-Autograd frees activations while it allocates gradients. Memory therefore changes linearly along the
-layers, and peaks at an end of a pass or in the optimizer step. The buffers are those of PyTorch
-2.13 under Hugging Face's Trainer; `tests/peers/test_trainer_memory.py` measures them.
+Autograd frees activations while it allocates gradients, so memory changes linearly along the layers
+and can peak only at a few moments: in the loss, at an end of the forward or backward pass, in the
+optimizer step, or while the model is loaded. `StepMemory.peak` lists the bytes at each of these
+moments and takes the largest total. The buffers are those of PyTorch 2.13 under Hugging Face's
+Trainer; `tests/peers/test_trainer_memory.py` measures them.
+
+The "head" is the output layer, and the "tables" are the embedding and the head. A "unit" is a set
+of parameters that FSDP gathers together. `sharding` is `gradients` for ZeRO-2 and `parameters` for
+ZeRO-3. `COMPUTED_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry per layout.
 """
 
 from collections.abc import Iterator, Sequence
@@ -11,7 +17,7 @@ import numpy as np
 
 from planner.models.costs.activations import backward_bytes, kept_bytes, logit_bytes, whole_layer
 from planner.models.costs.deepspeed import Buffers, zero_buffers
-from planner.models.costs.layout import Values
+from planner.models.costs.layout import Values, only_if
 from planner.models.costs.parts import Memory, Moment
 from planner.models.costs.schedule import end_units
 from planner.models.costs.setting import Setting
@@ -23,191 +29,314 @@ from planner.models.descriptions.transformer import Transformer
 FORWARD_LOGITS = 10 / 12
 """Share of their peak that the logits reach in the forward pass, as in a `full` loss."""
 REFERENCE_LOGITS = 16 / 12
-"""The same in DPO, where both models hold their logits and their log-softmax in 32 bits."""
+"""Multiple of that peak in DPO, where both models hold their logits and log-softmax in 32 bits."""
 MATRIX_SHARE = 1 / 4
 """Typical share of a layer's parameters in one feed-forward matrix."""
 
 
-class Step:
-    """The memory during a step in which the layers have `kept` so many bytes of activations.
+class StepMemory:
+    """The memory of one GPU at the moments of a training step.
 
-    `states` are those of each kind of layer, of the embedding table and of the output layer.
+    Parameters
+    ----------
+    setting
+        The layout and the tokens of a micro-batch.
+    model
+        The transformer.
+    layer_states
+        The weights, gradients and optimizer state of one layer of each kind.
+    embedding, output
+        The same for the embedding and the output layer.
+    all_kept
+        Bytes of activations that all layers together keep for the backward pass.
     """
 
     def __init__(
-        self, setting: Setting, model: Transformer, states: Sequence[State], kept: Values
+        self,
+        setting: Setting,
+        model: Transformer,
+        layer_states: Sequence[State],
+        embedding: State,
+        output: State,
+        all_kept: Values,
     ) -> None:
-        self.setting, self.model, self.kept = setting, model, kept
-        self.layout = layout = setting.layout
+        layout = setting.layout
+        self.setting = setting
+        self.layout = layout
+        self.model = model
         self.widths = widths_of(model)
-        *self.layers, self.table, output = states
-        parts = [*(self.layers[kind] for kind in self.widths.layers), self.table, output]
+        self.layer_states = layer_states
+        self.embedding = embedding
+        self.all_kept = all_kept
+
+        # Totals of the whole model.
+        parts = [*(layer_states[kind] for kind in self.widths.layers), embedding, output]
         self.state = Memory.total(part.memory for part in parts)
-        self.trained = sum(part.trained for part in parts)
-        self.unsharded = sum(part.gathered for part in parts)
+        self.trained_parameters = sum(part.trained for part in parts)
+        self.unsharded_weights = sum(part.gathered for part in parts)
+
+        # DPO needs a separate reference model, unless the frozen model under adapters is one.
         has_reference = layout.recipe.preference == "dpo" and layout.recipe.adapter is None
-        self.reference = model.parameters if has_reference else 0
-        """Parameters of the reference model; with adapters, the frozen model serves as one."""
-        self.fresh_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
-        """Per parameter of a gradient, as autograd makes it."""
+        self.reference_parameters = model.parameters if has_reference else 0
+
+        # Bytes of unsharded gradients as autograd makes them: per parameter, and of each table.
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
-        self.head = self.table if self.is_tied else output
-        self.casts_tables = layout.uses_autocast and layout.recipe.adapter is None
-        width = MASTER_BYTES if self.casts_tables else COMPUTED_BYTES
-        self.table_gradient = width * self.table.trained
-        self.head_gradient = width * self.head.trained
+        self.head = embedding if self.is_tied else output
+        self.autograd_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
+        self.has_wide_tables = layout.uses_autocast and layout.recipe.adapter is None
+        table_bytes = MASTER_BYTES if self.has_wide_tables else COMPUTED_BYTES
+        self.embedding_gradient = table_bytes * embedding.trained
+        self.head_gradient = table_bytes * self.head.trained
+
+        # If FSDP wraps only the layers, both tables stay gathered in its root unit. A head in the
+        # embedding's unit is not reduced or freed before the embedding's backward pass.
         self.has_root_unit = layout.uses_fsdp and layout.recipe.as_exported is False
-        """Whether FSDP wraps only the layers, so that both tables stay gathered in its root."""
-        self.shares_unit = self.is_tied or self.has_root_unit
-        """Whether the output layer waits for the embedding's backward pass."""
-        tables = self.table.gathered + self.shares_unit * output.gathered
-        self.gathered_table = layout.uses_fsdp * tables
-        self.gathered_head = layout.uses_fsdp * (tables if self.shares_unit else output.gathered)
+        self.tables_share_unit = self.is_tied or self.has_root_unit
+
+        # Bytes that FSDP gathers for the unit of each table.
+        if not layout.uses_fsdp:
+            self.gathered_embedding = self.gathered_head = 0.0
+        elif self.tables_share_unit:
+            self.gathered_embedding = self.gathered_head = embedding.gathered + output.gathered
+        else:
+            self.gathered_embedding = embedding.gathered
+            self.gathered_head = output.gathered
 
     def peak(self) -> tuple[Memory, Moment]:
         """Return the memory at the fullest moment, and that moment; arrays for many layouts."""
-        state, buffers = self.state, self._framework_buffers()
-        state = state._replace(weights=state.weights + self._other_models())
-        in_passes = buffers.resident + buffers.backward
-        resident = Memory(state.weights, optimizer=state.optimizer, buffers=in_passes)
-        moments: list[tuple[Moment, Memory]] = [("loss", each) for each in self._at_loss()]
-        for forward, last, first in map(self._in_layer, self.widths.kinds, self.layers):
-            moments += [("forward", forward), ("backward", last), ("backward", first)]
-        moments.append(("backward", self._at_embedding()))
-        moments = [(name, Memory.total([resident, each])) for name, each in moments]
-        moments.append(("update", state._replace(buffers=buffers.resident + buffers.update)))
-        recipe = self.layout.recipe
-        if self.layout.uses_trainer_fsdp and recipe.is_quantised and not recipe.sharded_loading:
-            moments.append(("loading", Memory(self.unsharded)))  # Quantised before it is sharded.
-        names, memories = zip(*moments, strict=True)
-        fullest = np.argmax(np.broadcast_arrays(*map(sum, memories)), axis=0)
+        names, memories = zip(*self._moments(), strict=True)
+
+        # For each layout, select every field from the moment with the largest total.
+        totals = np.broadcast_arrays(*(sum(memory) for memory in memories))
+        fullest = np.argmax(totals, axis=0)
         peak = Memory._make(np.choose(fullest, sizes) for sizes in zip(*memories, strict=True))
         return peak, np.array(names, dtype=object)[fullest]
 
-    def _other_models(self) -> Values:
+    def _moments(self) -> list[tuple[Moment, Memory]]:
+        """Return each moment at which memory can peak, with all that the GPU holds then."""
+        state = self.state._replace(weights=self.state.weights + self._other_model_bytes())
+        buffers = self._framework_buffers()
+
+        in_passes: list[tuple[Moment, Memory]] = [("loss", memory) for memory in self._at_loss()]
+        for widths, layer in zip(self.widths.kinds, self.layer_states, strict=True):
+            in_passes += self._in_layer(widths, layer)
+        in_passes.append(("backward", self._at_embedding()))
+
+        # Those terms come on top of the memory that stays throughout both passes.
+        resident = Memory(
+            weights=state.weights,
+            optimizer=state.optimizer,
+            buffers=buffers.resident + buffers.backward,
+        )
+        moments: list[tuple[Moment, Memory]]
+        moments = [(name, Memory.total([resident, memory])) for name, memory in in_passes]
+        moments.append(("update", state._replace(buffers=buffers.resident + buffers.update)))
+
+        recipe = self.layout.recipe
+        if self.layout.uses_trainer_fsdp and recipe.is_quantised and not recipe.sharded_loading:
+            # The whole model is quantised before it is sharded.
+            moments.append(("loading", Memory(weights=self.unsharded_weights)))
+        return moments
+
+    def _other_model_bytes(self) -> Values:
         """Return the bytes of a frozen encoder and of a separate reference model."""
         layout = self.layout
-        per_parameter = self.fresh_bytes / (layout.shards if layout.uses_fsdp else 1)
+        per_parameter = self.autograd_bytes / (layout.shards if layout.uses_fsdp else 1)
         if layout.uses_trainer_fsdp and layout.sharding == "gradients":
-            per_parameter = per_parameter + COMPUTED_BYTES  # No backward pass frees it.
-        return COMPUTED_BYTES * layout.recipe.frozen_encoder + per_parameter * self.reference
+            # The reference model has no backward pass that would free its gathered weights.
+            per_parameter = per_parameter + COMPUTED_BYTES
 
-    def _in_reference(self, loss: Memory) -> Memory:
-        """Return the reference pass of DPO, which runs between the policy's two passes."""
-        layout = self.layout
-        copies = int(layout.uses_autocast)
-        if layout.uses_trainer_fsdp:
-            # TRL 1.20 shards the reference as one unit, and copies it out of its all-gather buffer.
-            copies = 2 * (layout.sharding == "parameters")
-        buffers = loss.buffers + copies * COMPUTED_BYTES * self.reference
-        return loss._replace(logits=REFERENCE_LOGITS * loss.logits, buffers=buffers)
+        encoder = COMPUTED_BYTES * layout.recipe.frozen_encoder
+        return encoder + per_parameter * self.reference_parameters
 
     def _framework_buffers(self) -> Buffers:
-        layout, recipe = self.layout, self.layout.recipe
-        owned = (recipe.offload == "none") * self.trained / layout.optimizer_shards
+        """Return the communication buckets, and the temporary copies of the optimizer."""
+        layout = self.layout
+        recipe = layout.recipe
+        updated_on_gpu = only_if(
+            recipe.offload == "none", self.trained_parameters / layout.optimizer_shards
+        )
+
+        # PyTorch's `foreach` version of AdamW needs a temporary tensor as large as one moment.
         is_foreach = recipe.optimizer == "adamw" and not recipe.fused_optimizer
-        copy = is_foreach * np.minimum(self.state.optimizer / 2, MASTER_BYTES * owned)
+        one_moment = np.minimum(self.state.optimizer / 2, MASTER_BYTES * updated_on_gpu)
+        optimizer_copy = only_if(is_foreach, one_moment)
+
         if layout.framework != "deepspeed":
             # The buckets of DistributedDataParallel are a second copy of the gradients.
             has_buckets = (layout.sharding == "none") & (layout.replicas > 1)
-            return Buffers(resident=has_buckets * self.state.gradients, update=copy)
+            buckets = only_if(has_buckets, self.state.gradients)
+            return Buffers(resident=buckets, update=optimizer_copy)
+
         buffers = zero_buffers(
             layout.zero_stage,
             parameters=self.model.parameters,
-            trained=self.trained,
-            owned=owned,
+            trained=self.trained_parameters,
+            owned=updated_on_gpu,
             parameter_bytes=recipe.parameter_bytes,
             gradient_bytes=recipe.gradient_bytes,
             overlaps=recipe.overlap_gradients,
         )
-        return buffers._replace(update=buffers.update + copy)
+        return buffers._replace(update=buffers.update + optimizer_copy)
 
-    def _gradients(self, made: Values) -> Values:
-        """Return the bytes of gradients when the current backward pass has `made` so many."""
+    def _gradient_bytes(self, computed: Values) -> Values:
+        """Return the bytes of gradients when the current backward pass has `computed` so many.
+
+        All gradients exist already after an earlier micro-batch, and always in DeepSpeed.
+        """
         exist_already = (self.layout.micro_batches > 1) | (self.layout.framework == "deepspeed")
-        return np.where(exist_already, self.state.gradients, made)
+        return np.where(exist_already, self.state.gradients, computed)
 
     def _weight_copies(self, in_use: Values) -> Values:
-        """Return the gathered or 16-bit weights around the loss; ZeRO-3 has only those `in_use`."""
+        """Return the bytes of gathered or 16-bit weights, without the head, around the loss.
+
+        ZeRO-2 still holds all gathered weights then, and ZeRO-3 only the bytes `in_use`.
+        """
         layout = self.layout
+        if layout.uses_fsdp and layout.sharding == "gradients":
+            return self.unsharded_weights - self.gathered_head
         if layout.uses_fsdp:
-            stay = layout.sharding == "gradients"
-            return self.unsharded - self.gathered_head if stay else in_use
-        return (layout.recompute != "full") * self._autocast_copies()
+            return in_use
+        if layout.recompute == "full":
+            return 0.0
+        return self._autocast_copies()
 
     def _autocast_copies(self) -> Values:
         """Return the 16-bit copies of the layers' weights, which last through the forward pass."""
-        tables = self.table.trained + (not self.is_tied) * self.head.trained
-        return self.layout.uses_autocast * COMPUTED_BYTES * (self.trained - tables)
+        if not self.layout.uses_autocast:
+            return 0.0
+        in_tables = self.embedding.trained
+        if not self.is_tied:
+            in_tables = in_tables + self.head.trained
+        return COMPUTED_BYTES * (self.trained_parameters - in_tables)
 
     def _at_loss(self) -> Iterator[Memory]:
-        """Yield the loss's forward and backward pass, and the output layer's backward pass."""
-        setting, model, recipe = self.setting, self.model, self.layout.recipe
+        """Yield the memory beyond the resident state at each moment of the loss and the head."""
+        setting = self.setting
+        model = self.model
+        recipe = self.layout.recipe
+        last_layer = self.layer_states[self.widths.layers[-1]]
+        gathered_last = last_layer.gathered if self.layout.uses_fsdp else 0.0
+
         # The final norm saves its 32-bit input and, if it is trained, two 16-bit tensors.
-        norm_bytes = MASTER_BYTES + (recipe.adapter is None) * 2 * ACTIVATION_BYTES
+        norm_bytes = MASTER_BYTES
+        if recipe.adapter is None:
+            norm_bytes += 2 * ACTIVATION_BYTES
         loss = Memory(
-            gradients=self._gradients(0.0),
-            activations=self.kept + norm_bytes * setting.own_tokens * model.hidden,
+            gradients=self._gradient_bytes(0.0),
+            activations=self.all_kept + norm_bytes * setting.gpu_tokens * model.hidden,
             logits=logit_bytes(setting, model.vocabulary),
             buffers=self.gathered_head + self._weight_copies(0.0),
         )
         if recipe.preference == "dpo":
-            yield self._in_reference(loss)
-        last = self.layout.uses_fsdp * self.layers[self.widths.layers[-1]].gathered
-        yield loss._replace(buffers=loss.buffers + self.has_root_unit * last)  # It prefetches.
-        # FSDP keeps the buffer of its last all-gather until the forward pass ends.
-        copies = loss.buffers + (last if self.shares_unit else self.gathered_head)
-        copies = np.maximum(copies, self._autocast_copies())
-        yield loss._replace(logits=FORWARD_LOGITS * loss.logits, buffers=copies)
-        gradient = self.head_gradient
-        if recipe.effective_loss == "fused" and not self.casts_tables:
-            gradient = gradient + MASTER_BYTES * self.head.trained  # Summed over the tiles.
+            yield self._in_reference_pass(loss)
+
+        # The backward pass of the loss, during which a root unit prefetches the last layer.
+        prefetched = gathered_last if self.has_root_unit else 0.0
+        yield loss._replace(buffers=loss.buffers + prefetched)
+
+        # The forward pass of the loss. FSDP keeps the buffer of its last all-gather until it ends.
+        gather_buffer = gathered_last if self.tables_share_unit else self.gathered_head
+        forward_buffers = np.maximum(loss.buffers + gather_buffer, self._autocast_copies())
+        yield loss._replace(logits=FORWARD_LOGITS * loss.logits, buffers=forward_buffers)
+
+        # The backward pass of the head.
+        head_gradient = self.head_gradient
+        if recipe.effective_loss == "fused" and not self.has_wide_tables:
+            # The fused loss sums the gradients of its tiles in 32 bits.
+            head_gradient = head_gradient + MASTER_BYTES * self.head.trained
         logit_gradient = ACTIVATION_BYTES * setting.group_tokens * model.vocabulary
         yield loss._replace(
             logits=np.minimum(loss.logits, logit_gradient),
-            buffers=self.gathered_head + self._weight_copies(last) + gradient,
+            buffers=self.gathered_head + self._weight_copies(gathered_last) + head_gradient,
         )
 
-    def _in_layer(self, widths: Widths, layer: State) -> Iterator[Memory]:
-        """Yield both passes of a layer if it is the last, and its backward pass if the first."""
-        shares_unit, uses_fsdp = self.shares_unit, self.layout.uses_fsdp
+    def _in_reference_pass(self, loss: Memory) -> Memory:
+        """Return the memory in DPO's reference pass, which runs between the policy's two passes."""
+        layout = self.layout
+        if layout.uses_trainer_fsdp:
+            # TRL 1.20 shards the reference as one unit, and copies it out of its all-gather buffer.
+            copies = 2 if layout.sharding == "parameters" else 0
+        else:
+            copies = 1 if layout.uses_autocast else 0
+
+        buffers = loss.buffers + copies * COMPUTED_BYTES * self.reference_parameters
+        return loss._replace(logits=REFERENCE_LOGITS * loss.logits, buffers=buffers)
+
+    def _in_layer(self, widths: Widths, layer: State) -> list[tuple[Moment, Memory]]:
+        """Return the memory beyond the resident state, if a kind of layer is the last or first."""
+        layout = self.layout
         whole = whole_layer(self.setting, widths)
+        backward_activations = backward_bytes(self.setting, widths, whole)
         kept = kept_bytes(self.setting, widths, whole)
-        working = backward_bytes(self.setting, widths, whole)
-        gathered = uses_fsdp * layer.gathered
-        # A unit is copied out of its all-gather buffer while that of the unit before still exists.
-        gathering = self._weight_copies(gathered) + 2 * gathered + shares_unit * self.gathered_table
-        yield Memory(
-            gradients=self._gradients(0.0), activations=self.kept - kept, buffers=gathering
+        kept_by_others = self.all_kept - kept
+
+        gradient = self.autograd_bytes * layer.trained
+        gathered = layer.gathered if layout.uses_fsdp else 0.0
+        unreduced = gradient if layout.uses_fsdp else 0.0
+
+        # The forward pass of the last layer. A unit is copied out of its all-gather buffer while
+        # the buffer of the unit before still exists.
+        gathering = self._weight_copies(gathered) + 2 * gathered
+        if self.tables_share_unit:
+            gathering = gathering + self.gathered_embedding
+        last_forward = Memory(
+            gradients=self._gradient_bytes(0.0), activations=kept_by_others, buffers=gathering
         )
 
-        # The feed-forward block has one weight gradient at its peak. FSDP holds all those of a
-        # layer, but by then the block's activations are freed.
-        gradient = self.fresh_bytes * layer.trained
-        block = working - sum(whole) + whole.feed_forward
-        fresh = np.maximum(MATRIX_SHARE * gradient, uses_fsdp * gradient - block)
-        fresh = fresh + shares_unit * (self.head_gradient + self.gathered_table)
-        # FSDP still reduces the output layer or, one layer on, the last layer.
-        freed = kept + (self.layout.sharding == "gradients") * gathered
-        reducing = uses_fsdp * np.maximum((not shares_unit) * self.head_gradient, gradient - freed)
-        table_shard = self.table.memory.gradients
-        yield Memory(
-            gradients=self._gradients((not shares_unit) * self.head.memory.gradients),
-            activations=self.kept - kept + working,
-            buffers=self._weight_copies(2 * gathered) + reducing + fresh,
+        # In a backward pass, the feed-forward block has one weight gradient at its peak. FSDP holds
+        # all those of a layer, but by then the block's activations are freed.
+        block_activations = backward_activations - sum(whole) + whole.feed_forward
+        temporary = np.maximum(MATRIX_SHARE * gradient, unreduced - block_activations)
+
+        if self.tables_share_unit:
+            # The head's gradient and the gathered tables wait for the embedding's backward pass.
+            temporary = temporary + (self.head_gradient + self.gathered_embedding)
+            head_in_reduction = head_shard = prefetched_embedding = 0.0
+        else:
+            head_in_reduction = self.head_gradient
+            head_shard = self.head.memory.gradients
+            prefetched_embedding = self.gathered_embedding
+
+        # The backward pass of the last layer. FSDP still reduces the head or, one layer on, the
+        # last layer, whose activations and, in ZeRO-2, gathered weights are freed by then.
+        in_reduction = 0.0
+        if layout.uses_fsdp:
+            freed = kept + gathered if layout.sharding == "gradients" else kept
+            in_reduction = np.maximum(head_in_reduction, gradient - freed)
+        last_backward = Memory(
+            gradients=self._gradient_bytes(head_shard),
+            activations=kept_by_others + backward_activations,
+            buffers=self._weight_copies(2 * gathered) + in_reduction + temporary,
         )
-        prefetched = np.maximum((not shares_unit) * self.gathered_table, gathered)
-        yield Memory(
-            gradients=self._gradients(self.state.gradients - table_shard - layer.memory.gradients),
-            activations=working,
-            buffers=gathered + prefetched + uses_fsdp * gradient + fresh,
+
+        # The backward pass of the first layer, when all later gradients have been computed.
+        computed = self.state.gradients - self.embedding.memory.gradients - layer.memory.gradients
+        prefetched = np.maximum(prefetched_embedding, gathered)
+        first_backward = Memory(
+            gradients=self._gradient_bytes(computed),
+            activations=backward_activations,
+            buffers=gathered + prefetched + unreduced + temporary,
         )
+        return [
+            ("forward", last_forward),
+            ("backward", last_backward),
+            ("backward", first_backward),
+        ]
 
     def _at_embedding(self) -> Memory:
-        """Return the end of the backward pass, where a tied matrix adds up two gradients."""
-        fresh = (3 if self.is_tied else 1 + self.has_root_unit) * self.table_gradient
-        first_layer = self.fresh_bytes * self.layers[0].trained
-        return Memory(
-            gradients=self._gradients(self.state.gradients - self.table.memory.gradients),
-            buffers=fresh + self.gathered_table + self.layout.uses_fsdp * first_layer,
-        )
+        """Return the memory beyond the resident state at the end of the backward pass."""
+        if self.is_tied:
+            table_gradients = 3  # Those of the head and of the embedding, and their sum.
+        elif self.has_root_unit:
+            table_gradients = 2  # The head's gradient is not reduced yet.
+        else:
+            table_gradients = 1
+        buffers = table_gradients * self.embedding_gradient + self.gathered_embedding
+
+        if self.layout.uses_fsdp:
+            # The gradient of the first layer is still being reduced.
+            buffers = buffers + self.autograd_bytes * self.layer_states[0].trained
+
+        computed = self.state.gradients - self.embedding.memory.gradients
+        return Memory(gradients=self._gradient_bytes(computed), buffers=buffers)

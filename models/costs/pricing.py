@@ -1,4 +1,15 @@
-"""What each part of any transformer costs one GPU in any layout; `parts` says what is returned.
+"""The training cost model: time and memory of each part of a transformer on one GPU.
+
+A part is a kind of layer, the embedding, or the output layer with the loss. `model_costs` is the
+main function. For each part, it combines three terms:
+
+1. the time of the forward and backward pass (`passes`, `kernels`);
+2. the memory, collectives and update of its state: parameters, gradients and optimizer (`state`);
+3. the activations that it keeps for the backward pass (`activations`).
+
+A pipeline stage costs the sum of its parts; `parts` defines the results. Times are in seconds and
+sizes in bytes. `fit` holds the calibration constants, and a "table" is the vocabulary x hidden
+matrix of the embedding or the output layer.
 
 The degrees `tensor`, `data`, `context`, `expert`, `expert_tensor` and `shard_group`, the
 `micro_batch` and the rings may be arrays. Costs depend on `pipeline` and `interleave` only through
@@ -14,10 +25,10 @@ from planner.models.costs.activations import kept_bytes, logit_bytes, whole_laye
 from planner.models.costs.adapters import trained_copies
 from planner.models.costs.compute import Device
 from planner.models.costs.kernels import loss_seconds, muon_seconds, product_seconds
-from planner.models.costs.layout import Layout, Values
+from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.parts import Links, ModelCosts, PartCosts
 from planner.models.costs.passes import Passes, layer_passes
-from planner.models.costs.peak import Step
+from planner.models.costs.peak import StepMemory
 from planner.models.costs.samples import timed_length
 from planner.models.costs.schedule import accumulates_whole, end_units, is_in_chunked_loss
 from planner.models.costs.setting import Setting, constants_of
@@ -46,19 +57,23 @@ def training_flop(
     Otherwise it counts the whole sequence or window, as the MFU of PaLM does. The matrices of a
     `frozen` model have no weight gradient, and its adapters are not counted.
     """
+    # 2 FLOP each for the forward product, the input gradient and the weight gradient.
     per_parameter = 4 if frozen else 6
 
-    def layer(widths: Widths) -> float:
-        core = 0.0
+    def layer_flop(widths: Widths) -> float:
+        forward_attention = 0.0
         if attention := widths.attention:
             unmasked = min(attention.window or sequence, sequence)
-            core = attention.flop_per_key * (attention.seen(sequence) if causal else unmasked)
-        return per_parameter * widths.passed_parameters + 3 * core
+            keys = attention.seen(sequence) if causal else unmasked
+            forward_attention = attention.flop_per_key * keys
+        return per_parameter * widths.passed_parameters + 3 * forward_attention
 
     widths = widths_of(model)
-    by_kind = [layer(kind) for kind in widths.kinds]
+    by_kind = [layer_flop(kind) for kind in widths.kinds]
     layers = sum(by_kind[kind] for kind in widths.layers)
     output = per_parameter * model.vocabulary * model.hidden
+
+    # A multi-token prediction layer adds a layer, a matrix that joins two inputs, and an output.
     joining = per_parameter * 2 * model.hidden**2
     prediction = by_kind[widths.prediction_kind] + joining + output
     return float(layers + output + (model.prediction_layers or 0) * prediction)
@@ -80,95 +95,154 @@ def allocatable_bytes(capacity: float, fit: Calibration) -> float:
 def model_costs(
     model: Transformer, sequence: int, layout: Layout, device: Device, links: Links
 ) -> ModelCosts:
-    """Return the costs of the parts of a model for samples of at most `sequence` tokens."""
+    """Return the time and memory that each part of a model costs one GPU.
+
+    Parameters
+    ----------
+    model
+        The transformer.
+    sequence
+        Tokens of the longest sample. Memory is for this length, and time for the expected one.
+    layout
+        Parallel degrees, micro-batch, sharding, recomputation and framework.
+    device
+        The rates and the calibration of the GPU.
+    links
+        How the GPUs of a pipeline stage reach each other.
+    """
     recipe = layout.recipe
-    longest = _uniform_costs(model, Setting.of(sequence, layout, device, links))
+    at_longest = _uniform_costs(model, Setting.of(sequence, layout, device, links))
     if not (recipe.mean_sequence or recipe.preference == "dpo"):
-        return longest
+        return at_longest
+
     length = timed_length(layout, sequence)
-    timed = _uniform_costs(model, Setting.of(length, layout, device, links)).parts
+    timed_parts = _uniform_costs(model, Setting.of(length, layout, device, links)).parts
+
+    # DPO adds a forward pass of the reference model, which has no adapters.
     if recipe.preference == "dpo":
-        plain = layout.with_recipe(adapter=None, master_weights=False)
-        reference = _uniform_costs(model, Setting.of(length, plain, device, links)).parts
-        # Without its adapters, a quantised model would be priced with 16-bit all-gathers.
-        timed = [
-            own._replace(forward=own.forward + np.minimum(own.forward, other.forward))
-            for own, other in zip(timed, reference, strict=True)
+        reference_layout = layout.with_recipe(adapter=None, master_weights=False)
+        reference_setting = Setting.of(length, reference_layout, device, links)
+        reference_parts = _uniform_costs(model, reference_setting).parts
+        # That pass is capped at the policy's time, because a quantised model without its adapters
+        # would be priced with 16-bit all-gathers.
+        timed_parts = [
+            policy._replace(forward=policy.forward + np.minimum(policy.forward, reference.forward))
+            for policy, reference in zip(timed_parts, reference_parts, strict=True)
         ]
+
+    # Combine the times at the expected length with the memory at the longest.
     *layers, embedding, output = (
-        part._replace(kept=full.kept, buffers=full.buffers, logits=full.logits)
-        for part, full in zip(timed, longest.parts, strict=True)
+        timed._replace(kept=longest.kept, buffers=longest.buffers, logits=longest.logits)
+        for timed, longest in zip(timed_parts, at_longest.parts, strict=True)
     )
-    return longest._replace(layers=tuple(layers), embedding=embedding, output=output)
+    return at_longest._replace(layers=tuple(layers), embedding=embedding, output=output)
 
 
 def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
     """Return the costs of training on sequences of one length."""
     layout = setting.layout
     widths = widths_of(model)
-    first, last = end_units(layout, is_tied=model.tied)
-    table = model.vocabulary * model.hidden / layout.tensor
-    first_copy, last_copy = trained_copies(model, layout.recipe)
-    embedding = state_of(setting, table, unit=first, adapters=first_copy)
-    output = state_of(setting, output_parameters(model, layout), unit=last, adapters=last_copy)
+    embedding_state, output_state = _table_states(model, setting)
+
     layers = []
-    states = []
+    layer_states = []
     workspaces = []
     for kind in widths.kinds:
-        routed = setting.routed_parameters(kind) if kind.experts else None
-        adapters = setting.adapter_parameters(kind)
-        state = state_of(setting, setting.dense_parameters(kind), routed, adapters=adapters)
-        state = state._replace(update=state.update + muon_seconds(setting, kind))
-        states.append(state)
-        whole = whole_layer(setting, kind)
-        kept = kept_bytes(setting, kind, whole)
-        layers.append(_part(setting, layer_passes(setting, kind), state, kept=kept))
-        recomputed = np.maximum(sum(whole) - kept, 0.0)
-        workspaces.append(recomputed + _buffers(setting, model, kind, state, embedding))
+        state = _layer_state(setting, kind)
+        activations = whole_layer(setting, kind)
+        kept = kept_bytes(setting, kind, activations)
+        layers.append(_part_costs(setting, layer_passes(setting, kind), state, kept=kept))
+        layer_states.append(state)
+
+        # Only one layer at a time is recomputed or gathered, so the largest workspace counts.
+        recomputed = np.maximum(sum(activations) - kept, 0.0)
+        workspaces.append(recomputed + _buffer_bytes(setting, model, kind, state, embedding_state))
+
     all_reduce = groups.tensor_seconds(setting, model.hidden)
+    prediction_layer = layers[widths.prediction_kind]
+    has_experts = any(kind.experts for kind in widths.kinds)
     costs = ModelCosts(
         layers=tuple(layers),
-        embedding=_embedding(setting, embedding, all_reduce),
-        output=_output(setting, model, output, all_reduce, layers[widths.prediction_kind]),
+        embedding=_embedding_costs(setting, embedding_state, all_reduce),
+        output=_output_costs(setting, model, output_state, all_reduce, prediction_layer),
         workspace=functools.reduce(np.maximum, workspaces),
-        sync_latency=_sync_latency(setting, has_experts=any(x.experts for x in widths.kinds)),
-        handoff=(layout.pipeline > 1) * setting.fit.handoff_time,
+        sync_latency=_sync_latency(setting, has_experts=has_experts),
+        handoff=only_if(layout.pipeline > 1, setting.fit.handoff_time),
         sent=ACTIVATION_BYTES * setting.group_tokens * model.hidden,
     )
     if not layout.has_moving_peak:
         return costs
+
+    # The peak is not the sum of the parts here, so the workspace makes up the difference.
     parts = [*(layers[kind] for kind in widths.layers), costs.embedding, costs.output]
-    kept = sum(part.kept for part in parts)
-    peak, moment = Step(setting, model, [*states, embedding, output], kept).peak()
-    summed = kept + sum(part.state + part.buffers for part in parts)
-    return costs._replace(peak=peak, peak_moment=moment, workspace=sum(peak) - summed)
+    all_kept = sum(part.kept for part in parts)
+    step = StepMemory(setting, model, layer_states, embedding_state, output_state, all_kept)
+    peak, moment = step.peak()
+    sum_of_parts = all_kept + sum(part.state + part.buffers for part in parts)
+    return costs._replace(peak=peak, peak_moment=moment, workspace=sum(peak) - sum_of_parts)
 
 
-def _part(
+def _table_states(model: Transformer, setting: Setting) -> tuple[State, State]:
+    """Return the costs of the state of the embedding and of the output layer."""
+    layout = setting.layout
+    embedding_unit, output_unit = end_units(layout, is_tied=model.tied)
+    embedding_adapters, output_adapters = trained_copies(model, layout.recipe)
+    table = model.vocabulary * model.hidden / layout.tensor
+
+    embedding = state_of(setting, table, unit=embedding_unit, adapters=embedding_adapters)
+    output = state_of(
+        setting, output_parameters(model, layout), unit=output_unit, adapters=output_adapters
+    )
+    return embedding, output
+
+
+def _layer_state(setting: Setting, widths: Widths) -> State:
+    """Return the costs of the state of one layer."""
+    routed = setting.routed_parameters(widths) if widths.experts else None
+    adapters = setting.adapter_parameters(widths)
+    state = state_of(setting, setting.dense_parameters(widths), routed, adapters=adapters)
+    return state._replace(update=state.update + muon_seconds(setting, widths))
+
+
+def _exposed_share(setting: Setting) -> Values:
+    """Return the share of a data-parallel collective that overlap with computation cannot hide."""
+    layout = setting.layout
+    fit = setting.fit
+    if layout.uses_fsdp:
+        return fit.sharding_exposed  # FSDP always prefetches.
+    if layout.recipe.overlap_gradients or layout.framework == "transformers":
+        return fit.optimizer_exposed if layout.zero_stage else fit.gradients_exposed
+    return 1.0
+
+
+def _part_costs(
     setting: Setting, passes: Passes, state: State, kept: Values = 0.0, buffers: Values = 0.0
 ) -> PartCosts:
-    """Return the costs of a part, with as much of its transfers hidden as its own passes cover."""
+    """Return the costs of a part, whose data-parallel collectives overlap only with its own passes.
+
+    `kept` is its bytes of activations per micro-batch, and `buffers` the bytes that it holds once.
+    """
     layout = setting.layout
     transfers = state.transfers
-    fit = setting.fit
-    share = 1.0
-    if layout.uses_fsdp:
-        share = fit.sharding_exposed  # FSDP always prefetches.
-    elif layout.recipe.overlap_gradients or layout.framework == "transformers":
-        share = fit.optimizer_exposed if layout.zero_stage else fit.gradients_exposed
+    share = _exposed_share(setting)
+
+    # The collectives of every micro-batch.
     forward_wait = backward_wait = 0.0
     if layout.uses_fsdp or layout.sharding == "gradients":
         forward_wait = groups.exposed(transfers.forward, passes.forward_cover, share)
         backward_wait = groups.exposed(transfers.backward, passes.backward_cover, share)
+
+    # The collectives that run once per iteration.
     if layout.framework == "deepspeed":
-        share = 1.0  # What it sends once per step, it sends between the passes.
+        share = 1.0  # DeepSpeed runs them between the passes.
     # An interleaved stage runs a chunk on as many micro-batches as there are stages: two at least.
-    repeats = 1 + (layout.interleave > 1)
+    repeats = 1 + only_if(layout.interleave > 1, 1)
     first_wait = groups.exposed(transfers.first_forward, repeats * passes.forward_cover, share)
     # PyTorch's 1F1B starts to reduce only when the last backward pass has ended.
     reduces_after = layout.follows_torchtitan and layout.pipeline > 1 and layout.interleave == 1
     last_cover = 0.0 if reduces_after else repeats * passes.backward_cover
     last_wait = groups.exposed(transfers.last_backward, last_cover, share)
+
     scale = 1 + layout.margin
     return PartCosts(
         forward=scale * (passes.forward + forward_wait),
@@ -184,18 +258,26 @@ def _part(
     )
 
 
-def _embedding(setting: Setting, state: State, all_reduce: Values) -> PartCosts:
-    """Return the costs of the embedding, whose look-up covers no transfer."""
-    passes = Passes(all_reduce, 0.0, all_reduce, forward_cover=0.0, backward_cover=0.0)
-    return _part(setting, passes, state)
+def _embedding_costs(setting: Setting, state: State, all_reduce: Values) -> PartCosts:
+    """Return the costs of the embedding, whose look-up is too short to hide any transfer."""
+    passes = Passes(
+        forward=all_reduce,
+        backward=0.0,
+        communication=all_reduce,
+        forward_cover=0.0,
+        backward_cover=0.0,
+    )
+    return _part_costs(setting, passes, state)
 
 
 def output_parameters(model: Transformer, layout: Layout) -> Values:
-    """Return the parameters of one GPU in the output layer and in what joins prediction layers."""
+    """Return the parameters of one GPU after the last layer, except whole prediction layers."""
     table = model.vocabulary * model.hidden / layout.tensor
-    is_apart = layout.pipeline > 1
+    output_tables = 0 if model.tied else 1
+
+    # The last stage of a pipeline has its own copy of the embedding if it needs one.
     needs_embedding = model.tied or bool(model.prediction_layers)
-    tables = (not model.tied) + needs_embedding * is_apart
+    tables = output_tables + only_if(needs_embedding & (layout.pipeline > 1), 1)
     return tables * table + _joining_parameters(model) / layout.tensor
 
 
@@ -204,59 +286,73 @@ def _joining_parameters(model: Transformer) -> int:
     return (model.prediction_layers or 0) * 2 * model.hidden**2
 
 
-def _output(
+def _output_costs(
     setting: Setting, model: Transformer, state: State, all_reduce: Values, layer: PartCosts
 ) -> PartCosts:
-    """Return the costs of the output layer, the loss, and prediction layers like `layer`."""
-    fit = setting.fit
+    """Return the costs of the output layer, the loss, and the multi-token prediction layers.
+
+    Each prediction layer costs as much as `layer`, and has a loss of its own. `all_reduce` is the
+    seconds of one all-reduce of the hidden states in the tensor group.
+    """
     layout = setting.layout
     predictions = model.prediction_layers or 0
     losses = 1 + predictions
+
     loss_forward, loss_backward = loss_seconds(setting, model.hidden, model.vocabulary)
     joining = product_seconds(setting, model.hidden, _joining_parameters(model))
-    compute = losses * loss_forward + joining
-    backward = losses * loss_backward + 2 * joining
-    _, unit = end_units(layout, is_tied=model.tied)
-    # The chunked loss waits for its collectives.
-    overlaps = not is_in_chunked_loss(layout, unit)
+    forward_compute = losses * loss_forward + joining
+    backward_compute = losses * loss_backward + 2 * joining
+
+    # TorchTitan's chunked loss waits for its collectives.
+    _, output_unit = end_units(layout, is_tied=model.tied)
+    overlaps = not is_in_chunked_loss(layout, output_unit)
     passes = Passes(
-        forward=compute + losses * fit.batch_time + predictions * all_reduce,
-        backward=backward + losses * all_reduce,
+        forward=forward_compute + losses * setting.fit.batch_time + predictions * all_reduce,
+        backward=backward_compute + losses * all_reduce,
         communication=(losses + predictions) * all_reduce,
-        forward_cover=overlaps * compute,
-        backward_cover=overlaps * backward,
+        forward_cover=only_if(overlaps, forward_compute),
+        backward_cover=only_if(overlaps, backward_compute),
     )
+
     table = model.vocabulary * model.hidden / layout.tensor
     logits = losses * logit_bytes(setting, model.vocabulary)
-    has_buffer = layout.framework == "megatron" or layout.sharding == "parameters"
-    buffers = logits + has_buffer * COMPUTED_BYTES * table
+    has_table_buffer = layout.framework == "megatron" or layout.sharding == "parameters"
+    buffers = logits + only_if(has_table_buffer, COMPUTED_BYTES * table)
     if is_in_chunked_loss(layout, "output") and not accumulates_whole(layout):
         buffers = buffers + layout.recipe.gradient_bytes * table  # Summed over the chunks.
-    own = _part(setting, passes, state, buffers=buffers)._replace(logits=logits)
+
+    output = _part_costs(setting, passes, state, buffers=buffers)._replace(logits=logits)
     if not predictions:
-        return own
-    return PartCosts._make(x + predictions * y for x, y in zip(own, layer, strict=True))
+        return output
+    return PartCosts._make(
+        of_output + predictions * of_layer
+        for of_output, of_layer in zip(output, layer, strict=True)
+    )
 
 
-def _buffers(
-    setting: Setting, model: Transformer, widths: Widths, state: State, table: State
+def _buffer_bytes(
+    setting: Setting, model: Transformer, widths: Widths, layer: State, embedding: State
 ) -> Values:
     """Return the bytes of FSDP's gathered layers and buckets, or of Megatron's gradient buffer."""
     layout = setting.layout
-    dense = setting.dense_parameters(widths)
     if not layout.uses_fsdp:
-        return (layout.framework == "megatron") * COMPUTED_BYTES * dense
-    this_and_next = (layout.sharding == "parameters") * 2 * state.gathered
-    unreduced = state.trained
+        dense = setting.dense_parameters(widths)
+        return only_if(layout.framework == "megatron", COMPUTED_BYTES * dense)
+
+    # ZeRO-3 holds the gathered weights of this layer and of the next.
+    gathered = only_if(layout.sharding == "parameters", 2 * layer.gathered)
+
+    unreduced = layer.trained
     if layout.framework == "megatron" and layout.recipe.reduction_queue:
-        stage, replicas = layout.zero_stage, layout.replicas
-        unreduced = gradient_buckets(stage, replicas, unreduced, table.trained, is_tied=model.tied)
-    return this_and_next + layout.recipe.gradient_bytes * unreduced
+        unreduced = gradient_buckets(
+            layout.zero_stage, layout.replicas, layer.trained, embedding.trained, is_tied=model.tied
+        )
+    return gathered + layout.recipe.gradient_bytes * unreduced
 
 
 def _sync_latency(setting: Setting, *, has_experts: bool) -> Values:
     """Return the latency of the last reduce-scatter and all-gather of an iteration."""
     if setting.layout.uses_fsdp:
-        return 0.0  # Each part has paid for its own.
+        return 0.0  # The transfers of each part already include their latency.
     links = setting.links
-    return 2 * (links.shard.latency + has_experts * links.expert_shard.latency)
+    return 2 * (links.shard.latency + only_if(has_experts, links.expert_shard.latency))

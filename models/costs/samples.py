@@ -1,4 +1,7 @@
-"""Tokens of a micro-batch whose samples differ in length, or are pairs for preference tuning."""
+"""The expected padded length of a micro-batch whose samples differ in length.
+
+A micro-batch is padded to its longest sequence, and data-parallel replicas wait for the slowest.
+"""
 
 import numpy as np
 
@@ -12,21 +15,24 @@ def mean_length(recipe: Recipe, sequence: int) -> int:
 
 
 def timed_length(layout: Layout, sequence: int) -> Values:
-    """Return the expected padded length on the replica for which the others wait.
+    """Return the sequence length that determines the step time; `sequence` is the upper limit.
 
+    It is the expected padded length of a micro-batch, plus the wait for the slowest replica.
     Lengths follow a shifted exponential distribution, so the longest of n exceeds the mean by
     H(n) - 1 standard deviations, where H is the harmonic number.
     """
     recipe = layout.recipe
     mean = mean_length(recipe, sequence)
 
-    def longest(samples: Values) -> Values:
+    def expected_longest(samples: Values) -> Values:
         count = np.asarray(samples * recipe.sequences_per_sample, dtype=int)
-        harmonic = np.cumsum(1 / np.arange(1, count.max(initial=1) + 1))[count - 1]
-        return np.minimum(mean * (1 + recipe.sequence_variation * (harmonic - 1)), sequence)
+        harmonic_numbers = np.cumsum(1 / np.arange(1, count.max(initial=1) + 1))
+        deviations = harmonic_numbers[count - 1] - 1
+        return np.minimum(mean * (1 + recipe.sequence_variation * deviations), sequence)
 
-    own = longest(layout.micro_batch)
-    wait = longest(layout.micro_batch * layout.data) - own
+    padded_length = expected_longest(layout.micro_batch)
+    straggler_excess = expected_longest(layout.micro_batch * layout.data) - padded_length
+
     # From ZeRO-2 on, replicas meet in every pass. Otherwise their differences average out.
     independent_passes = 1 if layout.zero_stage > 1 else layout.micro_batches
-    return own + wait / np.sqrt(independent_passes)
+    return padded_length + straggler_excess / np.sqrt(independent_passes)

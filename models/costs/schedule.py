@@ -1,12 +1,18 @@
 """The schedule of data-parallel collectives: which pass gathers parameters and reduces gradients.
 
-With `as_exported`, it is that of Megatron-FSDP 0.21 or TorchTitan 0.4.0, whose collectives
-`tests/peers` counts. Trainer's is that of the `trl` export.
+`scheduled` takes the cost of one all-gather and one reduce-scatter of a unit of parameters. It
+returns how much of that falls in every pass, and how much only once per iteration. This depends on
+the framework and on `layout.sharding`: `none`, `optimizer`, `gradients` and `parameters` are ZeRO
+stages 0 to 3. Under hybrid sharding (HSDP), a shard group divides the state, and "outer"
+collectives run among the GPUs that hold the same shard in different groups.
+
+With `recipe.as_exported`, the schedule is that of Megatron-FSDP 0.21 or TorchTitan 0.4.0, whose
+collectives `tests/peers` counts. That of Hugging Face's Trainer is the one of the `trl` export.
 """
 
 from typing import Literal, NamedTuple
 
-from planner.models.costs.layout import Layout, Values
+from planner.models.costs.layout import Layout, Values, only_if
 
 Unit = Literal["layer", "embedding", "output", "tied"]
 """Parameters that FSDP gathers together; `tied` is embedding and output layer in one matrix."""
@@ -20,9 +26,9 @@ class Transfers(NamedTuple):
     backward: Values
     """In every backward pass."""
     first_forward: Values
-    """Once per iteration."""
+    """In addition, in the first forward pass of an iteration."""
     last_backward: Values
-    """Once per iteration."""
+    """In addition, in the last backward pass of an iteration."""
 
     def plus(self, other: "Transfers") -> "Transfers":
         """Return the transfers of both, one after the other."""
@@ -35,10 +41,12 @@ class Transfers(NamedTuple):
 
 
 def end_units(layout: Layout, *, is_tied: bool) -> tuple[Unit, Unit]:
-    """Return the units of the embedding and of what follows the last layer."""
+    """Return the units of the embedding and of the parameters after the last layer."""
     if layout.recipe.adapter and layout.recipe.adapter.also_trained:
-        is_tied = False
-    return ("tied", "layer") if is_tied and layout.pipeline == 1 else ("embedding", "output")
+        is_tied = False  # A trained copy is a separate matrix.
+    if is_tied and layout.pipeline == 1:
+        return "tied", "layer"  # The output layer has no matrix of its own.
+    return "embedding", "output"
 
 
 def accumulates_whole(layout: Layout) -> bool:
@@ -71,56 +79,82 @@ def scheduled(
     outer_gather: Values = 0.0,
     outer_reduction: Values = 0.0,
 ) -> Transfers:
-    """Return when a unit's collectives run, given the seconds or bytes of running each once.
+    """Return a unit's collectives by the pass in which they run.
 
-    They are the all-gather and the reduce-scatter in a shard group, and the same two among the
-    copies of a shard.
+    Parameters
+    ----------
+    layout
+        Gives the sharding, the framework and whether there is a pipeline.
+    unit
+        The parameters that are gathered together.
+    gather, reduction
+        Seconds or bytes of one all-gather and of one reduce-scatter in the shard group.
+    outer_gather, outer_reduction
+        The same among the GPUs that hold the same shard.
     """
-    # HSDP all-reduces gradients. Outer sharding scatters them, and gathers the updated weights.
+    # An all-reduce costs two reduce-scatters. HSDP all-reduces gradients among the copies of a
+    # shard. Outer sharding only scatters them, and gathers the updated weights.
     among_copies = outer_reduction if layout.has_outer_sharding else 2 * outer_reduction
     if layout.sharding == "none":
-        gather, reduction, among_copies = 0.0, 0.0, 2 * reduction
+        # Without sharding, all replicas are copies.
+        among_copies = 2 * reduction
+        gather = reduction = 0.0
+
     if is_in_chunked_loss(layout, unit):
         return _in_chunked_loss(layout, unit, gather, reduction + among_copies)
+
     if layout.zero_stage <= 1:
         # After deferred reductions, FSDP2 prefetches the output layer for a pass that never comes.
         prefetches = layout.follows_torchtitan and layout.pipeline == 1 and unit == "output"
-        at_end = reduction + among_copies + prefetches * gather
-        return Transfers(0.0, 0.0, first_forward=gather, last_backward=at_end)
-    gathers_forward = gathers_backward = not stays_gathered(layout, unit)
+        at_end = reduction + among_copies + only_if(prefetches, gather)
+        return Transfers(forward=0.0, backward=0.0, first_forward=gather, last_backward=at_end)
+
+    is_freed = not stays_gathered(layout, unit)
     if layout.uses_trainer_fsdp:
         # Each micro-batch is synchronised in full; the output layer stays for its backward pass.
-        gathers_backward = gathers_backward and unit in ("layer", "embedding")
-        return Transfers(gather, gathers_backward * gather + reduction + among_copies, 0.0, 0.0)
+        gathers_backward = is_freed and unit in ("layer", "embedding")
+        backward = only_if(gathers_backward, gather) + reduction + among_copies
+        return Transfers(forward=gather, backward=backward, first_forward=0.0, last_backward=0.0)
+
+    # A unit that is freed after its use is gathered again in both passes.
+    gathers_forward = gathers_backward = is_freed
     if layout.follows_torchtitan:
         # FSDP2 frees parameters after every backward pass, unless a pipeline tells it not to.
         gathers_forward = layout.pipeline == 1
+
+    # Some reductions are deferred to the last backward pass.
     deferred = 0.0
     if accumulates_whole(layout):
-        reduction, among_copies, deferred = 0.0, 0.0, reduction + among_copies
+        deferred = reduction + among_copies
+        reduction = among_copies = 0.0
     elif layout.recipe.as_exported:
-        among_copies, deferred = 0.0, among_copies
+        deferred = among_copies
+        among_copies = 0.0
+
     # Megatron-LM repeats the outer all-gather if its first backward pass gathers too.
-    outer_gather = layout.has_outer_sharding * outer_gather
-    deferred = deferred + gathers_backward * outer_gather
+    outer_gather = only_if(layout.has_outer_sharding, outer_gather)
+    deferred = deferred + only_if(gathers_backward, outer_gather)
+
     return Transfers(
-        forward=gathers_forward * gather,
-        backward=gathers_backward * gather + reduction + among_copies,
-        first_forward=(not gathers_forward) * gather + outer_gather,
+        forward=only_if(gathers_forward, gather),
+        backward=only_if(gathers_backward, gather) + reduction + among_copies,
+        first_forward=only_if(not gathers_forward, gather) + outer_gather,
         last_backward=deferred,
     )
 
 
 def _in_chunked_loss(layout: Layout, unit: Unit, gather: Values, reduction: Values) -> Transfers:
-    """Return the collectives of the output layer, for which the loss overrides every deferral.
+    """Return the collectives of the output layer in TorchTitan's chunked loss, which defers none.
 
-    The final norm is in the same unit. It is gathered for that norm, for the chunks and for the
-    norm's backward pass, after which only a pipeline keeps it.
+    The final norm is in the same unit. The unit is gathered for that norm, for the chunks and for
+    the norm's backward pass, after which only a pipeline keeps it.
     """
     is_tied = unit == "tied"
+    forward_gathers = 2 if layout.pipeline == 1 else 1
+    reductions = 2 if is_tied else 1  # A tied matrix is also reduced as the embedding.
     return Transfers(
-        forward=(1 + (layout.pipeline == 1)) * gather,
-        backward=gather + (1 + is_tied) * reduction,
-        first_forward=(accumulates_whole(layout) and not is_tied) * gather,
+        forward=forward_gathers * gather,
+        backward=gather + reductions * reduction,
+        first_forward=only_if(accumulates_whole(layout) and not is_tied, gather),
         last_backward=0.0,
     )

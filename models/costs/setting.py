@@ -1,4 +1,9 @@
-"""What every formula of `pricing` reads: a layout on some GPUs, and the tokens that each has."""
+"""The inputs that all formulas of the training cost model share, for one micro-batch.
+
+A `Setting` bundles the parallel layout, the GPU, its links and the calibration constants, and
+derives how many tokens and parameters one GPU computes with. Below, b is the number of sequences in
+a micro-batch, s their length, and t and c the tensor- and context-parallel degrees.
+"""
 
 from types import SimpleNamespace
 from typing import NamedTuple
@@ -14,9 +19,9 @@ from planner.models.descriptions.hardware import IDEAL_MECHANISMS, Calibration
 
 
 def constants_of(fit: Calibration) -> SimpleNamespace:
-    """Return all constants by name, with the ideal value for those that are not given.
+    """Return the constants of a calibration by name; those that it omits get their loss-free value.
 
-    While constants are being fitted they are arrays.
+    During a fit, each constant may be an array with one entry per candidate calibration.
     """
     given = {name: value for name, value in vars(fit).items() if value is not None}
     return SimpleNamespace(**(IDEAL_MECHANISMS | given))
@@ -26,32 +31,33 @@ class Setting(NamedTuple):
     """One micro-batch in a layout."""
 
     sequence: Values
+    """Tokens of one sequence, s."""
     layout: Layout
     device: Device
     links: Links
     fit: SimpleNamespace
-    """The constants of `device.fit`."""
+    """The calibration constants of `device.fit`, without any `None`."""
     group_tokens: Values
-    """Tokens of a tensor group: b s / c."""
-    own_tokens: Values
-    """Tokens whose norms and residuals one GPU has: b s / (c t) with sequence parallelism."""
+    """Tokens that one tensor-parallel group processes: b s / c."""
+    gpu_tokens: Values
+    """Tokens in one GPU's norms and residuals: b s / c, or b s / (c t) if sequence-parallel."""
 
     @classmethod
     def of(cls, sequence: Values, layout: Layout, device: Device, links: Links) -> "Setting":
         """Return the setting for samples of `sequence` tokens."""
         sequences = float(layout.recipe.sequences_per_sample) * layout.micro_batch
         group_tokens = sequence * sequences / layout.context
-        own_tokens = group_tokens / layout.sequence_split
+        gpu_tokens = group_tokens / layout.sequence_split
         fit = constants_of(device.fit)
-        return cls(sequence, layout, device, links, fit, group_tokens, own_tokens)
+        return cls(sequence, layout, device, links, fit, group_tokens, gpu_tokens)
 
     @property
     def loss_chunks(self) -> Values:
-        """The chunks of tokens whose logits exist one after the other."""
+        """The number of chunks in which the loss is computed, one after the other."""
         return self.layout.loss_chunks(self.sequence) if self.layout.follows_torchtitan else 1
 
     def key_value_split(self, widths: Widths) -> Values:
-        """Return among how many GPUs keys and values are divided; further GPUs repeat a head."""
+        """Return among how many GPUs keys and values are divided: at most one GPU per head."""
         heads = widths.attention.key_value_heads if widths.attention else 1
         return np.minimum(self.layout.tensor, heads)
 

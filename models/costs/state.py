@@ -1,7 +1,12 @@
-"""What the parameters of a part cost one GPU: memory, gathering, reduction and the update.
+"""Memory, collectives and update time of the training state: weights, gradients and optimizer.
+
+`state_of` is the main function. It gives these costs on one GPU for a `Unit`, a set of parameters
+that are gathered together: a layer, the embedding or the output layer. Frozen parameters have no
+gradient and no optimizer state. "Dense" parameters are all but those of routed experts.
 
 Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao et al. 2023, arXiv
-2304.11277). Frozen parameters have no gradient and no optimizer state.
+2304.11277). `shards` is the number of GPUs in the group that divides the state. Under hybrid
+sharding there are several such groups, and the "copies" of a shard are the GPUs that hold it.
 """
 
 from types import SimpleNamespace
@@ -9,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.costs.layout import Layout, Values
+from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.parts import Memory, Ring
 from planner.models.costs.schedule import (
     Transfers,
@@ -27,6 +32,7 @@ MASTER_BYTES = 4.0
 NF4_BYTES = 0.516
 """Bytes of a 4-bit weight with its quantised scales (Dettmers et al. 2023, arXiv 2305.14314)."""
 FROZEN_BYTES = {"bf16": COMPUTED_BYTES, "nf4": NF4_BYTES, "int8": 1.0}
+"""Bytes of a frozen weight, by its precision."""
 ADAMW_BYTES = 16.0
 """Bytes of weight, gradient and optimizer state for which `update_bytes` was fitted."""
 HOST_LINK_BANDWIDTH = 5e9
@@ -39,11 +45,12 @@ HOST_GPUS = 8
 MEGATRON_BUCKET_RING = 40
 """Replicas beyond which Megatron-Core enlarges its buckets in proportion."""
 MEGATRON_BUCKET = 40e6
-"""Parameters of a bucket up to that many replicas."""
+"""Parameters of a gradient bucket, up to `MEGATRON_BUCKET_RING` replicas."""
 LONGEST_QUEUE = 1e9
 """The most parameters whose gradients wait in Megatron-FSDP's reduction queue."""
 BUCKET_RING = 128
-"""The most replicas of a measured run of other frameworks; beyond, they are taken to do so too."""
+"""Replicas beyond which the other frameworks are assumed to enlarge their buckets too. It is the
+most that any of their measured runs has."""
 
 
 class State(NamedTuple):
@@ -52,16 +59,17 @@ class State(NamedTuple):
     memory: Memory
     """Its `buffers` are what stays unsharded between the passes of FSDP."""
     trained: Values
-    """Parameters, before sharding."""
+    """Number of trained parameters, before sharding."""
     gathered: Values
     """Bytes of the weights as FSDP gathers them."""
     update: Values
-    """Seconds of the optimizer."""
+    """Seconds of the optimizer step."""
     transfers: Transfers
+    """Seconds of the all-gathers and reductions, by the pass in which they run."""
 
     @property
     def size(self) -> Values:
-        """Bytes."""
+        """Bytes of all `memory`."""
         return sum(self.memory)
 
 
@@ -69,15 +77,15 @@ class Weights(NamedTuple):
     """Some weights that one GPU computes with."""
 
     trained: Values
-    """Parameters."""
+    """Number of trained parameters."""
     frozen: Values = 0.0
-    """Bytes."""
+    """Bytes, not the number, of the frozen parameters."""
 
     @classmethod
     def of(
         cls, layout: Layout, parameters: Values, adapters: Values = 0.0, *, is_quantisable: bool
     ) -> "Weights":
-        """Return the weights of so many `parameters` of the model and of their `adapters`."""
+        """Return the weights for numbers of parameters; with LoRA, only `adapters` are trained."""
         if layout.recipe.adapter is None:
             return cls(parameters)
         precision = layout.recipe.frozen_precision if is_quantisable else "bf16"
@@ -104,62 +112,89 @@ def _optimizer_bytes(layout: Layout, unit: Unit) -> float:
     """Return the optimizer state per parameter; embedding and output layer may keep AdamW's."""
     recipe = layout.recipe
     size = recipe.optimizer_bytes
-    is_uniform = unit == "layer" or recipe.optimizer == "adamw"
-    if is_uniform or size != recipe.implied_bytes["optimizer_bytes"]:
+    if unit == "layer" or recipe.optimizer == "adamw":
         return size
+    if size != recipe.implied_bytes["optimizer_bytes"]:
+        return size  # A size that the user gave applies to all parameters.
+
+    # Muon has one moment, but leaves these matrices to AdamW, which has two.
     if recipe.optimizer == "muon":
         return size + recipe.moment_bytes
+
+    # The 8-bit AdamW of bitsandbytes keeps two 32-bit moments for the embedding.
     uses_bitsandbytes = layout.framework == "transformers" and not layout.uses_fsdp
-    return 2 * MASTER_BYTES if uses_bitsandbytes and unit != "output" else size
+    if uses_bitsandbytes and unit != "output":
+        return 2 * MASTER_BYTES
+    return size
 
 
 def bytes_per_parameter(layout: Layout, shards: Values, unit: Unit = "layer") -> Memory:
-    """Return the bytes of a trained parameter with `shards` GPUs to share them."""
+    """Return the bytes that one GPU holds per trained parameter, in a group of `shards` GPUs."""
+    recipe = layout.recipe
+    stage = layout.zero_stage
+    if stage == 0:
+        shards = 1
+
+    # The bytes before sharding.
     weight, gradient, _ = layout.byte_widths
     optimizer = _optimizer_bytes(layout, unit)
-    if unit != "layer" and layout.recipe.adapter and layout.uses_autocast:
-        # peft widens only the adapters: the trained copy of a table stays in 16 bits.
+    if unit != "layer" and recipe.adapter and layout.uses_autocast:
+        # peft widens only the adapters: a trained embedding or output layer stays in 16 bits.
         weight = gradient = COMPUTED_BYTES
-        optimizer /= 1 if layout.recipe.optimizer == "adamw_8bit" else 2
-    stage = layout.zero_stage
-    shards = shards if stage else 1
-    if layout.recipe.offload == "optimizer":
-        gradient, optimizer = (stage < 2) * gradient, 0.0
+        if recipe.optimizer != "adamw_8bit":
+            optimizer /= 2
+    if recipe.offload == "optimizer":
+        optimizer = 0.0
+        if stage >= 2:
+            gradient = 0.0
+
     if not layout.uses_fsdp:
-        # Megatron's 32-bit optimizer works on a 32-bit copy of narrower gradients.
-        has_copy = layout.framework == "megatron" and gradient < 4 and optimizer >= 12
-        optimizer += has_copy * MASTER_BYTES
-        return Memory(weight, gradient / shards if stage == 2 else gradient, optimizer / shards)
+        # Megatron's 32-bit optimizer (12 bytes) works on a 32-bit copy of narrower gradients.
+        if layout.framework == "megatron" and gradient < 4 and optimizer >= 12:
+            optimizer += MASTER_BYTES
+        gradient_shard = gradient / shards if stage == 2 else gradient
+        return Memory(weights=weight, gradients=gradient_shard, optimizer=optimizer / shards)
+
+    # FSDP shards all three, but may hold whole gradients and gathered weights beside the shards.
     accumulates = accumulates_whole(layout)
-    unreduced = accumulates * gradient
+    unreduced = gradient if accumulates else 0.0
     if layout.follows_torchtitan:
         # FSDP2 casts 32-bit shards as it gathers them, and has no shard of an unreduced gradient.
         if weight == COMPUTED_BYTES and gradient == MASTER_BYTES:
-            weight, optimizer = MASTER_BYTES, optimizer - MASTER_BYTES
+            weight = MASTER_BYTES
+            optimizer -= MASTER_BYTES
         gradient -= unreduced
+
+    is_gathered = accumulates or stays_gathered(layout, unit)
     return Memory(
         weights=weight / shards,
         gradients=gradient / shards + unreduced,
         optimizer=optimizer / _outer_shards(layout) / shards,
-        buffers=(accumulates or stays_gathered(layout, unit)) * COMPUTED_BYTES,
+        buffers=COMPUTED_BYTES if is_gathered else 0.0,
     )
 
 
 def _memory(layout: Layout, weights: Weights, shards: Values, unit: Unit) -> Memory:
-    widths = bytes_per_parameter(layout, shards, unit)
-    is_sharded = layout.uses_fsdp and layout.zero_stage > 0
+    """Return the bytes that one GPU holds of some trained and frozen weights."""
+    per_parameter = bytes_per_parameter(layout, shards, unit)
+    frozen_shards = shards if layout.uses_fsdp and layout.zero_stage > 0 else 1
+    gathered_frozen = only_if(per_parameter.buffers > 0, weights.frozen)
     return Memory(
-        weights=weights.trained * widths.weights + weights.frozen / (shards if is_sharded else 1),
-        gradients=weights.trained * widths.gradients,
-        optimizer=weights.trained * widths.optimizer,
-        buffers=weights.trained * widths.buffers + (widths.buffers > 0) * weights.frozen,
+        weights=weights.trained * per_parameter.weights + weights.frozen / frozen_shards,
+        gradients=weights.trained * per_parameter.gradients,
+        optimizer=weights.trained * per_parameter.optimizer,
+        buffers=weights.trained * per_parameter.buffers + gathered_frozen,
     )
 
 
 def host_bytes(layout: Layout, trained: Values, dense: int = 0, routed: int = 0) -> Values:
-    """Return what one GPU offloads of a model with so many `dense` and `routed` parameters."""
+    """Return the bytes that one GPU offloads to host memory.
+
+    `trained`, `dense` and `routed` count parameters of the whole model. The last two matter only
+    where frozen weights are offloaded.
+    """
     recipe = layout.recipe
-    size = (recipe.offload != "none") * trained * (recipe.optimizer_bytes + MASTER_BYTES)
+    size = only_if(recipe.offload != "none", trained * (recipe.optimizer_bytes + MASTER_BYTES))
     if recipe.offload_weights:
         size += trained * recipe.parameter_bytes + routed_weights(layout, routed).frozen
         size += Weights.of(layout, dense, is_quantisable=True).frozen
@@ -168,66 +203,108 @@ def host_bytes(layout: Layout, trained: Values, dense: int = 0, routed: int = 0)
 
 def _update_seconds(setting: Setting, updated: Values) -> Values:
     """Return the seconds per step to update so many parameters, with any transfers to the host."""
-    layout, recipe = setting.layout, setting.layout.recipe
+    layout = setting.layout
+    recipe = layout.recipe
     if recipe.offload == "none":
-        share = sum(layout.byte_widths) / ADAMW_BYTES if layout.has_moving_peak else 1
-        return updated * share * setting.fit.update_bytes / setting.device.memory_bandwidth
+        # In fine-tuning, the memory traffic scales with the bytes of state per parameter.
+        scale = sum(layout.byte_widths) / ADAMW_BYTES if layout.has_moving_peak else 1
+        return updated * scale * setting.fit.update_bytes / setting.device.memory_bandwidth
+
     # Sharded gradients are accumulated on the GPU: each further micro-batch fetches their sum.
-    round_trips = (layout.zero_stage > 1) * (layout.micro_batches - 1)
-    moved = 2 * round_trips * recipe.gradient_bytes + MASTER_BYTES + recipe.parameter_bytes
-    sharing_host = np.minimum(layout.replicas, min(setting.links.domain, HOST_GPUS))
-    return updated * (moved / HOST_LINK_BANDWIDTH + sharing_host / HOST_UPDATE_RATE)
+    round_trips = only_if(layout.zero_stage > 1, layout.micro_batches - 1)
+    # Finally, a 32-bit gradient goes to the host and the new weight comes back.
+    moved_bytes = 2 * round_trips * recipe.gradient_bytes + MASTER_BYTES + recipe.parameter_bytes
+    gpus_per_host = np.minimum(layout.replicas, min(setting.links.domain, HOST_GPUS))
+    return updated * (moved_bytes / HOST_LINK_BANDWIDTH + gpus_per_host / HOST_UPDATE_RATE)
 
 
-def _per_byte(setting: Setting, ring: Ring) -> Values:
-    """Return the seconds per byte of a ring with the losses of the software between domains."""
-    return ring.per_byte * (1 + ring.uses_nics * (1 / setting.fit.network_efficiency - 1))
+def _seconds_per_byte(setting: Setting, ring: Ring) -> Values:
+    """Return a ring's seconds per byte; over NICs, it reaches only `network_efficiency`."""
+    network_loss = only_if(ring.uses_nics, 1 / setting.fit.network_efficiency - 1)
+    return ring.per_byte * (1 + network_loss)
 
 
 def bucket_count(fit: SimpleNamespace, framework: str, gradients: Values, shards: Values) -> Values:
-    """Return the collectives that overlap with the backward pass for so many bytes of gradients."""
-    longest = MEGATRON_BUCKET_RING if framework == "megatron" else BUCKET_RING
-    return fit.buckets_per_gb * gradients / 1e9 * np.minimum(1, longest / shards)
+    """Return the number of collectives that reduce `gradients` bytes during the backward pass."""
+    # On a longer ring than this, buckets grow in proportion, so there are fewer of them.
+    ring_limit = MEGATRON_BUCKET_RING if framework == "megatron" else BUCKET_RING
+    return fit.buckets_per_gb * gradients / 1e9 * np.minimum(1, ring_limit / shards)
 
 
 def gradient_buckets(
     stage: int, replicas: Values, layer: Values, table: Values, *, is_tied: bool
 ) -> Values:
-    """Return the parameters whose unsharded gradients Megatron-FSDP holds at once.
+    """Return the number of parameters whose unsharded gradients Megatron-FSDP holds at once.
 
     Beside its reduction queue, one layer has just been sent, and the next unit is being filled.
+    `stage` is the ZeRO stage. `layer` and `table` are the trained parameters of one layer and of
+    the embedding.
     """
     bucket = MEGATRON_BUCKET * np.maximum(1, replicas / MEGATRON_BUCKET_RING)
-    queued = np.minimum(LONGEST_QUEUE, 2 * layer if stage == 3 else bucket)
+    queue_capacity = 2 * layer if stage == 3 else bucket
+    queued = np.minimum(LONGEST_QUEUE, queue_capacity)
+
     # A tied table is being filled throughout the backward pass.
-    return queued + layer + (layer + table if is_tied else np.maximum(layer, table))
+    being_filled = layer + table if is_tied else np.maximum(layer, table)
+    return queued + layer + being_filled
 
 
 def _transfers(
-    setting: Setting, unit: Unit, part: Weights, shards: Values, ring: Ring, copies: Ring
+    setting: Setting, unit: Unit, weights: Weights, shards: Values, ring: Ring, copies: Ring
 ) -> Transfers:
+    """Return the seconds of a unit's collectives in its shard group (`ring`) and among `copies`."""
     layout = setting.layout
-    per_byte = _per_byte(setting, ring)
-    gradients = part.reduced(layout)
-    latency = ring.latency  # FSDP has collectives of its own for every part.
-    weights = part.gathered(layout)
-    outer = [0.0, 0.0]
-    if not layout.uses_fsdp:
-        buckets = bucket_count(setting.fit, layout.framework, gradients, shards)
-        latency = latency * layout.recipe.overlap_gradients * buckets  # Otherwise a stage has one.
-    else:
-        latency = latency * setting.links.fsdp_latency_factor
+    gathered_bytes = weights.gathered(layout)
+    reduced_bytes = weights.reduced(layout)
+
+    if layout.uses_fsdp:
+        # FSDP runs separate collectives for every unit, and each pays the latency.
+        latency = ring.latency * setting.links.fsdp_latency_factor
         outer_latency = copies.latency * setting.links.fsdp_latency_factor
-        outer_per_byte = _per_byte(setting, copies) / shards
-        outer = [outer_latency + outer_per_byte * size for size in (weights, gradients)]
-    gather, reduction = (latency + per_byte * size for size in (weights, gradients))
-    return scheduled(layout, unit, gather, reduction, *outer)
+        outer_per_byte = _seconds_per_byte(setting, copies) / shards
+        outer_gather = outer_latency + outer_per_byte * gathered_bytes
+        outer_reduction = outer_latency + outer_per_byte * reduced_bytes
+    else:
+        # With overlap, each bucket pays the latency. Without, the whole stage pays it once, in
+        # `ModelCosts.sync_latency`.
+        buckets = bucket_count(setting.fit, layout.framework, reduced_bytes, shards)
+        latency = only_if(layout.recipe.overlap_gradients, ring.latency * buckets)
+        outer_gather = outer_reduction = 0.0
+
+    per_byte = _seconds_per_byte(setting, ring)
+    gather = latency + per_byte * gathered_bytes
+    reduction = latency + per_byte * reduced_bytes
+    return scheduled(layout, unit, gather, reduction, outer_gather, outer_reduction)
 
 
 def routed_weights(layout: Layout, parameters: Values) -> Weights:
     """Return the weights of routed experts, which `transformers` does not quantise by itself."""
     is_quantisable = layout.recipe.quantised_experts or not layout.recipe.uses_trainer
     return Weights.of(layout, parameters, is_quantisable=is_quantisable)
+
+
+def _sharded_state(
+    setting: Setting, unit: Unit, weights: Weights, shards: Values, ring: Ring, copies: Ring
+) -> State:
+    """Return the costs of some weights whose state is divided among the `shards` GPUs of `ring`."""
+    layout = setting.layout
+    memory = _memory(layout, weights, shards, unit)
+
+    optimizer_shards = shards * _outer_shards(layout) if layout.zero_stage else 1
+    update = _update_seconds(setting, weights.trained / optimizer_shards)
+
+    if layout.recipe.offload_weights:
+        # Both passes of each micro-batch fetch the GPU's shard from the host.
+        update = update + 2 * layout.micro_batches * memory.weights / HOST_LINK_BANDWIDTH
+        memory = memory._replace(weights=0.0)
+
+    return State(
+        memory=memory,
+        trained=weights.trained,
+        gathered=COMPUTED_BYTES * weights.trained + weights.frozen,
+        update=update,
+        transfers=_transfers(setting, unit, weights, shards, ring, copies),
+    )
 
 
 def state_of(
@@ -237,31 +314,23 @@ def state_of(
     unit: Unit = "layer",
     adapters: Values = 0.0,
 ) -> State:
-    """Return the costs of the `dense` and `routed` parameters and the `adapters` of one GPU."""
+    """Return the memory, collectives and update time of one unit on one GPU.
+
+    `dense`, `routed` and `adapters` are the numbers of parameters that the GPU computes with,
+    before sharding: outside routed experts, inside them (`None` without any), and in LoRA adapters.
+    """
     layout = setting.layout
     links = setting.links
-
-    def priced(weights: Weights, shards: Values, ring: Ring, copies: Ring) -> State:
-        updated = weights.trained / (shards * _outer_shards(layout) if layout.zero_stage else 1)
-        memory, update = _memory(layout, weights, shards, unit), _update_seconds(setting, updated)
-        if layout.recipe.offload_weights:  # Each pass fetches the GPU's shard from the host.
-            update = update + 2 * layout.micro_batches * memory.weights / HOST_LINK_BANDWIDTH
-            memory = memory._replace(weights=0.0)
-        return State(
-            memory=memory,
-            trained=weights.trained,
-            gathered=COMPUTED_BYTES * weights.trained + weights.frozen,
-            update=update,
-            transfers=_transfers(setting, unit, weights, shards, ring, copies),
-        )
-
     weights = Weights.of(layout, dense, adapters, is_quantisable=unit == "layer")
-    state = priced(weights, layout.shards, links.shard, links.copies)
+    state = _sharded_state(setting, unit, weights, layout.shards, links.shard, links.copies)
     if routed is None:
         return state
-    shards = layout.shards * layout.tensor / layout.expert_gpus
-    experts = priced(
-        routed_weights(layout, routed), shards, links.expert_shard, links.expert_copies
+
+    # Routed experts have other groups: the GPUs that compute with the same experts.
+    expert_weights = routed_weights(layout, routed)
+    expert_shards = layout.shards * layout.tensor / layout.expert_gpus
+    experts = _sharded_state(
+        setting, unit, expert_weights, expert_shards, links.expert_shard, links.expert_copies
     )
     return State(
         memory=Memory.total([state.memory, experts.memory]),

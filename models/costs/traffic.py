@@ -1,4 +1,9 @@
-"""The bytes that one GPU of a pipeline stage sends in an iteration, group by group.
+"""The bytes that one GPU of a pipeline stage sends in a training iteration, by parallel group.
+
+The volumes are those on which the cost model bases its times. `stage_traffic` is the main function.
+"Dense" parameters are all but those of routed experts. A `Unit` is a set of parameters that are
+gathered together: a layer, the embedding or the output layer. Under hybrid sharding, a shard group
+divides the state, and the "copies" of a shard are the GPUs that hold it in different shard groups.
 
 Ranks are ordered by stage, replica, context rank and tensor rank, as in Megatron-LM and TorchTitan.
 Expert groups repartition the GPUs of a stage: by replica, expert rank and expert tensor rank.
@@ -10,7 +15,7 @@ from typing import NamedTuple
 
 from planner.models.costs import groups
 from planner.models.costs.adapters import trained_copies
-from planner.models.costs.layout import Layout
+from planner.models.costs.layout import Layout, only_if
 from planner.models.costs.passes import sent_in_passes
 from planner.models.costs.pricing import output_parameters
 from planner.models.costs.schedule import Unit, end_units, scheduled
@@ -36,68 +41,99 @@ def state_traffic(
     routed: float = 0.0,
     adapters: Mapping[Unit, float] = {},
 ) -> dict[str, Sent]:
-    """Return the rings that move the `dense` and `routed` parameters and `adapters` of a GPU."""
+    """Return the traffic of the data-parallel rings, which gather weights and reduce gradients.
 
-    def buffers(units: Mapping[Unit, Weights], *, is_outer: bool = False) -> float:
-        """Return the bytes of an iteration in a shard group, or among the copies of a shard."""
-        size = 0.0
-        for unit, weights in units.items():
-            sizes = [weights.gathered(layout), weights.reduced(layout)]
-            collectives = [0.0, 0.0, *sizes] if is_outer else sizes
-            size += scheduled(layout, unit, *collectives).per_iteration(layout.micro_batches)
-        return size
-
-    def ring(members: int, stride: int, size: float) -> Sent:
-        return Sent(members, stride, size * (members - 1) / members)
+    `dense`, `routed` and `adapters` are numbers of parameters of one GPU, before sharding. The keys
+    are `data` (or `shards` under hybrid sharding), `expert_gradients` and `replicas`.
+    """
+    dense_units = {
+        unit: Weights.of(layout, parameters, adapters.get(unit, 0), is_quantisable=unit == "layer")
+        for unit, parameters in dense.items()
+    }
+    expert_units: dict[Unit, Weights] = {"layer": routed_weights(layout, routed)}
 
     shard_gpus = layout.shards * layout.tensor
     expert_shards = shard_gpus // layout.expert_gpus
-    units = {
-        unit: Weights.of(layout, size, adapters.get(unit, 0), is_quantisable=unit == "layer")
-        for unit, size in dense.items()
-    }
-    experts: dict[Unit, Weights] = {"layer": routed_weights(layout, routed)}
-    among_copies = buffers(units, is_outer=True) / layout.shards
-    among_copies += buffers(experts, is_outer=True) / expert_shards
     copies = layout.replicas // layout.shards
-    name = "data" if copies == 1 else "shards"
+
+    # Among its copies, a GPU exchanges only its own shard.
+    among_copies = _collective_bytes(layout, dense_units, among_copies=True) / layout.shards
+    among_copies += _collective_bytes(layout, expert_units, among_copies=True) / expert_shards
+    dense_bytes = _collective_bytes(layout, dense_units)
+    expert_bytes = _collective_bytes(layout, expert_units)
+
+    dense_group = "data" if copies == 1 else "shards"
     return {
-        name: ring(layout.shards, layout.tensor, buffers(units)),
-        "expert_gradients": ring(expert_shards, layout.expert_gpus, buffers(experts)),
-        "replicas": ring(copies, shard_gpus, among_copies),
+        dense_group: _ring_traffic(layout.shards, layout.tensor, dense_bytes),
+        "expert_gradients": _ring_traffic(expert_shards, layout.expert_gpus, expert_bytes),
+        "replicas": _ring_traffic(copies, shard_gpus, among_copies),
     }
+
+
+def _collective_bytes(
+    layout: Layout, units: Mapping[Unit, Weights], *, among_copies: bool = False
+) -> float:
+    """Return the summed buffer sizes of an iteration's collectives, by default in a shard group."""
+    size = 0.0
+    for unit, weights in units.items():
+        gathered = weights.gathered(layout)
+        reduced = weights.reduced(layout)
+        if among_copies:
+            transfers = scheduled(
+                layout, unit, 0.0, 0.0, outer_gather=gathered, outer_reduction=reduced
+            )
+        else:
+            transfers = scheduled(layout, unit, gathered, reduced)
+        size += transfers.per_iteration(layout.micro_batches)
+    return size
+
+
+def _ring_traffic(members: int, stride: int, buffer_bytes: float) -> Sent:
+    """Return the traffic of a ring, in which each GPU sends all of the buffer but one chunk."""
+    return Sent(members, stride, buffer_bytes * (members - 1) / members)
 
 
 def stage_traffic(
     model: Transformer, setting: Setting, layers: Sequence[int], node_gpus: int
 ) -> dict[str, Sent]:
-    """Return all groups but the tensor groups, for a stage with `node_gpus` GPUs on each node.
+    """Return the traffic of all groups but the tensor groups, for a stage with these `layers`.
 
-    Its `layers` are numbered from 0; -1 is the embedding, and `model.layers` the output.
+    Layers are numbered from 0; -1 is the embedding, and `model.layers` the output. The stage has
+    `node_gpus` GPUs on each node. The keys are those of `state_traffic`, `context` and `experts`.
     """
     layout = setting.layout
     widths = widths_of(model)
     kinds = [widths.layers[layer] for layer in layers if 0 <= layer < model.layers]
-    first, last = end_units(layout, is_tied=model.tied)
-    dense, adapters = defaultdict[Unit, float](float), defaultdict[Unit, float](float)
-    adapters[first], adapters[last] = trained_copies(model, layout.recipe)
-    dense[first] = (-1 in layers) * model.vocabulary * model.hidden / layout.tensor
+
+    # The parameters before the first layer and after the last.
+    embedding_unit, output_unit = end_units(layout, is_tied=model.tied)
+    dense = defaultdict[Unit, float](float)
+    adapters = defaultdict[Unit, float](float)
+    adapters[embedding_unit], adapters[output_unit] = trained_copies(model, layout.recipe)
+    dense[embedding_unit] = only_if(-1 in layers, model.vocabulary * model.hidden / layout.tensor)
     if model.layers in layers:
         kinds += [widths.prediction_kind] * (model.prediction_layers or 0)
-        dense[last] += output_parameters(model, layout)
+        dense[output_unit] += output_parameters(model, layout)
+
+    # The parameters of the layers, and the activations that they send per micro-batch.
     expert_nodes = max(layout.expert_gpus / node_gpus, 1)
-    routed = context = experts = 0.0
-    for kind in (widths.kinds[each] for each in kinds):
+    routed = context_bytes = expert_bytes = 0.0
+    for kind_index in kinds:
+        kind = widths.kinds[kind_index]
         dense["layer"] += setting.dense_parameters(kind)
         routed += setting.routed_parameters(kind)
         adapters["layer"] += setting.adapter_parameters(kind)
-        context += sent_in_passes(setting, kind, groups.context_bytes(setting, kind), experts=0.0)
+
+        forward_context = groups.context_bytes(setting, kind)
+        context_bytes += sent_in_passes(setting, kind, context=forward_context, experts=0.0)
         if kind.experts:
+            # Tokens go to their experts and come back.
             dispatch = groups.expert_bytes(setting, kind.experts, kind.experts.token, expert_nodes)
-            experts += sent_in_passes(setting, kind, context=0.0, experts=2 * dispatch)
+            expert_bytes += sent_in_passes(setting, kind, context=0.0, experts=2 * dispatch)
+
     return state_traffic(layout, dense, routed, adapters) | {
-        "context": Sent(layout.context, layout.tensor, layout.micro_batches * context),
-        "experts": Sent(layout.expert, layout.expert_tensor, layout.micro_batches * experts),
+        "context": Sent(layout.context, layout.tensor, layout.micro_batches * context_bytes),
+        "experts": Sent(layout.expert, layout.expert_tensor, layout.micro_batches * expert_bytes),
     }
 
 
@@ -106,4 +142,4 @@ def boundary_bytes(model: Transformer, setting: Setting) -> float:
 
     Without sequence parallelism, every GPU of a tensor group sends the whole tensor.
     """
-    return float(ACTIVATION_BYTES * setting.own_tokens * model.hidden)
+    return float(ACTIVATION_BYTES * setting.gpu_tokens * model.hidden)

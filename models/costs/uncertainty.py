@@ -1,5 +1,9 @@
 """Prediction intervals for step times, which should hold 80 % of comparable runs.
 
+An interval is a range of measured / predicted time. With the expected error e, the mean relative
+error on held-out runs, it goes from exp(-ERRORS_BELOW e) to exp(ERRORS_ABOVE e). Until the user has
+made a trial run, its slow end is widened.
+
 `benchmarks/support/training_ranges.py` derives the constants and measures their coverage.
 """
 
@@ -33,13 +37,19 @@ RANGE_METRICS = {
 
 
 def slow_hardware(gpus: Sequence[tuple[str, str]], count: int, *, uses_tcp: bool) -> list[str]:
-    """Return the links and GPUs of a job on `count` GPUs with which published runs were slowest.
+    """Return phrases for the links and GPUs of a job on which published runs were slowest.
 
-    `gpus` has the name of each GPU in use, and its link within a node.
+    `gpus` has the name of each GPU type in use, and its link within a node. `count` is the job's
+    number of GPUs. If the result is not empty, `SLOWEST_ON_SLOW_HARDWARE` applies.
     """
-    uses_pcie = count > 1 and any(link == "pcie" for _, link in gpus)
-    old = dict.fromkeys(f"the GPU `{name}`" for name, _ in gpus if lacks_bf16(name))
-    return ["TCP between nodes"] * uses_tcp + ["PCIe between GPUs"] * uses_pcie + list(old)
+    phrases = []
+    if uses_tcp:
+        phrases.append("TCP between nodes")
+    if count > 1 and any(link == "pcie" for _, link in gpus):
+        phrases.append("PCIe between GPUs")
+
+    old_gpus = dict.fromkeys(name for name, _ in gpus if lacks_bf16(name))
+    return phrases + [f"the GPU `{name}`" for name in old_gpus]
 
 
 class TimeRange(NamedTuple):
@@ -50,7 +60,7 @@ class TimeRange(NamedTuple):
 
     @classmethod
     def of(cls, error: float) -> "TimeRange":
-        """Return the range of a prediction that rests on the user's own runs."""
+        """Return the range for an expected `error` that comes from the user's own runs."""
         return cls(math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error))
 
     @classmethod

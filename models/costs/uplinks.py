@@ -1,18 +1,24 @@
-"""Cut bound on a phase of communication: the bytes through a switch's uplinks, over their rate.
+"""Cut bound on the time of concurrent transfers through an oversubscribed switch tree.
 
-Routing that balances the uplinks attains it on an intact tree. GPUs are numbered in rank order,
-pool after pool. Times are in seconds per byte that one GPU sends, and 0 if no uplink is used.
+All traffic that leaves a leaf or pod must cross that switch's uplinks, so a phase of communication
+takes at least
+
+    max over switches of (bytes through its uplinks) / (total rate of its uplinks).
+
+Routing that balances the uplinks attains this on an intact tree. Transfers inside an NVLink domain
+use no switch. GPUs are numbered in rank order, pool after pool; a pool is a set of identical nodes.
+Times are in seconds per byte that one GPU sends, and 0 if no uplink is used.
 """
 
 import math
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.costs.layout import Values
+from planner.models.costs.layout import Values, only_if
 from planner.models.costs.parts import Pattern
 from planner.models.descriptions.fabric import Switch
 
@@ -26,108 +32,172 @@ class WiredPool(NamedTuple):
 
 
 class _Tier(NamedTuple):
-    """The switch above each GPU, and the B/s of each switch's uplinks."""
+    """One level of the tree: the leaves or the pods."""
 
-    switch: IntArray
-    rate: FloatArray
+    switch_of: IntArray
+    """The number of the switch above each GPU."""
+    uplink_rates: FloatArray
+    """Bytes per second of all uplinks of each switch."""
     rails: int
+    """Rails between which an all-to-all must use the uplinks; 1 if NVLink relays it."""
 
 
 def _tier(pools: Sequence[WiredPool], name: str, efficiency: float) -> _Tier:
-    numbers: dict[tuple[str, int], int] = {}
-    rates, above, rails = {0: math.inf}, list[int](), 1  # Switch 0 has the pools without this tier.
+    """Return the tier `name`, whose uplinks reach `efficiency` times their line rate."""
+    switch_numbers: dict[tuple[str, int], int] = {}
+    rates = {0: math.inf}  # Switch 0 stands above the pools without this tier.
+    switch_of: list[int] = []
+    rails = 1
+
     for pool in pools:
-        listed, own = [x for x in pool.switches if x.tier == name], list[int]()
-        for copy in range(math.ceil(pool.gpus / sum(x.gpus for x in listed)) if listed else 0):
-            for switch in listed:
-                number = numbers.setdefault((switch.name, copy), len(rates))
-                rates[number], rails = switch.uplinks * efficiency, switch.rails
-                own += [number] * min(switch.gpus, pool.gpus - len(own))
-        above += own or [0] * pool.gpus
-    return _Tier(np.array(above), np.array([*rates.values()]), rails)
+        switches = [switch for switch in pool.switches if switch.tier == name]
+        if not switches:
+            switch_of += [0] * pool.gpus
+            continue
+
+        # If the listed switches cover only part of the pool, the pattern repeats on new switches.
+        repeats = math.ceil(pool.gpus / sum(switch.gpus for switch in switches))
+        unassigned = pool.gpus
+        for repeat in range(repeats):
+            for switch in switches:
+                number = switch_numbers.setdefault((switch.name, repeat), len(rates))
+                rates[number] = switch.uplinks * efficiency
+                rails = switch.rails
+
+                gpus_below = min(switch.gpus, unassigned)
+                switch_of += [number] * gpus_below
+                unassigned -= gpus_below
+
+    return _Tier(np.array(switch_of), np.array([*rates.values()]), rails)
 
 
-def _class_sizes(label: IntArray) -> IntArray:
-    """Return for each entry how many have its label."""
-    _, inverse, counts = np.unique(label, return_inverse=True, return_counts=True)
+def _class_sizes(labels: IntArray) -> IntArray:
+    """Return for each entry how many entries have the same label."""
+    _, inverse, counts = np.unique(labels, return_inverse=True, return_counts=True)
     return counts[inverse]
 
 
 class Uplinks:
-    """The NVLink domain, leaf and pod of every GPU on one fabric."""
+    """The NVLink domain, leaf and pod of every GPU on one fabric, and the times that follow.
+
+    The uplinks reach `efficiency` times their line rate.
+    """
 
     def __init__(self, pools: Sequence[WiredPool], efficiency: float = 1.0) -> None:
-        sizes = [pool.gpus for pool in pools]
-        self._first = list(accumulate(sizes, initial=0))
-        self._times: dict[tuple[Any, ...], float] = {}
-        names = {switch.tier for pool in pools for switch in pool.switches}
-        self._tiers = [_tier(pools, name, efficiency) for name in names]
-        in_domain = np.concatenate([np.arange(pool.gpus) % pool.domain for pool in pools])
-        self._domain = np.arange(sum(sizes)) - in_domain  # Its first GPU stands for a domain.
-        self._domain_gpus = _class_sizes(self._domain)
-        self._channels = max(
-            pool.domain // math.gcd(pool.domain, *(x.gpus for x in pool.switches)) for pool in pools
-        )
+        pool_sizes = [pool.gpus for pool in pools]
+        self._first_gpu = list(accumulate(pool_sizes, initial=0))
+
+        tier_names = {switch.tier for pool in pools for switch in pool.switches}
+        self._tiers = [_tier(pools, name, efficiency) for name in tier_names]
+
+        # For each GPU, the first GPU of its domain, which stands for the domain, and its size.
+        rank_in_domain = np.concatenate([np.arange(pool.gpus) % pool.domain for pool in pools])
+        self._domain_of = np.arange(sum(pool_sizes)) - rank_in_domain
+        self._domain_size = _class_sizes(self._domain_of)
+
+        # A domain is split into so many equal slices that each lies below a single switch.
+        self._slices = 1
+        for pool in pools:
+            slice_gpus = math.gcd(pool.domain, *(switch.gpus for switch in pool.switches))
+            self._slices = max(self._slices, pool.domain // slice_gpus)
+
+        self._filled_times: dict[tuple[int, Pattern, int, int], float] = {}
 
     def sends(self, source: IntArray, target: IntArray) -> FloatArray:
-        """Return the time of each of some concurrent transfers between GPUs."""
+        """Return the time of each of the concurrent transfers from GPU source[i] to target[i]."""
         seconds = np.zeros(source.shape)
-        uses_nics = self._domain[source] != self._domain[target]
-        for switch, rate, _ in self._tiers:
-            crosses = uses_nics & (switch[source] != switch[target])
-            for end in (switch[source], switch[target]):
-                load = np.bincount(end[crosses], minlength=len(rate)) / rate
-                seconds = np.maximum(seconds, crosses * load[end])
+        uses_nics = self._domain_of[source] != self._domain_of[target]
+        for switch_of, rates, _ in self._tiers:
+            crosses = uses_nics & (switch_of[source] != switch_of[target])
+
+            # A transfer goes up from one switch and down to another, and shares the links of each
+            # with all transfers in that direction. It waits for the busiest.
+            for end_switch in (switch_of[source], switch_of[target]):
+                switch_times = np.bincount(end_switch[crosses], minlength=len(rates)) / rates
+                seconds = np.maximum(seconds, only_if(crosses, switch_times[end_switch]))
         return seconds
 
     def exchanges(self, source: IntArray, target: IntArray) -> FloatArray:
         """Return the time of each switch, tier after tier, if pairs of GPUs send both ways."""
         seconds = [np.zeros(0)]
-        uses_nics = self._domain[source] != self._domain[target]
-        for switch, rate, _ in self._tiers:
-            crosses = uses_nics & (switch[source] != switch[target])
+        uses_nics = self._domain_of[source] != self._domain_of[target]
+        for switch_of, rates, _ in self._tiers:
+            crosses = uses_nics & (switch_of[source] != switch_of[target])
             senders = np.concatenate([source[crosses], target[crosses]])
-            seconds.append(np.bincount(switch[senders], minlength=len(rate)) / rate)
+            senders_per_switch = np.bincount(switch_of[senders], minlength=len(rates))
+            seconds.append(senders_per_switch / rates)
         return np.concatenate(seconds)
 
     def cuts(self) -> Iterator[tuple[int, float]]:
-        """Yield the most GPUs below a switch, and the B/s of all uplinks, for some tiers.
+        """Yield for each tier the most GPUs below a switch, and the B/s of all its uplinks.
 
-        These are the tiers in which every switch has one run of whole NVLink domains.
+        A tier is skipped unless every switch has one consecutive range of whole NVLink domains.
         """
-        for switch, rate, _ in self._tiers:
-            if self._channels == 1 and (np.diff(switch) >= 0).all():
-                yield int(np.bincount(switch).max()), float(rate[np.unique(switch)].sum())
+        for switch_of, rates, _ in self._tiers:
+            if self._slices == 1 and (np.diff(switch_of) >= 0).all():
+                most_gpus = int(np.bincount(switch_of).max())
+                total_rate = float(rates[np.unique(switch_of)].sum())
+                yield most_gpus, total_rate
 
     def rings(self, groups: IntArray) -> float:
-        """Return the time of the slowest hop of concurrent rings, which run along axis 1."""
-        ends = np.stack([groups, np.roll(groups, -1, axis=1)]).reshape(2, -1)
-        ends = ends[:, self._domain[ends[0]] != self._domain[ends[1]], None]
-        # NCCL's channels leave a domain through all its nodes, which may be on several leaves.
-        offsets = np.arange(self._channels) * self._domain_gpus[ends] // self._channels
-        return float(self.sends(*self._domain[ends] + offsets).max(initial=0)) / self._channels
+        """Return the time of the slowest hop of concurrent rings.
+
+        `groups` holds GPU numbers. Each ring runs along axis 1, and the other axes list the rings.
+        """
+        # Shape (2, hops): the sender and the receiver of each hop between two domains.
+        hops = np.stack([groups, np.roll(groups, -1, axis=1)]).reshape(2, -1)
+        senders, receivers = hops
+        hops = hops[:, self._domain_of[senders] != self._domain_of[receivers]]
+
+        # NCCL's channels leave a domain through all its nodes, which may be on several leaves. Each
+        # hop thus becomes one transfer per slice of the domain: shape (2, hops, slices).
+        ends = hops[:, :, None]
+        slice_offsets = np.arange(self._slices) * self._domain_size[ends] // self._slices
+        source, target = self._domain_of[ends] + slice_offsets
+        return float(self.sends(source, target).max(initial=0)) / self._slices
 
     def _all_to_all(self, groups: IntArray) -> float:
         """Return the time in which each GPU spreads a byte evenly over its row of `groups`."""
-        gpus, members = groups.ravel(), groups.shape[1]
-        group = np.arange(len(gpus)) // members
-        domain = group * len(self._domain) + self._domain[gpus]
-        remote, seconds = members - _class_sizes(domain), 0.0
-        for switch, rate, rails in self._tiers:
-            own = switch[gpus]
-            near = _class_sizes(group * len(rate) + own) - _class_sizes(domain * len(rate) + own)
-            load = np.bincount(own, (remote - near / rails) / members, len(rate))
-            seconds = max(seconds, float((load / rate).max()))
+        gpus = groups.ravel()
+        members = groups.shape[1]
+        group_of = np.arange(len(gpus)) // members
+
+        # A label such as a * len(b) + b is equal for two GPUs if they agree in both a and b.
+        group_and_domain = group_of * len(self._domain_of) + self._domain_of[gpus]
+        nic_peers = members - _class_sizes(group_and_domain)
+
+        seconds = 0.0
+        for switch_of, rates, rails in self._tiers:
+            # Of the peers that a GPU reaches over its NIC, count those below its own switch.
+            switch = switch_of[gpus]
+            below_switch = _class_sizes(group_of * len(rates) + switch)
+            also_in_domain = _class_sizes(group_and_domain * len(rates) + switch)
+            local_peers = below_switch - also_in_domain
+
+            # Only the local peers on the same rail are reached without the uplinks.
+            uplink_bytes = (nic_peers - local_peers / rails) / members
+            switch_bytes = np.bincount(switch, weights=uplink_bytes, minlength=len(rates))
+            seconds = max(seconds, float((switch_bytes / rates).max()))
         return seconds
 
     def filled(self, pool: int, pattern: Pattern, members: Values, stride: Values) -> Values:
-        """Return the time of groups of GPUs `stride` apart that fill a pool; arrays broadcast."""
-        return np.asarray(np.frompyfunc(self._filled, 4, 1)(pool, pattern, members, stride), float)
+        """Return the time of a collective that runs at once in as many groups as fill a pool.
 
-    def _filled(self, *key: Any) -> float:
-        if key not in self._times:
-            pool, pattern, members, stride = key
-            gpus = np.arange(self._first[pool], self._first[pool + 1])
-            groups = gpus[: len(gpus) - len(gpus) % (members * stride)].reshape(-1, members, stride)
-            self._times[key] = self.rings(groups) if pattern == "ring" else self._all_to_all(groups)
-        return self._times[key]
+        `pool` is an index. Each group has `members` GPUs whose ranks are `stride` apart; these two
+        may be arrays that broadcast.
+        """
+        elementwise = np.frompyfunc(self._filled_time, 4, 1)
+        return np.asarray(elementwise(pool, pattern, members, stride), float)
+
+    def _filled_time(self, pool: int, pattern: Pattern, members: int, stride: int) -> float:
+        """Return `filled` for one group size and stride, and cache it."""
+        key = (pool, pattern, members, stride)
+        if key not in self._filled_times:
+            gpus = np.arange(self._first_gpu[pool], self._first_gpu[pool + 1])
+            used_gpus = len(gpus) - len(gpus) % (members * stride)
+            groups = gpus[:used_gpus].reshape(-1, members, stride)
+            if pattern == "ring":
+                self._filled_times[key] = self.rings(groups)
+            else:
+                self._filled_times[key] = self._all_to_all(groups)
+        return self._filled_times[key]

@@ -1,4 +1,10 @@
-"""The kinds of layer of any transformer, with the widths from which their costs follow."""
+"""Groups the layers of a transformer into kinds, and derives the dimensions that decide their cost.
+
+Two layers are of one kind if they have the same weight matrices and the same attention window.
+DeepSeek-V3, say, has a dense kind and a mixture-of-experts kind. The cost model evaluates each kind
+once. A width is a number of elements per token. A block is a part of a layer, such as attention or
+the feed-forward network, and the attention core is softmax(Q K^T) V.
+"""
 
 import functools
 from typing import NamedTuple
@@ -8,7 +14,7 @@ import numpy as np
 from planner.models.costs.layout import Values
 from planner.models.descriptions.hf_modules import Projection, projections_of
 from planner.models.descriptions.settings import ModelSettings
-from planner.models.descriptions.tensors import COLUMNS
+from planner.models.descriptions.tensors import COLUMNS, Tensor
 from planner.models.descriptions.transformer import Transformer
 
 _KEY_AND_VALUE = ("attention.key", "attention.value", "full_attention.key", "full_attention.value")
@@ -24,19 +30,25 @@ class Attention(NamedTuple):
     queries: int
     keys_and_values: int
     output: int
-    """Of the core."""
+    """Width of the output of the attention core."""
     latents: int
     """Compressed queries and keys of latent attention; 0 for any other."""
     up_parameters: int
-    """Of the matrices that expand the latents."""
+    """Parameters of the matrices that expand the latents to queries, keys and values."""
     window: int | None
+    """Tokens of the attention window; `None` for full attention."""
     is_chunked: bool
+    """Whether the window is a fixed chunk of the sequence instead of sliding."""
     has_sinks: bool
+    """Whether each head has a trained logit in the denominator of its softmax."""
 
     def seen(self, sequence: Values) -> Values:
         """Return the mean number of keys that a query sees under the causal mask."""
         window = np.minimum(self.window, sequence) if self.window else sequence
-        return window / 2 if self.is_chunked else window - window**2 / (2 * sequence)
+        if self.is_chunked:
+            return window / 2
+        # The first `window` queries see only half of a window on average.
+        return window - window**2 / (2 * sequence)
 
     @property
     def flop_per_key(self) -> int:
@@ -50,11 +62,11 @@ class Experts(NamedTuple):
     total: int
     per_token: int
     width: int
-    """Inner width of one."""
+    """Inner width of one expert."""
     parameters: int
-    """Of one."""
+    """Parameters of one expert."""
     token: int
-    """Elements of a token as it is sent to one."""
+    """Elements of a token as it is sent to an expert."""
 
 
 class Widths(NamedTuple):
@@ -62,6 +74,7 @@ class Widths(NamedTuple):
 
     hidden: int
     norms: int
+    """Number of norms that precede a block: 2 in a usual layer."""
     tensor_blocks: int
     """Blocks whose output a tensor group reduces; routed experts are not among them."""
     divided: int
@@ -69,7 +82,7 @@ class Widths(NamedTuple):
     key_value: int
     """Parameters of the keys and values, which can be divided only by whole heads."""
     replicated: int
-    """Parameters that every GPU of a tensor group has: the router, and what makes latents."""
+    """Parameters that every GPU of a tensor group has: router and latent down-projections."""
     attention: Attention | None
     mixer: int
     """Elements per token between the matrices of DeltaNet or Mamba, and of a gate of attention."""
@@ -78,6 +91,7 @@ class Widths(NamedTuple):
     """Inner width of the dense block, or of the shared experts; 0 without one."""
     experts: Experts | None
     projections: tuple[Projection, ...]
+    """The layer's matrices as modules of `transformers`, which adapters refer to."""
     model: Transformer
     layers: tuple[int, ...]
     """The layers of the model that are of this kind."""
@@ -110,69 +124,109 @@ class ModelWidths(NamedTuple):
 @functools.lru_cache(maxsize=256)
 def widths_of(model: Transformer) -> ModelWidths:
     """Return the kinds of layer of a model, numbered in the order in which they first occur."""
-    matrices = [tensor for tensor in model.tensors() if tensor.is_matrix]
-    members = [set(tensor.layers) for tensor in matrices]
-    windowed = set(model.window_layers)
-    keys = [(x in windowed, *(x in each for each in members)) for x in range(model.layers)]
-    distinct = list(dict.fromkeys(keys))
-    groups = [tuple(layer for layer, x in enumerate(keys) if x == key) for key in distinct]
-    kinds = tuple(_widths(model, group, has_window=group[0] in windowed) for group in groups)
-    return ModelWidths(kinds, tuple(map(distinct.index, keys)))
+    layers_of_matrix = [set(tensor.layers) for tensor in model.tensors() if tensor.is_matrix]
+    window_layers = set(model.window_layers)
+
+    # The signature of a layer says whether it has a window, and which matrices it has.
+    signatures = []
+    layers_by_signature: dict[tuple[bool, ...], list[int]] = {}
+    for layer in range(model.layers):
+        has_matrix = [layer in layers for layers in layers_of_matrix]
+        signature = (layer in window_layers, *has_matrix)
+        signatures.append(signature)
+        layers_by_signature.setdefault(signature, []).append(layer)
+
+    kinds = tuple(
+        _widths(model, tuple(layers), has_window=layers[0] in window_layers)
+        for layers in layers_by_signature.values()
+    )
+    kind_index = {signature: index for index, signature in enumerate(layers_by_signature)}
+    return ModelWidths(kinds, tuple(kind_index[signature] for signature in signatures))
 
 
 def _widths(model: Transformer, layers: tuple[int, ...], *, has_window: bool) -> Widths:
-    matrices = [each for each in model.tensors() if each.is_matrix and layers[0] in each.layers]
+    """Return the widths of some `layers` that are all of one kind."""
+    matrices = [
+        tensor for tensor in model.tensors() if tensor.is_matrix and layers[0] in tensor.layers
+    ]
     blocks = {tensor.kind for tensor in matrices}
+
+    # `Tensor.cut` is the dimension that tensor parallelism divides, or `None`.
     dense = [tensor for tensor in matrices if tensor.kind != "experts"]
     key_value = sum(tensor.size for tensor in dense if tensor.name in _KEY_AND_VALUE)
-    mixer = sum(
-        tensor.shape[COLUMNS if tensor.cut == COLUMNS else 0]
-        for tensor in dense
-        if tensor.kind in ("linear_attention", "mamba") or tensor.name.endswith("attention.gate")
-    )
+    divided = sum(tensor.size for tensor in dense if tensor.cut is not None) - key_value
+    replicated = sum(tensor.size for tensor in dense if tensor.cut is None)
+
     feed_forward = 0
     if "feed_forward" in blocks:
         feed_forward = model.effective_feed_forward
     elif "shared_experts" in blocks:
         feed_forward = model.shared_feed_forward or 0
+
     attention = _attention(model, has_window=has_window) if blocks & _ATTENTION else None
-    settings = model.settings or ModelSettings()
-    further_norms = (settings.norm_placement == "sandwich") * 2 * model.hidden
-    if attention and settings.qk_norm != "none":
-        further_norms += attention.queries + attention.keys_and_values // 2
     return Widths(
         hidden=model.hidden,
+        # The experts of a layer share one norm, which is counted with the block `router`.
         norms=len(blocks - {"experts", "shared_experts"}),
         tensor_blocks=len(blocks & _WITH_COLLECTIVES),
-        divided=sum(tensor.size for tensor in dense if tensor.cut is not None) - key_value,
+        divided=divided,
         key_value=key_value,
-        replicated=sum(tensor.size for tensor in dense if tensor.cut is None),
+        replicated=replicated,
         attention=attention,
-        mixer=mixer,
+        mixer=_mixer_width(dense),
         is_gated=model.gated,
         feed_forward=feed_forward,
         experts=_experts(model) if "experts" in blocks else None,
         projections=projections_of(model, matrices),
         model=model,
         layers=layers,
-        further_norms=further_norms,
+        further_norms=_further_norm_width(model, attention),
     )
 
 
+def _mixer_width(matrices: list[Tensor]) -> int:
+    """Return `Widths.mixer` of a layer with these dense matrices."""
+    width = 0
+    for tensor in matrices:
+        if tensor.kind in ("linear_attention", "mamba") or tensor.name.endswith("attention.gate"):
+            # Only the last matrix of a block is divided by columns; its inputs are inside it.
+            outputs, inputs = tensor.shape
+            width += inputs if tensor.cut == COLUMNS else outputs
+    return width
+
+
+def _further_norm_width(model: Transformer, attention: Attention | None) -> int:
+    """Return `Widths.further_norms` of a layer."""
+    settings = model.settings or ModelSettings()
+    width = 0
+    if settings.norm_placement == "sandwich":
+        width += 2 * model.hidden
+    if attention and settings.qk_norm != "none":
+        width += attention.queries + attention.keys_and_values // 2
+    return width
+
+
 def _attention(model: Transformer, *, has_window: bool) -> Attention:
-    model = model if has_window else model.with_full_heads()
+    """Return the attention of the model's layers with a window, or of those without."""
+    if not has_window:
+        model = model.with_full_heads()
+
+    # Latent attention adds a rotary part to each key, and expands keys and values for every head.
     key_size = model.effective_head_size + (model.rope_size or 0)
     key_value_heads = model.heads if model.key_value_rank else model.effective_key_value_heads
+    query_rank = model.query_rank or 0
+    key_value_rank = model.key_value_rank or 0
+
     queries = model.heads * key_size
-    expanded = model.heads * (model.effective_head_size + model.effective_value_size)
+    expanded_key_value = model.heads * (model.effective_head_size + model.effective_value_size)
     return Attention(
         heads=model.heads,
         key_value_heads=key_value_heads,
         queries=queries,
         keys_and_values=key_value_heads * (key_size + model.effective_value_size),
         output=model.heads * model.effective_value_size,
-        latents=(model.query_rank or 0) + (model.key_value_rank or 0),
-        up_parameters=(model.query_rank or 0) * queries + (model.key_value_rank or 0) * expanded,
+        latents=query_rank + key_value_rank,
+        up_parameters=query_rank * queries + key_value_rank * expanded_key_value,
         window=model.window if has_window else None,
         is_chunked=has_window and bool(model.chunked),
         has_sinks=bool(model.settings and model.settings.attention_sinks),
