@@ -1,4 +1,9 @@
-"""The catalog of published models, in the current edition and in that of old results."""
+"""Looks up the dimensions of a published model, such as `llama-3-70b`, in the catalog.
+
+The current edition of the catalog is `models.toml`. Old results store only a model's name, so they
+read the "frozen" edition, which never changes. An entry may inherit from a `base` entry. Some
+entries have only `moe`, the sizes of the experts, which is enough for `expert_placement`.
+"""
 
 import copy
 from collections import Counter
@@ -23,6 +28,7 @@ INPUT_ERRORS = {
 }
 
 _NOT_FIELDS = ("aliases", "any_suffix", "base", "moe", "repository")
+"""The keys of an entry that are not fields of `Transformer`."""
 
 
 def model_catalog(edition: Edition | None = None) -> names.Catalog:
@@ -31,23 +37,29 @@ def model_catalog(edition: Edition | None = None) -> names.Catalog:
 
 
 def _frozen_catalog() -> names.Catalog:
-    """Return the two frozen tables of models in the form of `models.toml`."""
+    """Return the frozen tables of model shapes and of expert sizes in the form of `models.toml`."""
     catalog = {name: dict(shape) for name, shape in table("architectures", "frozen").items()}
-    rows = table("known_models", "frozen")["models"]
-    starts = Counter(start for row in rows for name in row["names"] for start in _starts(name))
-    for row in rows:
-        sizes = {field: size for field, size in row.items() if field != "names"}
-        for name in row["names"]:
+    moe_models = table("known_models", "frozen")["models"]
+
+    # A prefix of a name is an alias if no other name has it.
+    prefix_counts: Counter[str] = Counter()
+    for model in moe_models:
+        for name in model["names"]:
+            prefix_counts.update(_prefixes(name))
+
+    for model in moe_models:
+        sizes = {field: size for field, size in model.items() if field != "names"}
+        for name in model["names"]:
             entry = catalog.setdefault(name, {})
-            aliases = [start for start in _starts(name) if starts[start] == 1]
+            aliases = [prefix for prefix in _prefixes(name) if prefix_counts[prefix] == 1]
             entry |= {"moe": sizes, "any_suffix": True, "aliases": aliases}
             if "experts" in entry:
                 entry["experts_per_token"] = sizes["experts_per_token"]
     return catalog
 
 
-def _starts(name: str) -> list[str]:
-    """Return the leading words of a name, which stood for it where no other name had them."""
+def _prefixes(name: str) -> list[str]:
+    """Return a name up to each of its hyphens: `olmoe` and `olmoe-1b` for `olmoe-1b-7b`."""
     return [name[:end] for end, letter in enumerate(name) if letter == "-"]
 
 
@@ -59,7 +71,10 @@ def has_only_experts(name: str) -> bool:
 
 
 def _entry(catalog: names.Catalog, key: str) -> dict[str, Any]:
-    return {**catalog.get(catalog[key].get("base", ""), {}), **catalog[key]}
+    """Return an entry together with the keys that it inherits from its `base`."""
+    entry = catalog[key]
+    base = catalog.get(entry.get("base", ""), {})
+    return {**base, **entry}
 
 
 def model_fields_of(name: object, edition: Edition | None = None) -> dict[str, Any]:
@@ -68,10 +83,12 @@ def model_fields_of(name: object, edition: Edition | None = None) -> dict[str, A
     key = names.find(
         name, catalog, code="architecture-unknown", what="model", otherwise="give its dimensions"
     )
+
     entry = _entry(catalog, key)
     if "layers" not in entry:
         message = f"only the experts of `{key}` are known; its other layers cannot be described"
         fix = "Use the name in `expert_placement`, or give a shape that approximates the model."
         raise field_error("architecture-unknown", message, fix)
+
     fields = {field: value for field, value in entry.items() if field not in _NOT_FIELDS}
     return {"name": key, **copy.deepcopy(fields)}

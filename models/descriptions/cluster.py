@@ -1,4 +1,10 @@
-"""A cluster: pools of identical nodes, the fabrics between them, and the part that a job has."""
+"""The input record of a GPU cluster, its validation, and the part of it that a job uses.
+
+A cluster consists of pools, which are sets of identical nodes. The NICs of a node belong to
+fabrics, which are switched networks such as InfiniBand. `Cluster.selected` restricts the pools to
+the job's nodes, `Cluster.uplink_share` says how oversubscribed a fabric is for them, and
+`Cluster.cross_check` finds the errors that involve several fields.
+"""
 
 import itertools
 import math
@@ -14,7 +20,7 @@ from planner.models.base.quantities import Duration, Rate
 from planner.models.base.readable import counted
 from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions import names
-from planner.models.descriptions.cabled import Above
+from planner.models.descriptions.cabled import NodeSwitch
 from planner.models.descriptions.curves import Curve
 from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.hardware import (
@@ -63,8 +69,8 @@ class PoolNic(Nic):
         """The efficiency of large transfers: of curves, the lowest at their largest sizes."""
         if isinstance(self.efficiency, float):
             return self.efficiency
-        ends = (max(curve.points, key=lambda point: point.size) for curve in self.efficiency)
-        return min(point.efficiency for point in ends)
+        largest = (max(curve.points, key=lambda point: point.size) for curve in self.efficiency)
+        return min(point.efficiency for point in largest)
 
     @property
     def one_way_latency(self) -> float:
@@ -109,7 +115,8 @@ class Pool(Record):
     training run includes checkpoints and lost work."""
 
     @model_validator(mode="after")
-    def _counted(self) -> Self:
+    def _nodes_from_hosts(self) -> Self:
+        """Count the `hosts` if `nodes` is omitted; `vars` writes to the frozen record."""
         if "nodes" not in self.model_fields_set:
             if not self.hosts:
                 raise field_error("missing-key", "the pool has no size", "Give `nodes` or `hosts`.")
@@ -129,7 +136,9 @@ class Pool(Record):
     @property
     def host_names(self) -> tuple[str, ...]:
         """The name of each node: `hosts`, or `NAME-0`, `NAME-1` and so on."""
-        return self.hosts[: self.nodes] or tuple(f"{self.name}-{at}" for at in range(self.nodes))
+        if self.hosts:
+            return self.hosts[: self.nodes]
+        return tuple(f"{self.name}-{index}" for index in range(self.nodes))
 
     @property
     def gpu_price(self) -> float | None:
@@ -138,9 +147,11 @@ class Pool(Record):
             return self.price
         if self.gpu.name in self.price:
             return self.price[self.gpu.name]
-        own = set(names.matches(self.gpu.name, catalog("gpus")))
+
+        # Two spellings name the same GPU if they match the same entry of the catalog.
+        catalog_keys = set(names.matches(self.gpu.name, catalog("gpus")))
         for name, price in self.price.items():
-            if own.intersection(names.matches(name, catalog("gpus"))):
+            if catalog_keys.intersection(names.matches(name, catalog("gpus"))):
                 return price
         return None
 
@@ -148,7 +159,8 @@ class Pool(Record):
     def fit(self) -> Calibration:
         """`calibration`, or the default for the GPU."""
         if self.calibration is None and validation_notes(self.gpu):
-            return shipped(self.gpu, "megatron")  # An A100's constants are far too fast for it.
+            # Such a GPU (the MI250X) has its own constants; an A100's are far too fast for it.
+            return shipped(self.gpu, "megatron")
         return self.calibration or default_calibration(self.gpu.peak, self.gpu.link)
 
 
@@ -194,19 +206,25 @@ class Cluster(Record):
     @property
     def selected(self) -> tuple[Pool, ...]:
         """The pools, restricted to the job's nodes; unused pools are left out."""
-        pools = [each for each in self.pools if self.pool in (None, each.name)]
+        pools = [pool for pool in self.pools if self.pool in (None, pool.name)]
         if self.nodes is not None:
-            return tuple(_resized(each, self.nodes, each.hosts[: self.nodes]) for each in pools)
+            return tuple(_resized(pool, self.nodes, pool.hosts[: self.nodes]) for pool in pools)
         if not self.hosts:
             return tuple(pools)
-        parts = []
-        for each in pools:
-            positions = {host: at for at, host in enumerate(each.host_names)}
-            if hosts := tuple(host for host in self.hosts if host in positions):
-                domain = _domain_of([positions[host] for host in hosts], each.nodes_per_domain)
-                part = _resized(each, len(hosts), hosts)
-                parts.append(part.model_copy(update={"nodes_per_domain": domain}))
-        return tuple(parts)
+
+        restricted = []
+        for pool in pools:
+            position_of = {host: position for position, host in enumerate(pool.host_names)}
+            hosts = tuple(host for host in self.hosts if host in position_of)
+            if not hosts:
+                continue
+
+            # The selected hosts may fill only part of each NVLink domain.
+            positions = [position_of[host] for host in hosts]
+            nodes_per_domain = _selected_nodes_per_domain(positions, pool.nodes_per_domain)
+            resized = _resized(pool, len(hosts), hosts)
+            restricted.append(resized.model_copy(update={"nodes_per_domain": nodes_per_domain}))
+        return tuple(restricted)
 
     @property
     def gpus(self) -> int:
@@ -237,48 +255,66 @@ class Cluster(Record):
         It is 1 for a non-blocking fabric or a job under one leaf, and `None` if no single number
         describes it.
         """
-        if (tiers := self._switch_tiers(fabric)) is None:
+        tiers = self._switch_tiers(fabric)
+        if tiers is None:
             return None
-        return min([1.0, *(switch.share for tier in tiers.values() for switch in tier.values())])
+        shares = [switch.share for tier in tiers.values() for switch in tier.values()]
+        return min([1.0, *shares])
 
-    def _switch_tiers(self, fabric: str) -> dict[str, dict[str, Above]] | None:
-        """Return the switch of each node, for the tiers whose uplinks the job uses, if known."""
-        nics = self.nics_on(fabric) if fabric in self.fabrics else {}
-        if not nics:
+    def _switch_tiers(self, fabric: str) -> dict[str, dict[str, NodeSwitch]] | None:
+        """Return the switch above each host, for each tier (`leaf`, `pod`) that the job crosses.
+
+        The result is empty if the job uses no uplinks, and `None` if the tiers are not known.
+        """
+        job_nics = self.nics_on(fabric) if fabric in self.fabrics else {}
+        if not job_nics:
             return {}
-        if (cabled := self.fabrics[fabric].cabled) is not None:
-            leaves = cabled.leaves(nics)
+
+        cabled = self.fabrics[fabric].cabled
+        if cabled is not None:
+            leaves = cabled.leaves(job_nics)
             return {"leaf": leaves} if leaves else {}
-        if (switches := self.fabrics[fabric].switches) is None:
+
+        switches = self.fabrics[fabric].switches
+        if switches is None:
             return None
+
+        # The fabric does not list its hosts, so all nodes on it fill its leaves in order.
         wired = [(pool, nic) for pool in self.pools for nic in pool.nics if nic.fabric == fabric]
-        fastest = max((nic for pool, nic in wired if pool.nodes), key=lambda x: x.node_bandwidth)
-        hosts = [host for pool, _ in wired for host in pool.host_names]
-        job = {host: position for position, host in enumerate(hosts) if host in nics}
-        return {
-            tier: {
-                host: Above(f"{tier}{at // nodes}", rate, rate / (nodes * fastest.node_bandwidth))
-                for (host, at), rate in zip(job.items(), rates, strict=True)
-            }
-            for tier, nodes, rates in switches.tiers([*job.values()], len(hosts), fastest.count)
-        }
+        working_nics = [nic for pool, nic in wired if pool.nodes]
+        fastest = max(working_nics, key=lambda nic: nic.node_bandwidth)
+        all_hosts = [host for pool, _ in wired for host in pool.host_names]
+        position_of = {host: index for index, host in enumerate(all_hosts) if host in job_nics}
+
+        tiers: dict[str, dict[str, NodeSwitch]] = {}
+        for tier in switches.tiers([*position_of.values()], len(all_hosts), fastest.count):
+            nic_rate_below = tier.nodes_per_switch * fastest.node_bandwidth
+            tiers[tier.name] = {}
+            for (host, position), rate in zip(position_of.items(), tier.uplinks, strict=True):
+                name = f"{tier.name}{position // tier.nodes_per_switch}"
+                tiers[tier.name][host] = NodeSwitch(name, uplinks=rate, share=rate / nic_rate_below)
+        return tiers
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors that concern several fields."""
         yield from repeated(("pools",), (pool.name for pool in self.pools))
         yield from protocol_issues("pools", (pool.nics for pool in self.pools))
-        seen: set[str] = set()
-        for at, pool in enumerate(self.pools):
-            yield from _pool_issues(pool, ("pools", at), seen)
+
+        seen_hosts: set[str] = set()
+        for index, pool in enumerate(self.pools):
+            yield from _pool_issues(pool, ("pools", index), seen_hosts)
         for name, fabric in self.fabrics.items():
-            if missing := ", ".join(f"`{field}`" for field in fabric.missing):
+            if fabric.missing:
+                missing = ", ".join(f"`{field}`" for field in fabric.missing)
                 message = f"the `{fabric.kind}` has no {missing}"
                 fix = "Describe its switches, or leave the fabric out if it is non-blocking."
                 yield Issue(code="missing-key", loc=("fabrics", name), message=message, fix=fix)
-        for at, link in enumerate(self.links):
+
+        for index, link in enumerate(self.links):
             if link.a == link.b:
                 message = f"the link joins `{link.a}` to itself"
-                yield Issue(code="loop", loc=("links", at), message=message, fix="Name two pools.")
+                fix = "Name two pools."
+                yield Issue(code="loop", loc=("links", index), message=message, fix=fix)
         yield from self._unknown_names()
         yield from self._uncabled_hosts()
         yield from self._group_issues()
@@ -286,35 +322,44 @@ class Cluster(Record):
         yield from self._missing_prices()
 
     def _missing_prices(self) -> Iterator[Issue]:
-        for at, pool in enumerate(self.pools):
+        """Yield an error for each usable pool whose table of prices lacks its GPU."""
+        for index, pool in enumerate(self.pools):
             is_selectable = self.pool in (None, pool.name)
             if is_selectable and pool.price is not None and pool.gpu_price is None:
-                message = f"no price is given for {pool.gpu.name}"
-                fix = "Add one under this name."
                 yield Issue(
-                    code="missing-key", loc=("pools", at, "price"), message=message, fix=fix
+                    code="missing-key",
+                    loc=("pools", index, "price"),
+                    message=f"no price is given for {pool.gpu.name}",
+                    fix="Add one under this name.",
                 )
 
     def _uncabled_hosts(self) -> Iterator[Issue]:
-        """Yield the pools with nodes that are not servers of a fabric that lists its hosts."""
-        for at, pool in enumerate(self.pools):
+        """Yield an error for each pool with nodes that are missing from a fabric's own hosts."""
+        for index, pool in enumerate(self.pools):
             for nic in pool.nics:
                 cabled = self.fabrics[nic.fabric].cabled if nic.fabric in self.fabrics else None
                 if cabled is None or not nic.count:
                     continue
-                if unknown := [host for host in pool.host_names if host not in cabled.ports]:
-                    others = f", nor {len(unknown) - 1:,} more of this pool" if unknown[1:] else ""
-                    yield Issue(
-                        code="unknown-node",
-                        loc=("pools", at, "hosts"),
-                        message=f"the fabric `{nic.fabric}` has no server `{unknown[0]}`{others}",
-                        fix=f"Give the pool `hosts` that are servers of the fabric, such as "
-                        f"`{next(reversed(cabled.ports), '')}`, or add them to its `servers`.",
-                    )
+                unknown = [host for host in pool.host_names if host not in cabled.ports]
+                if not unknown:
+                    continue
+
+                others = f", nor {len(unknown) - 1:,} more of this pool" if len(unknown) > 1 else ""
+                example = next(reversed(cabled.ports), "")
+                yield Issue(
+                    code="unknown-node",
+                    loc=("pools", index, "hosts"),
+                    message=f"the fabric `{nic.fabric}` has no server `{unknown[0]}`{others}",
+                    fix=f"Give the pool `hosts` that are servers of the fabric, such as "
+                    f"`{example}`, or add them to its `servers`.",
+                )
 
     def _group_issues(self) -> Iterator[Issue]:
         """Yield the first error of each group."""
-        known = {host for pool in self.pools for host in pool.host_names} if self.groups else set()
+        if not self.groups:
+            return
+
+        known = {host for pool in self.pools for host in pool.host_names}
         group_of: dict[str, str] = {}
         for name, hosts in self.groups.items():
             loc = ("groups", name)
@@ -331,36 +376,43 @@ class Cluster(Record):
                 group_of[host] = name
 
     def _unknown_names(self) -> Iterator[Issue]:
+        """Yield an error for each reference to a pool or a fabric that does not exist."""
         pools = [pool.name for pool in self.pools]
         fabrics = list(dict.fromkeys(nic.fabric for pool in self.pools for nic in pool.nics))
+
+        # The location of each reference, the name that it gives, and the names that it may give.
         references: list[tuple[tuple[str | int, ...], str | None, list[str]]]
         references = [(("fabrics", name), name, fabrics) for name in self.fabrics]
         references.append((("pool",), self.pool, pools))
-        for at, link in enumerate(self.links):
-            references.append((("links", at, "a"), link.a, pools))
-            references.append((("links", at, "b"), link.b, pools))
-            references.append((("links", at, "fabric"), link.fabric, fabrics))
+        for index, link in enumerate(self.links):
+            references.append((("links", index, "a"), link.a, pools))
+            references.append((("links", index, "b"), link.b, pools))
+            references.append((("links", index, "fabric"), link.fabric, fabrics))
+
         for loc, name, known in references:
             if name is not None and name not in known:
-                what = "there is no pool" if known is pools else "no NIC is on a fabric"
+                problem = "there is no pool" if known is pools else "no NIC is on a fabric"
                 fix = f"Write one of {', '.join(known)}." if known else "Give the pools `nics`."
-                yield Issue(code="unknown-node", loc=loc, message=f"{what} `{name}`", fix=fix)
+                yield Issue(code="unknown-node", loc=loc, message=f"{problem} `{name}`", fix=fix)
 
     def _selection_issues(self) -> Iterator[Issue]:
+        """Yield an error if `nodes` or `hosts` is ambiguous, or selects what does not exist."""
+
         def issue(field: str, message: str, fix: str) -> Issue:
             return Issue(code="selection-invalid", loc=(field,), message=message, fix=fix)
 
-        pools = [each for each in self.pools if self.pool in (None, each.name)]
+        pools = [pool for pool in self.pools if self.pool in (None, pool.name)]
         if self.nodes is not None and self.hosts:
             yield issue("nodes", "`nodes` and `hosts` both select nodes", "Keep one of them.")
         elif self.nodes is not None and len(pools) > 1:
-            largest = max(pools, key=lambda each: each.nodes)
+            largest = max(pools, key=lambda pool: pool.nodes)
             fix = (
                 f"Choose one, such as the largest ({largest.nodes:,} nodes) with `--set "
                 f"cluster.pool={largest.name}`, list `hosts`, or change `pools[NAME].nodes`."
             )
             yield issue("nodes", f"the cluster has {len(pools)} pools to take nodes from", fix)
         elif self.nodes is not None and pools:
+            # A pool can grow only if neither host names nor switches fix its size.
             pool = pools[0]
             is_wired = any(nic.fabric in self.fabrics for nic in pool.nics)
             if self.nodes > pool.nodes and (pool.hosts or is_wired):
@@ -379,14 +431,19 @@ def _resized(pool: Pool, nodes: int, hosts: tuple[str, ...]) -> Pool:
     return pool.model_copy(update={"nodes": nodes, "hosts": hosts})
 
 
-def _domain_of(positions: list[int], nodes_per_domain: int) -> int:
-    """Return how many consecutive ones of some nodes of a pool always share an NVLink domain."""
+def _selected_nodes_per_domain(positions: list[int], nodes_per_domain: int) -> int:
+    """Return a size n such that each block of n selected nodes lies in one NVLink domain.
+
+    `positions` are those of the selected nodes in their pool, in rank order.
+    """
+    # The lengths of the runs of consecutive ranks that are in the same domain.
     by_domain = itertools.groupby(positions, lambda position: position // nodes_per_domain)
-    *runs, last = (len(list(run)) for _, run in by_domain)
+    *runs, last_run = (len(list(run)) for _, run in by_domain)
     if not runs:
         return nodes_per_domain
-    is_regular = len(set(runs)) == 1 and last <= runs[0]
-    return runs[0] if is_regular else math.gcd(*runs, last)
+
+    is_regular = len(set(runs)) == 1 and last_run <= runs[0]
+    return runs[0] if is_regular else math.gcd(*runs, last_run)
 
 
 def _pool_issues(pool: Pool, loc: tuple[str | int, ...], seen: set[str]) -> Iterator[Issue]:
@@ -403,10 +460,12 @@ def _pool_issues(pool: Pool, loc: tuple[str | int, ...], seen: set[str]) -> Iter
         message = "two entries are on the same fabric"
         fix = "Write one entry per fabric, with `count`."
         yield Issue(code="name-repeated", loc=(*loc, "nics"), message=message, fix=fix)
+
     if 0 < len(pool.hosts) < pool.nodes:
         message = f"there are {len(pool.hosts)} names for {pool.nodes} nodes"
         fix = "Name every node, or leave out `nodes`."
         yield Issue(code="missing-key", loc=(*loc, "hosts"), message=message, fix=fix)
+
     if pool.gpus_per_domain > 1 and pool.gpu.link_bandwidth is None:
         message = "the bandwidth between the GPUs of a node is missing; NVLink is not assumed"
         fix = (
@@ -427,10 +486,12 @@ def cluster_fields_of(name: object) -> dict[str, Any]:
         otherwise="name a file: `{file: site.yaml}`",
         list_all=True,
     )
+
     entry = known[key]
     if "pool" not in entry:
         message = f"`{key}` is described by its bandwidth levels only, not as a pool of nodes"
         fix = f"In `hierarchical_sharding` write `topology: {{kind: cluster, cluster: {key}}}`."
         raise field_error("cluster-unknown", message, fix)
+
     pool = {"name": key, "gpu": entry["gpu"], **entry["pool"]}
     return {"name": key, "source": entry["source"], "pools": [pool]}

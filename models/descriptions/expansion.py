@@ -1,8 +1,12 @@
-"""What a problem's `expand` returns, and the steps that several problems share.
+"""Helpers that derive a problem's own input fields from the shared cluster, model and job.
 
-`expand(cluster, model, job, given)` turns the shared descriptions into the problem's own fields.
-Each of the three may be `None`. `given` holds the other top-level fields as the user wrote them,
-not yet validated; the loader merges them over the result.
+Each problem has a function `expand(cluster, model, job, given)` that returns an `Expansion`. Each
+of the three descriptions may be `None`. `given` holds the other top-level fields as the user wrote
+them, not yet validated; the loader merges them over the result.
+
+This module has the steps that several problems share: choosing the job's pools (sets of identical
+nodes), naming the input field behind a value, and reducing a fabric to one rate per node
+(`network_of`). A "note" is a sentence that tells the user what was approximated.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,8 +29,11 @@ INPUT_ERRORS = {
     ),
 }
 
-_NOMINAL = 0.95
+_HEALTHY_SHARE = 0.95
 """Share of a NIC's rate from which a port counts as healthy: FDR's "56 Gbit/s" carries 54.5."""
+
+_NEGLIGIBLE_PARAMETER_SHARE = 1e-3
+"""Share of a model's parameters that a problem may leave out without a note."""
 
 
 @dataclass(kw_only=True)
@@ -42,7 +49,7 @@ class Expansion:
     efficiencies: dict[str, float] = field(default_factory=dict)
     """For lists such as `topology.links`, their payload rates as a share of the written rates."""
     uses: set[str] = field(default_factory=set)
-    """What had an effect: `cluster`, `model` and `job.FIELD`. A note names the rest."""
+    """The inputs that had an effect: `cluster`, `model`, `job.FIELD`. A note names the others."""
     notes: list[str] = field(default_factory=list)
     """What was approximated or left out, as sentences; the loader drops repetitions."""
     rewritten: dict[str, Any] = field(default_factory=dict)
@@ -98,38 +105,39 @@ def single_pool(cluster: Cluster, otherwise: str = "") -> Pool:
     pools = working_pools(cluster)
     if len(pools) > 1:
         message = f"this problem needs identical nodes, but the cluster has {len(pools)} pools"
-        fix = f"Select one with `pool: {pools[0].name}`{otherwise and f', or {otherwise}'}."
+        alternative = f", or {otherwise}" if otherwise else ""
+        fix = f"Select one with `pool: {pools[0].name}`{alternative}."
         raise ExpansionError("cluster", message, fix)
     return pools[0]
 
 
 def pool_path(cluster: Cluster, pool: Pool) -> str:
-    """Return the field that describes a pool of the job."""
-    position = [each.name for each in cluster.pools].index(pool.name)
+    """Return the path of the input field that describes a pool of the job."""
+    position = [listed.name for listed in cluster.pools].index(pool.name)
     return f"cluster.pools[{position}]"
 
 
 def size_path(cluster: Cluster, pool: Pool) -> str:
-    """Return the field that sets how many nodes of a pool the job has."""
+    """Return the path of the input field that sets how many nodes of a pool the job has."""
     if cluster.hosts:
         return "cluster.hosts"
     return "cluster.nodes" if cluster.nodes else f"{pool_path(cluster, pool)}.nodes"
 
 
 def common_path(cluster: Cluster, name: str) -> str:
-    """Return a field of all the job's pools, such as `gpu.memory`."""
+    """Return the path of a field such as `gpu.memory` in the job's pool, or that of all pools."""
     first, *others = working_pools(cluster)
     return "cluster.pools" if others else f"{pool_path(cluster, first)}.{name}"
 
 
 def nic_rate_path(cluster: Cluster, nic: PoolNic) -> str:
-    """Return the field with the rate of the job's NICs on the fabric of `nic`."""
-    fabrics = [each.fabric for each in working_pools(cluster)[0].nics]
+    """Return the path of the input field with the rate of the job's NICs on the fabric of `nic`."""
+    fabrics = [listed.fabric for listed in working_pools(cluster)[0].nics]
     return common_path(cluster, f"nics[{fabrics.index(nic.fabric)}].bandwidth")
 
 
 def gpu_value(pool: Pool, name: str) -> float:
-    """Return a figure of a pool's GPU that the problem needs, in base units."""
+    """Return a data-sheet value of a pool's GPU that the problem needs, in base units."""
     value: float | None = getattr(pool.gpu, name)
     if value is None:
         message = f"this problem needs `{name}` of the GPU of `{pool.name}`"
@@ -156,7 +164,7 @@ def uncounted_parameters_notes(model: Transformer) -> list[str]:
         if not tensor.is_matrix or tensor.name == "positions"
     )
     share = uncounted / model.parameters
-    if share <= 1e-3:
+    if share <= _NEGLIGIBLE_PARAMETER_SHARE:
         return []
     return [f"Norms, biases and position embeddings are left out: {share:.1%} of the parameters."]
 
@@ -167,7 +175,7 @@ class Network:
 
     nic: PoolNic
     share: float
-    """Of the NICs' rate that the fabric carries when all nodes send; 1 if it does not block."""
+    """Share of the NICs' rate that the fabric carries when all nodes send; 1 if non-blocking."""
     notes: Sequence[str]
 
     @property
@@ -182,30 +190,46 @@ class Network:
 
 
 def switches_of(cluster: Cluster, pool: Pool, nic: PoolNic) -> list[dict[str, Any]]:
-    """Return the oversubscribed tiers above a pool of the job, as `Switch` entries."""
+    """Return the switches above a pool of the job in all oversubscribed tiers, as `Switch` data."""
+    # Unless NVLink relays it, traffic between the rails of a node uses the uplinks of its leaves.
     rails = getattr(cluster.fabrics.get(nic.fabric), "rails", None) or {}
-    unrelayed = {"rails": nic.count} if given_at(rails, "forward") is False else {}
-    return [
-        {
-            "tier": tier,
-            "name": switch.name,
-            "gpus": len(list(hosts)) * pool.gpus_per_node,
-            "uplinks": quantity(switch.uplinks, RATE),
-            **(unrelayed if tier == "leaf" else {}),
-        }
-        for tier, above in (cluster._switch_tiers(nic.fabric) or {}).items()
-        if nic.count and any(switch.share < 1 for switch in above.values())
-        for switch, hosts in groupby(pool.host_names, above.__getitem__)
-    ]
+    changes_rail = given_at(rails, "forward") is False
+    tiers = cluster._switch_tiers(nic.fabric) or {}
+    if not nic.count:
+        return []
+
+    entries = []
+    for tier, switch_of in tiers.items():
+        is_oversubscribed = any(switch.share < 1 for switch in switch_of.values())
+        if not is_oversubscribed:
+            continue
+
+        # Consecutive hosts below the same switch make one entry.
+        for switch, hosts in groupby(pool.host_names, key=switch_of.__getitem__):
+            entry = {
+                "tier": tier,
+                "name": switch.name,
+                "gpus": len(list(hosts)) * pool.gpus_per_node,
+                "uplinks": quantity(switch.uplinks, RATE),
+            }
+            if changes_rail and tier == "leaf":
+                entry["rails"] = nic.count
+            entries.append(entry)
+    return entries
 
 
 def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Network:
-    """Return the rate of some NICs; `by_phase` leaves the uplinks to the caller's `switches_of`."""
+    """Return a node's NICs on one fabric as a single rate, reduced by any oversubscription.
+
+    With `by_phase` the rate is not reduced, because the caller models the uplinks itself, from
+    `switches_of`. Raises `ExpansionError` if the job needs an uplink that does not exist.
+    """
     share = cluster.uplink_share(nic.fabric)
     fabric = cluster.fabrics.get(nic.fabric)
     notes = _wiring_notes(cluster, nic)
     if share == 0:
-        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', *_cut_off(cluster, nic.fabric))
+        message, fix = _why_disconnected(cluster, nic.fabric)
+        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
     if share is None:
         notes.append(
             f"The switches of the fabric `{nic.fabric}` are not modelled: it is assumed to be "
@@ -216,16 +240,20 @@ def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Net
             f"The fabric `{nic.fabric}` is oversubscribed {1 / share:.3g}:1. Every transfer "
             f"between nodes gets {share:.0%} of the NIC's rate, also within a leaf."
         )
+
     if share is not None and fabric is not None and fabric.irregular:
         left_out = " and ".join(f"`{name}`" for name in fabric.irregular)
         notes.append(
             f"The fabric `{nic.fabric}` is modelled without its {left_out}. `flow_splitting` "
             "models individual links."
         )
-    return Network(nic, 1.0 if by_phase else share or 1.0, notes)
+
+    if by_phase or share is None:
+        return Network(nic, 1.0, notes)
+    return Network(nic, share, notes)
 
 
-def _cut_off(cluster: Cluster, name: str) -> tuple[str, str]:
+def _why_disconnected(cluster: Cluster, name: str) -> tuple[str, str]:
     """Return why a leaf of the job has no uplink on a fabric, and the suggested fix."""
     fabric = cluster.fabrics[name]
     if fabric.spines != 0:
@@ -233,41 +261,47 @@ def _cut_off(cluster: Cluster, name: str) -> tuple[str, str]:
         host = min(leaves, key=lambda host: leaves[host].share)
         message = f"a leaf of the node `{host}` has no working uplink"
         return message, "Select other nodes with `hosts`, or restore a link."
+
     if given_at(fabric.model_extra or {}, "rails.forward") is False:
         message = "with `rails.forward: false` the rails need spines, but the fabric has none"
         return message, "Add `spines`, or set `rails.forward: true` if NVLink can relay it (PXN)."
+
     message = "the job needs the uplinks of its leaves, but the fabric has no spines"
     return message, "Set `spines` to at least 1, or select nodes below one leaf per rail."
 
 
 def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
-    """Return what one rate leaves out of a fabric that lists its hosts.
+    """Return notes on the details of a fabric's listed wiring that a single rate ignores.
 
     Raises `ExpansionError` if a switch of the job is cut off.
     """
     fabric = cluster.fabrics.get(nic.fabric)
-    if fabric is None or (cabled := fabric.cabled) is None:
+    if fabric is None or fabric.cabled is None:
         return []
+
+    cabled = fabric.cabled
     nics = cluster.nics_on(nic.fabric)
-    shares = cabled.shares({host: each.bandwidth for host, each in nics.items()})
+    shares = cabled.shares({host: host_nic.bandwidth for host, host_nic in nics.items()})
     cut_off = [switch for switch, share in shares.items() if not share]
     if cut_off and fabric.spines != 0:
         message = f"the job has nodes on `{cut_off[0]}`, which has no working uplink"
         fix = "Select other nodes with `hosts`, or restore a link."
         raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
+
     notes = []
     if shares and fabric.kind != "leaf_spine":
         notes.append(
             f"Of the fabric `{nic.fabric}`, only the uplinks of the job's own switches count: "
             "bottlenecks beyond them are ignored. `flow_splitting` models all links."
         )
-    slow = [
-        host
-        for host, each in nics.items()
-        if sum(cable.rate for cable in cabled.cables_of(host)) < _NOMINAL * each.node_bandwidth
-    ]
+
+    slow = []
+    for host, host_nic in nics.items():
+        cabled_rate = sum(cable.rate for cable in cabled.cables_of(host))
+        if cabled_rate < _HEALTHY_SHARE * host_nic.node_bandwidth:
+            slow.append(host)
     if slow:
-        others = f" and {len(slow) - 1:,} more" if slow[1:] else ""
+        others = f" and {len(slow) - 1:,} more" if len(slow) > 1 else ""
         notes.append(
             f"The missing or slow ports of `{slow[0]}`{others} on `{nic.fabric}` are ignored: "
             "every node is planned with its pool's `nics`. Give such nodes their own pool."

@@ -1,8 +1,17 @@
-"""The switches of a fabric, and how much of the NICs' rate their uplinks carry."""
+"""The switch topology of a cluster's fabric, and the bandwidth of its uplinks.
+
+A fabric is a leaf-spine network, a fat tree or a general graph. `Fabric` is the input record; it
+accepts all fields of a `flow_splitting` topology, but reads only those that decide how
+oversubscribed the fabric is. If it lists its hosts, `Fabric.cabled` gives their wiring. Otherwise
+the nodes fill the leaves in order, and `Switches.tiers` gives the uplinks that a job crosses.
+
+In a rail-optimised fabric, each NIC of a node is on a different leaf, its rail. Planes are parallel
+copies of the switches.
+"""
 
 import functools
 from collections.abc import Iterator
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 
@@ -47,8 +56,10 @@ class Fabric(Record):
     @classmethod
     def _with_kind(cls, data: Any) -> Any:
         """Infer a missing `kind` from the keys."""
+        if not isinstance(data, dict):
+            return data
         for key, kind in (("pods", "fat_tree"), ("leaves", "leaf_spine"), ("links", "graph")):
-            if isinstance(data, dict) and key in data:
+            if key in data:
                 return {"kind": kind, **data}
         return data
 
@@ -71,7 +82,7 @@ class Fabric(Record):
 
     @property
     def irregular(self) -> list[str]:
-        """The fields that are given and that `switches`, or `cabled`, leaves out."""
+        """The given fields about single links, which `switches` or `cabled` ignores."""
         planes = getattr(self, "planes", None)
         given = {} if self.lists_hosts else dict(self.model_extra or {})
         if isinstance(planes, dict):
@@ -84,40 +95,43 @@ class Fabric(Record):
         if self.kind == "graph" or self.missing:
             return None
         try:
-            uplinks = cabled_leaf_spine(self._grouped() | {"hosts": {}}).uplinks
+            # Without hosts, `uplinks` has only the leaves with failed or overridden links.
+            fields = self._with_spine_groups()
+            uplinks = cabled_leaf_spine(fields | {"hosts": {}}).uplinks
             return Switches.model_validate(
-                self._grouped() | {"leaves": self.leaves, "own_uplinks": uplinks}
+                fields | {"leaves": self.leaves, "irregular_uplinks": uplinks}
             )
         except ValidationError:
             return None
 
     @functools.cached_property
     def cabled(self) -> Cabled | None:
-        """The wiring of a fabric that `lists_hosts`; else `None`, as where a field is invalid."""
+        """The wiring of the servers; `None` unless the fabric `lists_hosts` and is valid."""
         if not self.lists_hosts or self.missing:
             return None
         try:
             if self.kind == "graph":
                 return cabled_graph(self.model_extra or {}, self.link_rate)
-            return cabled_leaf_spine(self._grouped())
+            return cabled_leaf_spine(self._with_spine_groups())
         except ValidationError:
             return None
 
-    def _grouped(self) -> dict[str, Any]:
-        """Return the further fields, with the spines as `spine_groups`."""
+    def _with_spine_groups(self) -> dict[str, Any]:
+        """Return the undeclared fields, with plain `spines` written as one of `spine_groups`."""
         extra = self.model_extra or {}
-        spines = {
-            "count": _count(self.spines or 0),
-            "link_rate": f"{self.link_rate!r} B/s",
-            "parallel_links": self.parallel_links,
-        }
-        return extra | {
-            "spines": self.spines or None,
-            "spine_groups": extra.get("spine_groups") or ([spines] if self.spines else []),
-        }
+        spine_groups = extra.get("spine_groups") or []
+        if not spine_groups and self.spines:
+            group = {
+                "count": _count(self.spines),
+                "link_rate": f"{self.link_rate!r} B/s",
+                "parallel_links": self.parallel_links,
+            }
+            spine_groups = [group]
+        return extra | {"spines": self.spines or None, "spine_groups": spine_groups}
 
 
 def _count(nodes: int | tuple[str, ...]) -> int:
+    """Return the number of switches that are given as a count or as names."""
     return nodes if isinstance(nodes, int) else len(nodes)
 
 
@@ -139,6 +153,16 @@ class Switch(Record):
     """Rails between which an all-to-all must use the uplinks; 1 if NVLink relays it (PXN)."""
 
 
+class CrossedTier(NamedTuple):
+    """A level of switches whose uplinks a job uses."""
+
+    name: str
+    """`leaf` or `pod`."""
+    nodes_per_switch: int
+    uplinks: list[float]
+    """For each node of the job, the bytes per second of all uplinks of its switch."""
+
+
 class Switches(BaseModel, defer_build=True):
     """The fields of a leaf-spine fabric or fat tree that decide how much it blocks.
 
@@ -146,8 +170,8 @@ class Switches(BaseModel, defer_build=True):
     """
 
     leaves: int | tuple[str, ...]
-    own_uplinks: dict[str, float]
-    """Bytes per second of the leaves with failed or overridden links."""
+    irregular_uplinks: dict[str, float]
+    """Uplink bytes per second of each leaf that has failed or overridden links."""
     spine_groups: tuple[SpineGroup, ...]
     hosts_per_leaf: Count | None = None
     planes: Planes | None = None
@@ -156,41 +180,49 @@ class Switches(BaseModel, defer_build=True):
     cores_per_spine: Count | None = None
     core_rate: LinkRate | None = None
 
-    def tiers(
-        self, job: list[int], nodes: int, nics: int
-    ) -> Iterator[tuple[str, int, list[float]]]:
-        """Yield each tier that a job crosses, its nodes per switch, and each node's uplink B/s.
+    def tiers(self, job: list[int], nodes: int, nics: int) -> Iterator[CrossedTier]:
+        """Yield each tier whose uplinks a job uses: first the leaves, then the pods.
 
-        `job` has the positions of its nodes among all `nodes`, which fill the leaves in order.
+        All `nodes` of the fabric, with `nics` NICs each, fill the leaves in order. `job` has the
+        positions of the job's nodes among them.
         """
+        # A leaf group is the leaves of one node: one per rail.
         rails = nics if self.rails else 1
-        ports = nics // rails  # Of one node on one leaf.
-        groups = max(1, _count(self.leaves) // rails)
+        ports_per_leaf = nics // rails  # Of one node.
+        leaf_groups = max(1, _count(self.leaves) // rails)
         if self.hosts_per_leaf is None:
-            nodes_per_leaf = -(-nodes // groups)
+            nodes_per_leaf = -(-nodes // leaf_groups)  # Rounded up.
         else:
-            nodes_per_leaf = min(nodes, max(1, self.hosts_per_leaf // ports))
+            nodes_per_leaf = min(nodes, max(1, self.hosts_per_leaf // ports_per_leaf))
+
+        # A job within one leaf group needs uplinks only if NVLink does not relay between rails.
         changes_rail = self.rails is not None and not self.rails.forward
         if _spanned(job, nodes_per_leaf) <= 1 and not changes_rail:
             return
 
         planes = self.planes.count if self.planes else 1
-        uplinks = planes * sum(
+        regular_uplinks = planes * sum(
             group.count * group.parallel_links * group.link_rate for group in self.spine_groups
         )
-        names = dict(enumerate(self.leaves)) if isinstance(self.leaves, tuple) else {}
+        leaf_names = dict(enumerate(self.leaves)) if isinstance(self.leaves, tuple) else {}
 
         @functools.cache
-        def slowest_rail(group: int) -> float:
+        def group_uplinks(group: int) -> float:
+            """Return the uplink rate of a leaf group, in which the slowest rail sets the pace."""
             leaves = range(group * rails, (group + 1) * rails)
-            return min(self.own_uplinks.get(names.get(at, f"leaf{at}"), uplinks) for at in leaves)
+            names = [leaf_names.get(leaf, f"leaf{leaf}") for leaf in leaves]
+            return rails * min(self.irregular_uplinks.get(name, regular_uplinks) for name in names)
 
-        yield "leaf", nodes_per_leaf, [rails * slowest_rail(at // nodes_per_leaf) for at in job]
-        nodes_per_pod = min(nodes, nodes_per_leaf * max(1, groups // self.pods))
+        leaf_uplinks = [group_uplinks(position // nodes_per_leaf) for position in job]
+        yield CrossedTier("leaf", nodes_per_leaf, leaf_uplinks)
+
+        nodes_per_pod = min(nodes, nodes_per_leaf * max(1, leaf_groups // self.pods))
         if self.cores_per_spine and self.core_rate and _spanned(job, nodes_per_pod) > 1:
-            copies = 1 if self.planes and self.planes.joined else planes
-            spines = copies * sum(group.count for group in self.spine_groups)
-            yield "pod", nodes_per_pod, [spines * self.cores_per_spine * self.core_rate] * len(job)
+            # Joined planes share their spines.
+            spine_copies = 1 if self.planes and self.planes.joined else planes
+            spines = spine_copies * sum(group.count for group in self.spine_groups)
+            pod_uplinks = spines * self.cores_per_spine * self.core_rate
+            yield CrossedTier("pod", nodes_per_pod, [pod_uplinks] * len(job))
 
 
 def _spanned(positions: list[int], size: int) -> int:

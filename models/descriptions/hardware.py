@@ -1,4 +1,10 @@
-"""GPUs, NICs, links and calibrations, and the catalog of their names (`hardware.toml`)."""
+"""The input records of GPUs, NICs, links and calibrations, and their look-up by name.
+
+A user can write a name such as `H100-80G` in place of a specification. `look_up` finds its values
+in the catalog (`hardware.toml`, `calibrations.toml`). An `edition` selects the current catalog or
+the frozen one that old results read. A `Calibration` holds the constants of the cost model: how far
+real software stays below a GPU's data sheet.
+"""
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -71,8 +77,12 @@ LINK_LIMITS = {
 }
 """Why `link_bandwidth` is an upper limit, by the kind of link."""
 
-_ENTRY = {"gpus": "GPU", "nics": "NIC", "calibrations": "calibration"}
-_ABOUT = ("source", "aliases", "is_variant", "node")
+_ENTRY_NOUNS = {"gpus": "GPU", "nics": "NIC", "calibrations": "calibration"}
+_METADATA_KEYS = ("source", "aliases", "is_variant", "node")
+"""The keys of a catalog entry that are not fields of its record."""
+
+_H100_CLASS_PEAK = 500e12
+"""FLOP/s above which a GPU gets the H100's calibration; it lies between an A100 and an H100."""
 
 
 def catalog(section: Section, edition: Edition | None = None) -> names.Catalog:
@@ -85,9 +95,12 @@ def catalog(section: Section, edition: Edition | None = None) -> names.Catalog:
 
 def _aliases(key: str, entry: Mapping[str, Any]) -> list[str]:
     """Return the other names of an entry: `H100-80GB` and `H100` for `H100-80G`."""
-    in_bytes = [f"{key}B"] if key.endswith("G") else []
-    family = [] if entry.get("is_variant") else [key.partition("-")[0]]
-    return [*entry.get("aliases", ()), *in_bytes, *family]
+    aliases = list(entry.get("aliases", ()))
+    if key.endswith("G"):
+        aliases.append(f"{key}B")
+    if not entry.get("is_variant"):
+        aliases.append(key.partition("-")[0])
+    return aliases
 
 
 def look_up(
@@ -97,32 +110,42 @@ def look_up(
     code: str = "profile-unknown",
     example: str = "",
 ) -> dict[str, Any]:
-    """Return the figures behind a name; an unknown name is a validation error with `code`."""
-    known = catalog(section, edition)
-    otherwise = "give its specification" + (f", as in {example}" if example else "")
+    """Return the fields of the catalog entry with this name.
+
+    An unknown name raises a validation error with `code`, which shows the `example` specification.
+    """
+    entries = catalog(section, edition)
+    otherwise = "give its specification"
+    if example:
+        otherwise += f", as in {example}"
+
     key = names.find(
-        name, known, code=code, what=_ENTRY[section], otherwise=otherwise, list_all=True
+        name, entries, code=code, what=_ENTRY_NOUNS[section], otherwise=otherwise, list_all=True
     )
-    return {field: value for field, value in known[key].items() if field not in _ABOUT}
+    return {field: value for field, value in entries[key].items() if field not in _METADATA_KEYS}
 
 
 def named(section: Section, record: type[Record]) -> BeforeValidator:
-    """Let a field take `NAME` or `{base: NAME, ...}`, and replace the name by its figures."""
+    """Return a validator that expands `NAME` or `{base: NAME, ...}` to the fields of `record`."""
 
-    def read(value: object) -> object:
+    def expand_name(value: object) -> object:
         if isinstance(value, str):
             value = {"base": value}
         if not isinstance(value, Mapping) or "base" not in value:
             return value
-        figures = look_up(section, value["base"], example=GPU_SPECIFICATION * (section == "gpus"))
-        own = {field: each for field, each in value.items() if field != "base"}
-        if "link_bandwidth" in own and figures.get("link") in LINK_LIMITS:
-            figures["link"] = "measured"  # The notes on these links ask for a measurement.
-        known = {field: each for field, each in figures.items() if field in record.model_fields}
-        return {"name": value["base"], **known, **own}
 
-    based = Annotated[dict[str, Any], Field(json_schema_extra={"required": ["base"]})]
-    return BeforeValidator(read, json_schema_input_type=str | record | based)
+        example = GPU_SPECIFICATION if section == "gpus" else ""
+        entry = look_up(section, value["base"], example=example)
+        overrides = {field: given for field, given in value.items() if field != "base"}
+        if "link_bandwidth" in overrides and entry.get("link") in LINK_LIMITS:
+            # The notes on these links ask the user for a measurement, so this is taken to be one.
+            entry["link"] = "measured"
+
+        inherited = {field: entry[field] for field in entry if field in record.model_fields}
+        return {"name": value["base"], **inherited, **overrides}
+
+    with_base = Annotated[dict[str, Any], Field(json_schema_extra={"required": ["base"]})]
+    return BeforeValidator(expand_name, json_schema_input_type=str | record | with_base)
 
 
 class Package(Record):
@@ -283,21 +306,21 @@ class Calibration(Record):
 CONSTANTS = tuple(
     name for name in Calibration.model_fields if name != "name" and not name.endswith("error")
 )
-"""The fields that enter a price."""
+"""The fields of a calibration on which predicted times and memory depend."""
 
 IDEAL_MECHANISMS: dict[str, float] = {
     name: 1.0 if name.endswith("efficiency") else 0.0
     for name in CONSTANTS
     if Calibration.model_fields[name].default is None
 } | {"logit_memory": 2.0}
-"""The constants of the further mechanisms for software without any loss."""
+"""For the optional constants of a calibration, the values of software without any overhead."""
 
 
 def default_calibration(
     peak: float | None, link: LinkKind, edition: Edition | None = None
 ) -> Calibration:
     """Return the constants for a GPU of `peak` FLOP/s for which no calibration is given."""
-    name = "h100" if (peak or 0) > 500e12 else "a100"
+    name = "h100" if (peak or 0) > _H100_CLASS_PEAK else "a100"
     constants = {"name": name, **look_up("calibrations", name, edition)}
     if link == "measured":
         constants["link_efficiency"] = 1.0  # The measurement includes the losses.
@@ -315,20 +338,26 @@ class Preset(Record):
     @model_validator(mode="before")
     @classmethod
     def _filled(cls, values: Any) -> Any:
-        return {**cls.named_fields(values), **values} if isinstance(values, Mapping) else values
+        """Add the fields that the name gives; explicit values take precedence."""
+        if not isinstance(values, Mapping):
+            return values
+        return {**cls.named_fields(values), **values}
 
     @model_serializer(mode="wrap")
     def _as_given(self, write: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
         """Leave out what the name gives, so that `--set` of another name has its effect."""
         values = write(self)
-        if not (given := self.named_fields(values)):
+        from_name = self.named_fields(values)
+        if not from_name:
             return values
-        plain = self.model_validate(values | given)
-        values = dict.fromkeys(given) | values
+
+        # Compare validated values, since the same quantity can be written in different units.
+        preset = self.model_validate(values | from_name)
+        values = dict.fromkeys(from_name) | values
         return {
-            key: x
-            for key, x in values.items()
-            if key not in given or getattr(plain, key) != getattr(self, key)
+            key: value
+            for key, value in values.items()
+            if key not in from_name or getattr(preset, key) != getattr(self, key)
         }
 
 
@@ -370,7 +399,7 @@ class Nic(Preset):
 
     @classmethod
     def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the figures of the `profile`."""
+        """Return the catalog's values for the `profile`."""
         name = values.get("profile")
         return {} if name is None else look_up("nics", name)
 
@@ -406,15 +435,21 @@ class Nic(Preset):
 
 
 def protocol_issues(field: str, pools: Iterable[Iterable[Nic]]) -> Iterator[Issue]:
-    """Yield an error for each NIC that cannot talk to the first NIC of its fabric."""
-    first: dict[str, Nic] = {}
-    for at, nics in enumerate(pools):
-        for place, nic in enumerate(nics):
-            other = first.setdefault(nic.fabric, nic)
-            if other.protocol != nic.protocol and not (other.nccl_network and nic.nccl_network):
+    """Yield an error for each NIC that cannot talk to the first NIC of its fabric.
+
+    `pools` has the NICs of each pool, and `field` is the name of that list in the input.
+    """
+    first_on_fabric: dict[str, Nic] = {}
+    for pool_index, nics in enumerate(pools):
+        for nic_index, nic in enumerate(nics):
+            other = first_on_fabric.setdefault(nic.fabric, nic)
+
+            # Only the protocols that NCCL supports without a plugin may be mixed.
+            are_built_in = other.nccl_network and nic.nccl_network
+            if other.protocol != nic.protocol and not are_built_in:
                 yield Issue(
                     code="protocols-differ",
-                    loc=(field, at, "nics", place, "fabric"),
+                    loc=(field, pool_index, "nics", nic_index, "fabric"),
                     message=f"`{nic.protocol}` cannot talk to `{other.protocol}` on `{nic.fabric}`",
                     fix="Give each protocol its own fabric, and join the pools with TCP.",
                 )

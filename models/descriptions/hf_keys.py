@@ -1,4 +1,9 @@
-"""Checked access to the keys of a Hugging Face `config.json`, with the defaults of its type."""
+"""Checked access to the keys of a Hugging Face `config.json`, with the defaults of its model type.
+
+`Config` wraps a parsed file. Its methods return a key's value as an integer, flag, list or number,
+and raise a validation error that names the key if the value is unusable. `hf_types.toml` describes
+each supported `model_type`.
+"""
 
 import functools
 import re
@@ -32,6 +37,8 @@ def model_types() -> Mapping[str, Mapping[str, Any]]:
     """Return the types that are read, as `hf_types.toml` describes them."""
     file = resources.files("planner.models.descriptions") / "hf_types.toml"
     tables = tomllib.loads(file.read_text(encoding="utf-8"))
+
+    # Each type inherits from the earlier type that it is `like`, or else from `common`.
     types = {"common": tables.pop("common")}
     for name, table in tables.items():
         types[name] = merged(types[table.get("like", "common")], table)
@@ -73,57 +80,94 @@ class _Values(dict[str, Any]):
         return super().get(key, default)
 
 
+def _supported_type(outer: Mapping[str, Any], inner: Mapping[str, Any]) -> str:
+    """Return the `model_type` of the language model; raises an error unless it is supported."""
+    written = inner.get("model_type") or outer.get("model_type")
+    if written is None:
+        raise uncountable("config.json has no `model_type`")
+
+    model_type = str(written).removesuffix("_text")
+    if re.search(r"bert|^m?t5$|bart$|^electra$", model_type):
+        message = f"`{model_type[:60]}` is an encoder or encoder-decoder model"
+        fix = "Only decoder-only language models can be planned."
+        raise field_error("architecture-unknown", message, fix)
+    if model_type not in model_types():
+        raise uncountable(f"the model type `{str(written)[:60]}` is not known")
+    return model_type
+
+
 class Config:
-    """The keys of the language model, checked as they are read."""
+    """The keys of the language model, checked as they are read.
+
+    Attributes
+    ----------
+    outer
+        The whole file.
+    inner
+        The section of the language model: `text_config` if there is one, else the whole file.
+    type
+        Its `model_type`.
+    traits
+        The entry of that type in `hf_types.toml`.
+    values
+        `inner` with the type's defaults. It records the keys that are read with `get`.
+    notes
+        Sentences for the user on what the readers left out.
+    unsupported
+        The keys whose values neither the shape nor the settings can hold.
+    """
 
     def __init__(self, outer: Mapping[str, Any]) -> None:
         inner = outer.get("text_config") or outer
         if not isinstance(inner, Mapping):
             raise invalid("text_config", inner, "a mapping")
-        written = inner.get("model_type") or outer.get("model_type")
-        if written is None:
-            raise uncountable("config.json has no `model_type`")
-        self.type = str(written).removesuffix("_text")
-        if re.search(r"bert|^m?t5$|bart$|^electra$", self.type):
-            message = f"`{self.type[:60]}` is an encoder or encoder-decoder model"
-            fix = "Only decoder-only language models can be planned."
-            raise field_error("architecture-unknown", message, fix)
-        if self.type not in model_types():
-            raise uncountable(f"the model type `{str(written)[:60]}` is not known")
-        self.traits = model_types()[self.type]
+
         self.outer = outer
         self.inner = inner
-        self.values = _Values({**self.traits.get("defaults", {}), **inner})
-        # transformers saves Qwen3-VL-MoE with an inner value that it does not use.
-        places = (outer, inner) if self.type.startswith("qwen3") else (inner, outer)
-        ties = [each.get("tie_word_embeddings") for each in places]
-        default = self.traits.get("defaults", {}).get("tie_word_embeddings", False)
-        self.values["tie_word_embeddings"] = next((x for x in ties if x is not None), default)
+        self.type = _supported_type(outer, inner)
+        self.traits = model_types()[self.type]
         self.notes: list[str] = []
         self.unsupported: list[str] = []
-        """The keys whose values neither the shape nor the settings can hold."""
+
+        defaults = self.traits.get("defaults", {})
+        self.values = _Values({**defaults, **inner})
+
+        # Either section may say whether the embeddings are tied. The inner one takes precedence,
+        # except that transformers saves Qwen3-VL-MoE with an inner value that it does not use.
+        sections = (outer, inner) if self.type.startswith("qwen3") else (inner, outer)
+        tied = defaults.get("tie_word_embeddings", False)
+        for section in sections:
+            if section.get("tie_word_embeddings") is not None:
+                tied = section["tie_word_embeddings"]
+                break
+        self.values["tie_word_embeddings"] = tied
 
     def optional(self, *keys: str, least: int = 0) -> int | None:
-        """Return the integer under the first of the keys that is present."""
+        """Return the integer, at least `least`, under the first key that is present; or `None`."""
         for key in keys:
-            if (value := self.values.get(key)) is None:
+            value = self.values.get(key)
+            if value is None:
                 continue
+
+            # A quoted number and a float such as 4096.0 are accepted too, but a boolean is not.
             if isinstance(value, str) and re.fullmatch(r"[0-9]{1,10}", value.strip()):
                 value = int(value)
-            if type(value) not in (int, float) or not least <= value <= 10**9 or value % 1:
+            is_in_range = type(value) in (int, float) and least <= value <= 10**9
+            if not is_in_range or value % 1 != 0:
                 raise invalid(key, value, f"an integer from {least} to 1e9")
             return int(value)
         return None
 
     def required(self, *keys: str) -> int:
         """Return the positive integer under the first of the keys that is present."""
-        if (value := self.optional(*keys, least=1)) is None:
+        value = self.optional(*keys, least=1)
+        if value is None:
             message = f"config.json of type `{self.type}` lacks `{keys[0]}`"
             raise field_error("hf-config", message, "Add it, or download the complete file.")
         return value
 
     def flag(self, key: str, *, default: bool = False) -> bool:
-        """Return true or false."""
+        """Return the boolean under a key, or `default` if the key is absent."""
         value = self.values.get(key)
         if value is None:
             return default
@@ -132,16 +176,16 @@ class Config:
         return value
 
     def listed(self, key: str, kind: type) -> list[Any] | None:
-        """Return a list of strings or integers."""
+        """Return the list under a key, whose items must be of `kind` (str or int); or `None`."""
         value = self.values.get(key)
         if value is None:
             return None
-        if not isinstance(value, list | tuple) or any(type(each) is not kind for each in value):
+        if not isinstance(value, list | tuple) or any(type(item) is not kind for item in value):
             raise invalid(key, value, f"a list of {'names' if kind is str else 'integers'}")
         return list(value)
 
     def positive(self, key: str) -> float:
-        """Return a number above zero."""
+        """Return the number under a key, which must be present, positive and not extreme."""
         value: Any = self.values.get(key)
         if type(value) not in (int, float) or not 1e-30 < value < 1e30:
             raise invalid(key, value, "a positive number")

@@ -1,4 +1,10 @@
-"""The linear modules of a model in `transformers`, after `hf_modules.toml`."""
+"""Maps the weight matrices of a model to its linear modules in Hugging Face `transformers`.
+
+LoRA adapters are selected by module name, and one module may hold several matrices, such as a fused
+`qkv_proj`. `hf_modules.toml` has tables of module names and saved activations. A model's "family"
+is the merge of all tables that apply to it (`family_of`), and `projections_of` lists the modules of
+one of its layers.
+"""
 
 import functools
 import tomllib
@@ -14,6 +20,7 @@ from planner.models.descriptions.transformer import Transformer
 _FILE = resources.files("planner.models.descriptions") / "hf_modules.toml"
 FAMILIES = tomllib.loads(_FILE.read_text(encoding="utf-8"))
 _ROLES = FAMILIES.pop("roles")
+"""For each matrix: the tensor that it reads, then the adapter `targets` that select it."""
 NAMED_TYPES = {name for name, table in FAMILIES.items() if "when" not in table}
 """The model types that cannot be recognised by their shape and settings."""
 
@@ -24,11 +31,12 @@ class Projection(NamedTuple):
     path: str
     """Within the layer, such as `self_attn.q_proj`."""
     kind: Literal["linear", "subclass", "parameter", "experts"]
-    """The first two are an `nn.Linear`; `parameter` is the `weight` of another module."""
+    """`linear` is an `nn.Linear` and `subclass` derives from it. `parameter` is the `weight` of
+    another module, and `experts` is the stacked weight of all routed experts."""
     targets: tuple[str, ...]
     """The values of `Adapter.targets` that select it."""
     source: str
-    """Names the tensor that it reads."""
+    """The name of the tensor that it reads; matrices with the same `source` share their input."""
     inputs: int
     outputs: int
     matrices: int
@@ -45,36 +53,62 @@ class Projection(NamedTuple):
 
 @functools.lru_cache(maxsize=256)
 def family_of(model: Transformer) -> Mapping[str, Any]:
-    """Return the merged tables that apply to a model."""
+    """Return the merge of the tables that apply to a model; later tables override earlier ones."""
     settings = model.settings or ModelSettings(norm="layer" if model.biases else "rms")
-    complete = model.model_copy(update={"settings": settings})
+    with_settings = model.model_copy(update={"settings": settings})
+
     family: dict[str, Any] = {}
     for name, table in FAMILIES.items():
-        wanted = table.get("when", {"model_type": name})
-        found = {field: attrgetter(field)(complete) for field in wanted}
-        if all(wanted[field] in (value, bool(value)) for field, value in found.items()):
+        conditions = table.get("when", {"model_type": name})
+        if _satisfies(with_settings, conditions):
             family = merged(family, table)
     return family
+
+
+def _satisfies(model: Transformer, conditions: Mapping[str, Any]) -> bool:
+    """Return whether a model has the required value at each path; `True` means any value."""
+    for path, required in conditions.items():
+        value = attrgetter(path)(model)
+        if required not in (value, bool(value)):
+            return False
+    return True
 
 
 def projections_of(model: Transformer, matrices: list[Tensor]) -> tuple[Projection, ...]:
     """Return the modules that hold the matrices of one layer."""
     family = family_of(model)
+
+    # The gate of the shared experts is too small to be a listed tensor, but can have an adapter.
     has_router = any(tensor.kind == "router" for tensor in matrices)
     if has_router and model.settings and model.settings.router.shared_gate:
         matrices = [*matrices, Tensor("router.shared_gate", (1, model.hidden), None, "router")]
-    kinds = {"router.weight": family["router"], "experts": "experts"}
-    found: dict[str, Projection] = {}
+
+    special_kinds = {"router.weight": family["router"], "experts": "experts"}
+    by_path: dict[str, Projection] = {}
     for tensor in matrices:
         path = f"{family['blocks'][tensor.kind]}.{_entry(family['matrices'], tensor)}"
-        kind: Any = _entry(kinds, tensor) or "linear"
         source, *targets = _entry(_ROLES, tensor)
         outputs, inputs = tensor.shape[-2:]
-        each = Projection(path, kind, tuple(targets), source, inputs, outputs, int(bool(targets)))
-        found[path] = found[path].joined(each) if path in found else each
-    return tuple(found.values())
+        projection = Projection(
+            path=path,
+            kind=_entry(special_kinds, tensor) or "linear",
+            targets=tuple(targets),
+            source=source,
+            inputs=inputs,
+            outputs=outputs,
+            matrices=1 if targets else 0,
+        )
+
+        # Matrices with the same path are stored as one.
+        if path in by_path:
+            projection = by_path[path].joined(projection)
+        by_path[path] = projection
+    return tuple(by_path.values())
 
 
 def _entry(table: Mapping[str, Any], tensor: Tensor) -> Any:
     """Look a tensor up by its whole name, else by its block, else by its name in the block."""
-    return next((table[x] for x in (tensor.name, *tensor.name.split(".")) if x in table), None)
+    for key in (tensor.name, *tensor.name.split(".")):
+        if key in table:
+            return table[key]
+    return None

@@ -1,4 +1,11 @@
-"""Reads `ModelSettings` from a `config.json`, with the meaning that `transformers` gives it."""
+"""Reads `ModelSettings` (RoPE, norms, activation, router) from a Hugging Face `config.json`.
+
+Each key has the meaning that `transformers` gives it. `read_settings` starts from the settings that
+the model type implies, copies the keys that map directly to a field, and then handles the keys that
+need translation. `config.traits` is the type's entry in `hf_types.toml`; a type reads some keys
+only if it has `defaults` for them. A key whose value the settings cannot hold is added to
+`config.unsupported`: such a model can be planned, but gets no launch file.
+"""
 
 import math
 from collections.abc import Mapping
@@ -20,7 +27,7 @@ _ACTIVATIONS = {
     "relu": "relu",
     "relu2": "squared_relu",
 }
-_ORIGINAL = "original_max_position_embeddings"
+_ORIGINAL_LENGTH = "original_max_position_embeddings"
 _SCALING_KEYS = {
     "linear": {},
     "dynamic": {},
@@ -46,12 +53,20 @@ _SCALING_KEYS = {
     },
 }
 """For each `rope_type`, its keys beyond the factor and the original length, with their fields."""
-_WITHOUT_EFFECT = ("mrope_section", "mrope_interleaved", "max_position_embeddings", _ORIGINAL)
+_WITHOUT_EFFECT = (
+    "mrope_section",
+    "mrope_interleaved",
+    "max_position_embeddings",
+    _ORIGINAL_LENGTH,
+)
 """Keys of RoPE that may be left over. On text, multimodal RoPE is ordinary RoPE."""
 
 
-class _Settings:
-    """The fields of `ModelSettings` as they are read, and the key that gave each."""
+class _Draft:
+    """The fields of `ModelSettings` that have been read so far.
+
+    `origins` has the key and value in the file that gave each field, for error messages.
+    """
 
     def __init__(self, config: Config) -> None:
         self.config = config
@@ -60,11 +75,13 @@ class _Settings:
         self.origins: dict[str, tuple[str, object]] = {}
 
     def put(self, path: str, key: str, value: object) -> None:
-        """Set the field at a dotted path, unless the value of the key is null."""
-        if value is not None:
-            record, _, field = path.rpartition(".")
-            (self.fields[record] if record else self.fields)[field] = value
-            self.origins[path] = (key, value)
+        """Set the field at a dotted `path` to a value from the file's `key`, unless it is null."""
+        if value is None:
+            return
+        record, _, field = path.rpartition(".")
+        fields = self.fields[record] if record else self.fields
+        fields[field] = value
+        self.origins[path] = (key, value)
 
     def checked(self) -> ModelSettings:
         """Return the record; an error names the key of the file, not the field."""
@@ -74,38 +91,48 @@ class _Settings:
             error = errors.errors()[0]
             path = ".".join(part for part in error["loc"] if isinstance(part, str))
             key, value = self.origins.get(path, (path, error["input"]))
-            raise invalid(
-                key, value, f"valid ({error['msg'].partition(', unable')[0].lower()})"
-            ) from None
+            reason = error["msg"].partition(", unable")[0].lower()
+            raise invalid(key, value, f"valid ({reason})") from None
 
 
 def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of `ModelSettings` that differ from their defaults."""
-    settings = _Settings(config)
+    """Return the fields of `ModelSettings` that differ from their defaults.
+
+    `shape` holds the fields of `Transformer` that were read from the same file.
+    """
+    settings = _Draft(config)
+    defaults = config.traits.get("defaults", {})
     for key, paths in config.traits["keys"].items():
         for path in paths:
             settings.put(path, key, config.values.get(key))
+
     _note_unsupported_keys(config)
-    _activation(settings, config)
-    _multipliers(settings, config, shape)
-    if "use_qk_norm" in config.traits.get("defaults", {}) and not config.flag("use_qk_norm"):
+    _read_activation(settings, config)
+    _read_multipliers(settings, config, shape)
+    if "use_qk_norm" in defaults and not config.flag("use_qk_norm"):
         del settings.fields["qk_norm"]
     if config.type == "gpt2" and config.values.get("embd_pdrop") != config.values["resid_pdrop"]:
-        config.unsupported.append("embd_pdrop")
-    if config.traits["settings"].get("rope_share") != 0:
-        _rope(settings, config, shape)
-    if "no_rope_layer_interval" in config.traits.get("defaults", {}):
-        _no_rope(settings, config, shape["layers"])
+        config.unsupported.append("embd_pdrop")  # The settings have one dropout for both.
+
+    has_rope = config.traits["settings"].get("rope_share") != 0
+    if has_rope:
+        _read_rope(settings, config, shape)
+    if "no_rope_layer_interval" in defaults:
+        _read_no_rope_layers(settings, config, shape["layers"])
+
     if shape.get("experts"):
-        _router(settings, config, shape)
+        _read_router(settings, config, shape)
     else:
         del settings.fields["router"]
+
+    # The field `unsupported` holds at most 100 names.
     unsupported = (*settings.fields.get("unsupported", ()), *config.unsupported)
     settings.fields["unsupported"] = list(dict.fromkeys(unsupported))[:100]
     return settings.checked().model_dump(mode="json", exclude_defaults=True)
 
 
 def _note_unsupported_keys(config: Config) -> None:
+    """Record the keys with a value that the type does not accept, and any custom model code."""
     for key, accepted in config.traits["only"].items():
         if config.values.get(key) not in (None, *accepted):
             config.unsupported.append(key)
@@ -113,12 +140,17 @@ def _note_unsupported_keys(config: Config) -> None:
         config.unsupported.append("auto_map")  # Its own code may compute anything.
 
 
-def _activation(settings: _Settings, config: Config) -> None:
+def _read_activation(settings: _Draft, config: Config) -> None:
+    """Set the activation function, unless the type has a fixed one."""
     key = config.traits["activation_key"]
-    if not key or (name := config.values.get(key)) is None:
+    if not key:
+        return
+    name = config.values.get(key)
+    if name is None:
         return
     if not isinstance(name, str):
         raise invalid(key, name, "the name of an activation")
+
     name = name.strip().lower()
     if config.type == "gemma" and name == "gelu":  # The published files mean the approximation.
         name = "gelu_pytorch_tanh"
@@ -127,87 +159,119 @@ def _activation(settings: _Settings, config: Config) -> None:
     settings.put("activation", key, _ACTIVATIONS.get(name))
 
 
-def _multipliers(settings: _Settings, config: Config, shape: Mapping[str, Any]) -> None:
-    """Set the settings that are a function of a key, which the type's `defaults` then has."""
+def _read_multipliers(settings: _Draft, config: Config, shape: Mapping[str, Any]) -> None:
+    """Set the scale factors of embeddings, attention scores, logits and queries."""
     defaults = config.traits.get("defaults", {})
     if config.traits.get("scaled_embeddings"):
         settings.fields["embedding_multiplier"] = math.sqrt(shape["hidden"])
+
     if "query_pre_attn_scalar" in defaults:
         scalar = config.positive("query_pre_attn_scalar")
         if scalar != shape["head_size"]:
             settings.put("attention_scale", "query_pre_attn_scalar", scalar**-0.5)
+
     if "logits_scaling" in defaults:
         settings.put("logit_multiplier", "logits_scaling", 1 / config.positive("logits_scaling"))
+
     if "floor_scale" in defaults and config.values["attn_temperature_tuning"]:
         # Llama 4 counts positions from 1.
-        settings.put("query_scaling_after", "floor_scale", config.required("floor_scale") - 1 or 1)
+        unscaled_tokens = max(config.required("floor_scale") - 1, 1)
+        settings.put("query_scaling_after", "floor_scale", unscaled_tokens)
 
 
 def _mapping(key: str, value: object) -> dict[str, Any]:
-    if value is not None and not isinstance(value, Mapping):
+    """Return a copy of the mapping under a key, without null entries; empty if it is null."""
+    if value is None:
+        return {}
+    if not isinstance(value, Mapping):
         raise invalid(key, value, "a mapping")
-    return {str(name): each for name, each in (value or {}).items() if each is not None}
+    return {str(name): entry for name, entry in value.items() if entry is not None}
 
 
-def _rope(settings: _Settings, config: Config, shape: Mapping[str, Any]) -> None:
+def _read_rope(settings: _Draft, config: Config, shape: Mapping[str, Any]) -> None:
     """Read `rope_scaling` or, as transformers 5 writes it, `rope_parameters`."""
     scaling = _mapping("rope_scaling", config.values.get("rope_scaling"))
     parameters = _mapping("rope_parameters", config.values.get("rope_parameters"))
-    where = "rope_scaling" if scaling else "rope_parameters"
+    section = "rope_scaling" if scaling else "rope_parameters"
+
+    # A model with windows may have separate parameters for its two kinds of layer.
     if parameters.keys() & {"full_attention", "sliding_attention"}:
-        _window_rope(settings, config, parameters.get("sliding_attention"))
-        scaling = _mapping(f"{where}.full_attention", parameters.get("full_attention")) | scaling
-    # Keys are removed as they are read, so that the others can be named.
+        _read_window_rope(settings, config, parameters.get("sliding_attention"))
+        scaling = _mapping(f"{section}.full_attention", parameters.get("full_attention")) | scaling
+
+    # Keys are removed from `rope` as they are read, so that the rest can be reported.
     rope = scaling or parameters or dict(config.traits.get("rope_parameters", {}))
+
     # A `rope_scaling` that was added to a file of transformers 5 leaves the base where it is.
     base = rope.pop("rope_theta", parameters.get("rope_theta"))
-    settings.put("rope_base", f"{where}.rope_theta", base)
-    if config.type == "minimax_m2" and shape["head_size"] and "rope_share" not in settings.origins:
-        rotated = config.optional("rotary_dim", least=1)
-        settings.put("rope_share", "rotary_dim", rotated and rotated / shape["head_size"])
+    settings.put("rope_base", f"{section}.rope_theta", base)
+
     share = rope.pop("partial_rotary_factor", parameters.get("partial_rotary_factor"))
-    if "rope_share" in config.traits["settings"]:
-        settings.put("rope_share", f"{where}.partial_rotary_factor", share)
-    elif (share or config.values.get("partial_rotary_factor")) not in (None, 1):
-        config.unsupported.append("partial_rotary_factor")
+    _read_rope_share(settings, config, shape["head_size"], section, share)
+
     if config.type == "ministral3" and rope.pop("llama_4_scaling_beta", None):
-        settings.put("query_scaling_after", f"{where}.{_ORIGINAL}", rope.get(_ORIGINAL, 1))
+        original_length = rope.get(_ORIGINAL_LENGTH, 1)
+        settings.put("query_scaling_after", f"{section}.{_ORIGINAL_LENGTH}", original_length)
+
     kind = rope.pop("rope_type", rope.pop("type", "default"))
     if not isinstance(kind, str):
-        raise invalid(f"{where}.rope_type", kind, "the name of a kind of scaling")
-    if config.type == "phi3" and kind in ("su", "yarn"):  # Earlier names.
-        kind = "longrope"
+        raise invalid(f"{section}.rope_type", kind, "the name of a kind of scaling")
+    if config.type == "phi3" and kind in ("su", "yarn"):
+        kind = "longrope"  # Phi-3's files may have these other names for it.
+
     if kind in _SCALING_KEYS:
-        _scaling(settings, kind, where, rope)
+        _read_scaling(settings, kind, section, rope)
     elif kind not in ("default", "mrope"):
-        rope = {"rope_type": kind}
-    config.unsupported += [f"{where}.{key[:100]}" for key in rope if key not in _WITHOUT_EFFECT]
+        rope = {"rope_type": kind}  # Report the unknown kind instead of its parameters.
+    config.unsupported += [f"{section}.{key[:100]}" for key in rope if key not in _WITHOUT_EFFECT]
 
 
-def _window_rope(settings: _Settings, config: Config, parameters: object) -> None:
-    where = "rope_parameters.sliding_attention"
-    rope = _mapping(where, parameters)
-    settings.put("window_rope_base", f"{where}.rope_theta", rope.pop("rope_theta", None))
+def _read_rope_share(
+    settings: _Draft, config: Config, head_size: int | None, section: str, share: object
+) -> None:
+    """Set the rotated share of a head; `share` is the `partial_rotary_factor` in `section`."""
+    if config.type == "minimax_m2" and head_size and "rope_share" not in settings.origins:
+        rotated_width = config.optional("rotary_dim", least=1)
+        if rotated_width is not None:
+            settings.put("rope_share", "rotary_dim", rotated_width / head_size)
+
+    # Only a type that has a `rope_share` can rotate part of a head.
+    if "rope_share" in config.traits["settings"]:
+        settings.put("rope_share", f"{section}.partial_rotary_factor", share)
+    elif (share or config.values.get("partial_rotary_factor")) not in (None, 1):
+        config.unsupported.append("partial_rotary_factor")
+
+
+def _read_window_rope(settings: _Draft, config: Config, parameters: object) -> None:
+    """Set the RoPE base of the layers with a window, which cannot have any scaling."""
+    section = "rope_parameters.sliding_attention"
+    rope = _mapping(section, parameters)
+    settings.put("window_rope_base", f"{section}.rope_theta", rope.pop("rope_theta", None))
     if any(value != "default" for value in rope.values()):
-        config.unsupported.append(where)
+        config.unsupported.append(section)
 
 
-def _scaling(settings: _Settings, kind: str, where: str, rope: dict[str, Any]) -> None:
-    """Move the parameters of a kind of scaling from `rope` to the settings."""
-    longest = settings.checked().context_length or 1
+def _read_scaling(settings: _Draft, kind: str, section: str, rope: dict[str, Any]) -> None:
+    """Move the parameters of a kind of scaling from `rope`, the file's `section`, to `settings`."""
+    context_length = settings.checked().context_length or 1
     settings.fields["rope_scaling"] = {"kind": kind}
+
     if kind in ("llama3", "yarn", "longrope"):
-        # Phi-3 has the original length beside the parameters, and that one counts.
-        inner = f"{where}.{_ORIGINAL}"
-        settings.config.values[inner] = rope.get(_ORIGINAL)
-        original = settings.config.optional(_ORIGINAL, inner, least=1) or longest
-        settings.put("rope_scaling.original_context", inner, original)
+        # Phi-3 has the original length outside the section, and that one takes precedence. The
+        # nested value is stored under its path, so that `optional` checks it too.
+        config = settings.config
+        nested_key = f"{section}.{_ORIGINAL_LENGTH}"
+        config.values[nested_key] = rope.get(_ORIGINAL_LENGTH)
+        original_length = config.optional(_ORIGINAL_LENGTH, nested_key, least=1) or context_length
+        settings.put("rope_scaling.original_context", nested_key, original_length)
         if kind != "llama3":
-            rope.setdefault("factor", longest / original)
+            rope.setdefault("factor", context_length / original_length)
+
+    keys_with_defaults = _SCALING_KEYS["yarn"]
     for key, field in {"factor": "factor", **_SCALING_KEYS[kind]}.items():
-        if key not in rope and key not in _SCALING_KEYS["yarn"]:  # Those alone have defaults.
-            raise invalid(where, kind, f"complete: it lacks `{key}`")
-        settings.put(f"rope_scaling.{field}", f"{where}.{key}", rope.pop(key, None))
+        if key not in rope and key not in keys_with_defaults:
+            raise invalid(section, kind, f"complete: it lacks `{key}`")
+        settings.put(f"rope_scaling.{field}", f"{section}.{key}", rope.pop(key, None))
 
 
 def layers_without_rope(config: Config, layers: int) -> list[int]:
@@ -218,21 +282,26 @@ def layers_without_rope(config: Config, layers: int) -> list[int]:
     return list(range(every - 1, layers, every))
 
 
-def _no_rope(settings: _Settings, config: Config, layers: int) -> None:
-    if not (without := layers_without_rope(config, layers)):
+def _read_no_rope_layers(settings: _Draft, config: Config, layers: int) -> None:
+    """Set `no_rope_every`, if the layers without RoPE recur at a fixed interval."""
+    without_rope = layers_without_rope(config, layers)
+    if not without_rope:
         return
-    every = without[0] + 1
-    if without == list(range(every - 1, layers, every)):
-        settings.fields["no_rope_every"] = every
+
+    period = without_rope[0] + 1
+    if without_rope == list(range(period - 1, layers, period)):
+        settings.fields["no_rope_every"] = period
     else:
         config.unsupported.append("no_rope_layers")
 
 
-def _router(settings: _Settings, config: Config, shape: Mapping[str, Any]) -> None:
+def _read_router(settings: _Draft, config: Config, shape: Mapping[str, Any]) -> None:
+    """Correct the type's router settings where the file switches off groups or balancing."""
     router = settings.fields["router"]
     is_greedy = config.type == "deepseek_v2" and config.values["topk_method"] in (None, "greedy")
     if is_greedy or not shape.get("expert_groups"):
         router.pop("groups_per_token", None)
+
     if not config.flag("seq_aux", default=True):
         router["balancing"] = "batch"
     if not settings.checked().router.balancing_coefficient:

@@ -1,4 +1,4 @@
-"""Host names in Slurm's range notation: `gpu[01-08,11],login1`."""
+"""Expands and compresses host names in Slurm's range notation: `gpu[01-08,11],login1`."""
 
 import itertools
 import math
@@ -22,9 +22,11 @@ INPUT_ERRORS = {
 MAX_HOSTS = 1_000_000
 
 _ITEM = re.compile(r"(?:[^\s,\[\]]|\[[^\[\]]*\])+")
+"""One item of a list, up to a comma or space outside brackets: `gpu[01-08,11]`."""
 _BRACKET = re.compile(r"\[([^\[\]]*)\]")
-_RANGE = re.compile(r"\s*([0-9]{1,18})(?:\s*-\s*([0-9]{1,18}))?\s*")
-_NUMBERED = re.compile(r"(.*?)([0-9]{1,18})([^0-9]*)")
+_RANGE = re.compile(r"\s*(?P<first>[0-9]{1,18})(?:\s*-\s*(?P<last>[0-9]{1,18}))?\s*")
+_NUMBERED = re.compile(r"(?P<prefix>.*?)[0-9]{1,18}(?P<suffix>[^0-9]*)")
+"""A name around its last number."""
 _FIX = 'Write it as Slurm does, in quotes: `"gpu[01-08,11]"`.'
 
 
@@ -32,11 +34,14 @@ def expand_hostlist(text: str) -> list[str]:
     """Return the names that a list stands for, in its order; raises `hostlist-invalid`."""
     if re.search(r"[\[\]]", _ITEM.sub("", text)):
         raise field_error("hostlist-invalid", f"the brackets of `{text[:80]}` do not match", _FIX)
+
     hosts: list[str] = []
     for item in _ITEM.findall(text):
         # Splitting at the brackets leaves literal text at even places, ranges at odd ones.
-        pieces = _BRACKET.split(item)
-        choices = [_numbers(each) if at % 2 else [each] for at, each in enumerate(pieces)]
+        choices = []
+        for index, piece in enumerate(_BRACKET.split(item)):
+            is_range = index % 2 == 1
+            choices.append(_numbers(piece) if is_range else [piece])
         _check_count(len(hosts) + math.prod(map(len, choices)))
         hosts += map("".join, itertools.product(*choices))
     return hosts
@@ -45,15 +50,19 @@ def expand_hostlist(text: str) -> list[str]:
 def _numbers(ranges: str) -> list[str]:
     """Return the numbers of `01-03,7`, each padded to the width of its range's start."""
     numbers: list[str] = []
-    for each in ranges.split(","):
-        match = _RANGE.fullmatch(each)
-        span = range(int(match[1]), int(match[2] or match[1]) + 1) if match else range(0)
+    for text in ranges.split(","):
+        match = _RANGE.fullmatch(text)
+        span = range(0)
+        if match:
+            span = range(int(match["first"]), int(match["last"] or match["first"]) + 1)
         if match is None or not span:
             raise field_error(
-                "hostlist-invalid", f"`{each[:40]}` is not an increasing range of numbers", _FIX
+                "hostlist-invalid", f"`{text[:40]}` is not an increasing range of numbers", _FIX
             )
+
         _check_count(len(numbers) + len(span))
-        numbers += (str(number).zfill(len(match[1])) for number in span)
+        width = len(match["first"])
+        numbers += (str(number).zfill(width) for number in span)
     return numbers
 
 
@@ -63,10 +72,12 @@ def _check_count(count: int) -> None:
         raise field_error("hostlist-invalid", message, "Check the ends of its ranges.")
 
 
-def _listed(value: object) -> object:
+def _expanded(value: object) -> object:
+    """Expand the ranges in a string or a list; other values are left for pydantic to refuse."""
     items = [value] if isinstance(value, str) else value
     if not isinstance(items, list | tuple):
         return value
+
     hosts: list[object] = []
     for item in items:
         hosts += expand_hostlist(item) if isinstance(item, str) else [item]
@@ -75,37 +86,47 @@ def _listed(value: object) -> object:
 
 
 Hosts = Annotated[
-    tuple[Name, ...], BeforeValidator(_listed, json_schema_input_type=str | list[str | int])
+    tuple[Name, ...], BeforeValidator(_expanded, json_schema_input_type=str | list[str | int])
 ]
 """Host names, as a list or in range notation."""
 
 
 def hostlist(names: Iterable[str]) -> str:
     """Return names in Slurm's range notation, in their order: `gpu[01-03,07],login`."""
-
-    def around_number(name: str) -> tuple[str, str | None]:
-        match = _NUMBERED.fullmatch(name)
-        return (match[1], match[3]) if match else (name, None)
-
     items: list[str] = []
-    for (prefix, suffix), group in itertools.groupby(names, around_number):
-        alike = list(group)
-        if suffix is None or len(alike) == 1:
-            items += alike
-            continue
-        runs: list[list[str]] = []
-        for name in alike:
-            number = name.removeprefix(prefix).removesuffix(suffix)
-            if runs and number == str(int(runs[-1][-1]) + 1).zfill(len(runs[-1][0])):
-                runs[-1].append(number)
-            else:
-                runs.append([number])
-        spans = (run[0] if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs)
-        items.append(f"{prefix}[{','.join(spans)}]{suffix}")
+    for (prefix, suffix), group in itertools.groupby(names, key=_prefix_and_suffix):
+        similar = list(group)
+        if suffix is None or len(similar) == 1:
+            items += similar
+        else:
+            numbers = [name.removeprefix(prefix).removesuffix(suffix) for name in similar]
+            items.append(f"{prefix}[{_ranges(numbers)}]{suffix}")
     return ",".join(items)
+
+
+def _prefix_and_suffix(name: str) -> tuple[str, str | None]:
+    """Return the text before and after a name's last number; without one, the name and `None`."""
+    match = _NUMBERED.fullmatch(name)
+    if match is None:
+        return name, None
+    return match["prefix"], match["suffix"]
+
+
+def _ranges(numbers: list[str]) -> str:
+    """Return `01-03,07` for the numbers 01, 02, 03 and 07."""
+    runs: list[list[str]] = []
+    expected = None  # The number that continues the last run, padded like that run's first.
+    for number in numbers:
+        if number != expected:
+            runs.append([])
+        run = runs[-1]
+        run.append(number)
+        expected = str(int(number) + 1).zfill(len(run[0]))
+    return ",".join(run[0] if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs)
 
 
 def natural(name: str) -> list[str | int]:
     """Return a sort key that compares the numbers in a name as numbers: `n2` before `n10`."""
-    parts = re.split(r"([0-9]{1,18})", name)
-    return [int(part) if at % 2 else part for at, part in enumerate(parts)]
+    # The split leaves text at even places, and numbers at odd ones.
+    pieces = re.split(r"([0-9]{1,18})", name)
+    return [int(piece) if index % 2 else piece for index, piece in enumerate(pieces)]

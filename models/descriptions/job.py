@@ -1,4 +1,10 @@
-"""What is done with a model: the batch and precision of training, the requests of serving."""
+"""The input records of a training or serving job.
+
+`Recipe` says how a model is trained: precision, kernels, framework and fine-tuning options. `Job`
+adds the batch, the length of the run, and the requests of serving. An `effective_*` property gives
+a field's value with its default filled in. "Trainer" is that of Hugging Face, and a `Correction` is
+a switch that lets stored results keep the formula with which they were computed.
+"""
 
 import math
 import re
@@ -60,17 +66,30 @@ _FINE_TUNING = (
 )
 
 
-_WILDCARD_CHOICES, _MOST_CHOICES = 25, 500_000
+# Tuning values that limit the backtracking of a user's regular expression.
+_WILDCARD_CHOICES = 25
+"""The number of lengths that one repetition, such as `.*`, is assumed to try."""
+_MOST_CHOICES = 500_000
+_MOST_GROUPS = 50
 
 
 def checked_pattern(pattern: str) -> str:
     """Return a regular expression; raises `ValueError` if it is invalid or may backtrack long."""
+    # Treat non-capturing groups and look-arounds as plain groups. A repeated digit counts as
+    # optional only, since a layer's number has few digits.
     plain = re.sub(r"\(\?(:|<?[=!])", "(", pattern)
-    plain = re.sub(r"(?<!\\)(\\d|\[\\d\]|\[0-9\])[+*]", "0?", plain)  # A layer has few digits.
-    choices = math.prod(part.count("|") + 1 for part in re.split("[()]", plain))
-    choices *= 2 ** plain.count("?") * _WILDCARD_CHOICES ** len(re.findall("[*+{]", plain))
-    if choices > _MOST_CHOICES or plain.count("(") > 50 or re.search(r"\)[*+{]|\(\?", plain):
+    plain = re.sub(r"(?<!\\)(\\d|\[\\d\]|\[0-9\])[+*]", "0?", plain)
+
+    # Estimate the ways to match: the product over all alternatives, options and repetitions.
+    alternatives = math.prod(part.count("|") + 1 for part in re.split("[()]", plain))
+    repetitions = len(re.findall("[*+{]", plain))
+    choices = alternatives * 2 ** plain.count("?") * _WILDCARD_CHOICES**repetitions
+
+    # The estimate does not hold for a repeated group, or for other extensions of the form `(?`.
+    has_unbounded_group = re.search(r"\)[*+{]|\(\?", plain) is not None
+    if choices > _MOST_CHOICES or plain.count("(") > _MOST_GROUPS or has_unbounded_group:
         raise ValueError("the regular expression has too many repetitions; list the modules")
+
     try:
         return re.compile(pattern).pattern
     except (re.error, OverflowError) as error:
@@ -106,7 +125,9 @@ class Adapter(Record):
         """`target_modules`, unless `targets` overrides it."""
         if self.targets != get_args(AdapterTarget):
             return None
-        return ("all-linear",) if self.target_modules == "all-linear" else self.target_modules
+        if self.target_modules == "all-linear":
+            return ("all-linear",)  # PEFT's shorthand is not a regular expression.
+        return self.target_modules
 
 
 class Recipe(Record):
@@ -234,9 +255,11 @@ class Recipe(Record):
     """Trainer: whether `flash-linear-attention` is installed, as by Axolotl and the TRL export."""
 
     def model_post_init(self, context: Any, /) -> None:
-        """Fill in the counts that are not given; they stay unset, and so follow later changes."""
+        """Fill in the byte counts that are not given, without marking them as set by the user."""
         given = self.model_fields_set
-        vars(self).update({name: x for name, x in self.implied_bytes.items() if name not in given})
+        for name, size in self.implied_bytes.items():
+            if name not in given:
+                vars(self)[name] = size
 
     def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
         """Return a copy whose byte counts follow its options, unless they were given."""
@@ -248,7 +271,10 @@ class Recipe(Record):
     def _without_implied_bytes(self, write: Callable[[Any], Any], info: SerializationInfo) -> Any:
         """Treat the implied byte counts as the defaults, so that all others are stored."""
         data = write(self)
-        for name, implied in self.implied_bytes.items() if info.exclude_defaults else ():
+        if not info.exclude_defaults:
+            return data
+
+        for name, implied in self.implied_bytes.items():
             data[name] = getattr(self, name)
             if data[name] == implied:
                 del data[name]
@@ -275,14 +301,19 @@ class Recipe(Record):
     @property
     def implied_bytes(self) -> dict[str, float]:
         """The three byte counts that the other fields imply, by name."""
-        width = self.moment_bytes
-        moments = {"adamw": 2 * width, "adamw_8bit": 2.0, "muon": width}[self.optimizer]
+        update_bytes = self.moment_bytes  # The format in which the optimizer computes.
+        by_optimizer = {"adamw": 2 * update_bytes, "adamw_8bit": 2.0, "muon": update_bytes}
+        moments = by_optimizer[self.optimizer]
+
         if self.effective_framework == "deepspeed":
-            weight, gradient, master = 2.0, 2.0, width
-        elif self.effective_framework == "transformers" or width == 2:
-            weight, gradient, master = width, width, 0.0  # The weights themselves are updated.
+            weight = gradient = 2.0
+            master = update_bytes
+        elif self.effective_framework == "transformers" or update_bytes == 2:
+            weight = gradient = update_bytes
+            master = 0.0  # The weights themselves are updated.
         else:
-            weight, gradient, master = 2.0, width, width
+            weight = 2.0
+            gradient = master = update_bytes
         state = master + moments
         return {"parameter_bytes": weight, "gradient_bytes": gradient, "optimizer_bytes": state}
 
@@ -291,13 +322,17 @@ class Recipe(Record):
         """The fields with values that only cost model 2 of `heterogeneous_training` prices."""
         fields = Recipe.model_fields
         names = [name for name in _FINE_TUNING if getattr(self, name) != fields[name].default]
-        return (*names, "framework") if self.framework in TRAINER_FRAMEWORKS else tuple(names)
+        if self.framework in TRAINER_FRAMEWORKS:
+            names.append("framework")
+        return tuple(names)
 
     @property
     def effective_framework(self) -> Framework:
         """`framework`, or its default."""
-        if self.framework or self.offload != "none" or self.offload_weights:
-            return self.framework or "deepspeed"
+        if self.framework:
+            return self.framework
+        if self.offload != "none" or self.offload_weights:
+            return "deepspeed"
         needs_trainer = self.adapter or self.optimizer == "adamw_8bit" or not self.master_weights
         has_data_options = self.mean_sequence or self.preference or self.frozen_encoder
         return "transformers" if needs_trainer or has_data_options else "megatron"
@@ -315,7 +350,9 @@ class Recipe(Record):
     @property
     def effective_loss(self) -> Loss | None:
         """`loss`, or TRL's; `None` for the loss of another framework, which has fitted costs."""
-        return self.loss or ("fused" if self.uses_trainer else None)
+        if self.loss:
+            return self.loss
+        return "fused" if self.uses_trainer else None
 
     @property
     def effective_expert_load(self) -> float:
@@ -325,7 +362,9 @@ class Recipe(Record):
     @property
     def effective_kernels(self) -> Kernels:
         """`kernels`, or those of the framework's export."""
-        return self.kernels or ("eager" if self.uses_trainer else "fused")
+        if self.kernels:
+            return self.kernels
+        return "eager" if self.uses_trainer else "fused"
 
 
 class RunLength(Record):

@@ -20,10 +20,11 @@ def level_of(groups: Mapping[str, str]) -> Level:
 
 
 def dividing(levels: Iterable[Level], hosts: Collection[str]) -> list[Level]:
-    """Return the levels that divide some hosts; of those that divide them alike, the first."""
+    """Return the levels that split `hosts` into several groups; of equal splits, only the first."""
     chosen = frozenset(hosts)
-    distinct: dict[frozenset[frozenset[str]], Level] = {}
+    first_level: dict[frozenset[frozenset[str]], Level] = {}
     for level in levels:
-        parts = frozenset(filter(None, map(chosen.intersection, level.values())))
-        distinct.setdefault(parts, level)
-    return [level for parts, level in distinct.items() if len(parts) > 1]
+        groups = [chosen.intersection(members) for members in level.values()]
+        partition = frozenset(group for group in groups if group)
+        first_level.setdefault(partition, level)
+    return [level for partition, level in first_level.items() if len(partition) > 1]

@@ -1,8 +1,11 @@
-"""The one rule by which a name is matched with the entries of a catalog.
+"""Tolerant matching of a name, as a user writes it, with a catalog of models or hardware.
+
+`matches` lists the entries that a name may stand for, and `find` returns the only one or raises an
+error with suggestions. `meta-llama/Meta-Llama-3-8B-Instruct`, say, finds `llama-3-8b`.
 
 Case, punctuation, the owner of a repository id and a leading maker do not count, nor do words that
-leave the shape as it is (`Instruct`, `FP8`, a date). Punctuation between digits counts where it
-changes a number: `qwen3-17b` is not `qwen3-1.7b`.
+leave a model's shape as it is (`Instruct`, `FP8`, a date). Punctuation between digits counts where
+it changes a number: `qwen3-17b` is not `qwen3-1.7b`.
 """
 
 import difflib
@@ -28,7 +31,8 @@ _SAME_SHAPE = re.compile(
 _BETWEEN_DIGITS = re.compile(r"(?<=\d)[^a-z0-9]+(?=\d)")
 _IN_SIZE = re.compile(r"(?<=\d)[^a-z0-9]+(?=[\d.]+b)")
 """Punctuation after a digit, before or inside a size such as `1.7b`."""
-_LONGEST = 200
+_LONGEST_NAME = 200
+"""Characters of a name that are split into words; it limits the work on a malformed name."""
 
 
 def normalised(name: object) -> str:
@@ -40,57 +44,76 @@ def matches(name: object, catalog: Catalog) -> list[str]:
     """Return the entries that a name may stand for: one if it is clear, none if it is unknown."""
     if isinstance(name, str) and name in catalog:
         return [name]
-    words = re.split(r"[-_\s]+", _MAKER.sub("", _bare(name))[:_LONGEST])
-    essential = [word for word in words if not _SAME_SHAPE.fullmatch(word)]
-    # A release such as `Instruct-2507` may have an entry of its own, for its other settings.
-    shortened = [words]
-    while len(shortened[-1]) > 1 and _SAME_SHAPE.fullmatch(shortened[-1][-1]):
-        shortened.append(shortened[-1][:-1])
-    for written in dict.fromkeys((_bare(name), *map("-".join, (*shortened, essential)))):
-        found = [
-            key
-            for key, entry in catalog.items()
-            if any(_spells(written, each) for each in (key, *entry.get("aliases", ())))
-        ]
-        if found:
-            return found
-    return _with_suffix(words, catalog)
+
+    words = re.split(r"[-_\s]+", _MAKER.sub("", _bare(name))[:_LONGEST_NAME])
+    for spelling in _spellings(name, words):
+        keys = []
+        for key, entry in catalog.items():
+            if any(_is_same_name(spelling, known) for known in (key, *entry.get("aliases", ()))):
+                keys.append(key)
+        if keys:
+            return keys
+    return _matches_by_prefix(words, catalog)
+
+
+def _spellings(name: object, words: list[str]) -> list[str]:
+    """Return the forms of a name to try, from the most specific to the least."""
+    spellings = [_bare(name), "-".join(words)]
+
+    # Drop trailing words one by one: a release such as `Instruct-2507` may have its own entry.
+    end = len(words)
+    while end > 1 and _SAME_SHAPE.fullmatch(words[end - 1]):
+        end -= 1
+        spellings.append("-".join(words[:end]))
+
+    spellings.append("-".join(word for word in words if not _SAME_SHAPE.fullmatch(word)))
+    return list(dict.fromkeys(spellings))
 
 
 def _bare(name: object) -> str:
+    """Return a name in lower case, without the owner of a repository id."""
     return str(name).strip().rstrip("/").rpartition("/")[2].lower()
 
 
-def _spells(written: str, known: str) -> bool:
+def _is_same_name(written: str, known: str) -> bool:
     """Return whether two names have the same letters and digits, and the same numbers."""
     if normalised(written) != normalised(known):
         return False
-    gaps = _gaps(_BETWEEN_DIGITS, written)
-    needed = set() if written.isalnum() else _gaps(_IN_SIZE, known.lower())
-    return needed <= gaps <= _gaps(_BETWEEN_DIGITS, known.lower())
+
+    # The user may separate digits only where the known name does, and must do so around a size,
+    # unless the name is written without any punctuation.
+    separators = _separator_positions(_BETWEEN_DIGITS, written)
+    allowed = _separator_positions(_BETWEEN_DIGITS, known.lower())
+    required = set() if written.isalnum() else _separator_positions(_IN_SIZE, known.lower())
+    return required <= separators <= allowed
 
 
-def _gaps(pattern: re.Pattern[str], name: str) -> set[int]:
+def _separator_positions(pattern: re.Pattern[str], name: str) -> set[int]:
     """Return after how many letters and digits the pattern occurs."""
     return {len(normalised(name[: gap.start()])) for gap in pattern.finditer(name)}
 
 
-def _with_suffix(words: list[str], catalog: Catalog) -> list[str]:
-    """Return the entry with `any_suffix` whose name is the longest start of the words."""
+def _matches_by_prefix(words: list[str], catalog: Catalog) -> list[str]:
+    """Return the entries with `any_suffix` whose name is the longest prefix of the words."""
     families = {_family(key) for key in catalog} - {""}
-    # The aliases of a later release are longer than the name of its `base`, so they match first.
-    open_ended = {
-        name: key
-        for key, entry in catalog.items()
-        if entry.get("any_suffix")
-        for name in (key, *(entry.get("aliases", ()) if "base" in entry else ()))
-    }
+
+    key_of_prefix = {}
+    for key, entry in catalog.items():
+        if not entry.get("any_suffix"):
+            continue
+        key_of_prefix[key] = key
+        if "base" in entry:
+            # A later release has aliases longer than the name of its `base`, so they match first.
+            for alias in entry.get("aliases", ()):
+                key_of_prefix[alias] = key
+
     for length in range(len(words) - 1, 0, -1):
         if _family(words[length]) in families:
-            break
-        start = "-".join(words[:length])
-        if found := [key for name, key in open_ended.items() if _spells(start, name)]:
-            return list(dict.fromkeys(found))
+            break  # A suffix that names a family, as in a distilled model, means another shape.
+        prefix = "-".join(words[:length])
+        keys = [key for known, key in key_of_prefix.items() if _is_same_name(prefix, known)]
+        if keys:
+            return list(dict.fromkeys(keys))
     return []
 
 
@@ -98,11 +121,12 @@ def has_unknown_release(name: str, key: str, catalog: Catalog) -> bool:
     """Return whether a name has a date or another suffix that its entry does not know."""
     known = normalised("".join((key, *catalog[key].get("aliases", ()))))
     words = re.split(r"[-_\s]+", _MAKER.sub("", _bare(name)))
-    telling = (word for word in words if word.isdigit() or not _SAME_SHAPE.fullmatch(word))
-    return any(normalised(word) not in known for word in telling)
+    significant = [word for word in words if word.isdigit() or not _SAME_SHAPE.fullmatch(word)]
+    return any(normalised(word) not in known for word in significant)
 
 
 def _family(name: str) -> str:
+    """Return the leading letters of a name: `qwen` for `Qwen3-8B`."""
     return re.split(r"[^a-z]", name.lower(), maxsplit=1)[0]
 
 
@@ -122,23 +146,35 @@ def find(
     what
         The kind of entry, for the message: `GPU`.
     otherwise
-        What to do without a name, for the message: `give the figures`.
+        What to do without a name, for the message: `give its dimensions`.
     list_all
         Whether the message lists the whole catalog, because similar names mean different things.
     """
-    found = matches(name, catalog)
-    if len(found) == 1:
-        return found[0]
+    keys = matches(name, catalog)
+    if len(keys) == 1:
+        return keys[0]
+
     shown = str(name)[:80]
-    if found:
+    if keys:
         message = f"`{shown}` matches more than one {what}"
-        raise field_error(code, message, f"Write one of {', '.join(found)}.")
-    unknown = f"no {what} is called `{shown}`"
+        raise field_error(code, message, f"Write one of {', '.join(keys)}.")
+
+    message = f"no {what} is called `{shown}`"
     if list_all:
-        raise field_error(code, unknown, f"Write one of {', '.join(catalog)}, or {otherwise}.")
-    keys = {normalised(key): key for key in catalog}
-    near = difflib.get_close_matches(normalised(shown), keys, n=4, cutoff=0.0)
-    longer = [key for key in catalog if key.lower().startswith(_bare(shown))][:_LISTED]
-    offered = list(catalog) if len(catalog) <= _LISTED else longer or [keys[x] for x in near]
-    fix = f"Write a name such as {', '.join(offered)}, or {otherwise}."
-    raise field_error(code, unknown, fix)
+        raise field_error(code, message, f"Write one of {', '.join(catalog)}, or {otherwise}.")
+    fix = f"Write a name such as {', '.join(_suggestions(shown, catalog))}, or {otherwise}."
+    raise field_error(code, message, fix)
+
+
+def _suggestions(name: str, catalog: Catalog) -> list[str]:
+    """Return the keys to offer for an unknown name: all, its completions, or the most similar."""
+    if len(catalog) <= _LISTED:
+        return list(catalog)
+
+    completions = [key for key in catalog if key.lower().startswith(_bare(name))]
+    if completions:
+        return completions[:_LISTED]
+
+    key_of = {normalised(key): key for key in catalog}
+    similar = difflib.get_close_matches(normalised(name), key_of, n=4, cutoff=0.0)
+    return [key_of[spelling] for spelling in similar]

@@ -1,4 +1,10 @@
-"""The rates and latencies between the pools, and between the GPUs, that a job has."""
+"""The effective bandwidth and latency between the pools, nodes and GPUs of a job.
+
+A pool is a set of identical nodes, a fabric is a switched network, and a trunk is a shared link
+between two pools. `route_between` finds the fastest fabric between two pools. `interconnect`
+reduces a whole cluster to a few rates, for problems that assume identical nodes. An "achieved" rate
+includes the efficiency of the link, and "notes" tell the user what was approximated.
+"""
 
 import itertools
 import math
@@ -22,6 +28,7 @@ class Route:
     """The path between two pools on one fabric, used by all their nodes together."""
 
     ends: tuple[Network, Network]
+    """The NICs of a node in each of the two pools."""
     bandwidth: float
     """Achieved bytes per second, one way: the least of both pools' NICs and the trunk."""
     trunk: float
@@ -37,7 +44,7 @@ class Route:
 
 @dataclass(frozen=True)
 class Interconnect:
-    """Nodes of one size, with the achieved rates of the slowest, in bytes per second one way."""
+    """Nodes with equally many GPUs, and the slowest achieved rates in bytes per second one way."""
 
     pools: tuple[Pool, ...]
     gpu_bandwidth: float | None
@@ -71,12 +78,13 @@ def gpu_bandwidth(pool: Pool) -> float | None:
 def network_notes(networks: Sequence[Network]) -> list[str]:
     """Return, each once, what is approximated when these networks are taken as one rate each."""
     notes = [note for network in networks for note in network.notes]
-    notes += [
-        f"Of the efficiency curves on `{nic.fabric}`, the value at the largest size is used for "
-        f"all transfers: {nic.large_efficiency:.0%}."
-        for nic in (network.nic for network in networks)
-        if not isinstance(nic.efficiency, float)
-    ]
+    for network in networks:
+        nic = network.nic
+        if not isinstance(nic.efficiency, float):
+            notes.append(
+                f"Of the efficiency curves on `{nic.fabric}`, the value at the largest size is "
+                f"used for all transfers: {nic.large_efficiency:.0%}."
+            )
     return list(dict.fromkeys(notes))
 
 
@@ -91,18 +99,22 @@ def links_between(cluster: Cluster, one: Pool, other: Pool, fabric: str) -> list
 def route_between(cluster: Cluster, one: Pool, other: Pool) -> Route | None:
     """Return the fastest path between two pools; `None` if they share no working fabric."""
     routes = []
-    for nics in itertools.product(one.nics, other.nics):
-        if nics[0].fabric != nics[1].fabric or not all(nic.count for nic in nics):
+    for nic, other_nic in itertools.product(one.nics, other.nics):
+        if nic.fabric != other_nic.fabric or not nic.count or not other_nic.count:
             continue
-        links = links_between(cluster, one, other, nics[0].fabric)
+        links = links_between(cluster, one, other, nic.fabric)
         if any(link.down for link in links):
             continue
-        ends = (network_of(cluster, nics[0]), network_of(cluster, nics[1]))
+
+        network = network_of(cluster, nic)
+        other_network = network_of(cluster, other_nic)
         trunk = min((link.trunk for link in links if link.trunk), default=math.inf)
-        bandwidth = min(one.nodes * ends[0].achieved, other.nodes * ends[1].achieved, trunk)
-        distance = max((link.latency for link in links), default=0.0)
-        latency = max(nic.one_way_latency for nic in nics) + distance
-        routes.append(Route(ends, bandwidth, trunk, latency))
+        bandwidth = min(one.nodes * network.achieved, other.nodes * other_network.achieved, trunk)
+
+        link_latency = max((link.latency for link in links), default=0.0)
+        latency = max(nic.one_way_latency, other_nic.one_way_latency) + link_latency
+        routes.append(Route((network, other_network), bandwidth, trunk, latency))
+
     return max(routes, key=lambda route: (route.bandwidth, -route.latency), default=None)
 
 
@@ -117,27 +129,37 @@ def required_route(cluster: Cluster, one: Pool, other: Pool) -> Route:
 
 
 def interconnect(cluster: Cluster) -> Interconnect:
-    """Return the rates for a problem that has only equal nodes and no trunks."""
+    """Return the rates for a problem that models only equal nodes and no trunks.
+
+    Raises `ExpansionError` if the nodes differ in their number of GPUs, or a trunk is a bottleneck.
+    """
     pools = working_pools(cluster)
     first = pools[0]
-    select = f"Select one pool with `pool: {first.name}`."
+    fix = f"Select one pool with `pool: {first.name}`."
     if len({pool.gpus_per_node for pool in pools}) > 1:
         message = "this problem needs the same number of GPUs on every node, but the pools differ"
-        raise ExpansionError("cluster.pools", message, select)
-    notes = [note for pool in pools for note in link_notes(pool)]
-    inside = min(filter(None, map(gpu_bandwidth, pools)), default=None)
-    if len(pools) == 1 and first.nodes == 1:
-        return Interconnect(pools, inside, None, None, notes)
-    if len(pools) == 1 and first.nodes <= first.nodes_per_domain and inside is not None:
-        return Interconnect(pools, inside, inside * first.gpus_per_node, inside, notes)
+        raise ExpansionError("cluster.pools", message, fix)
 
+    notes = [note for pool in pools for note in link_notes(pool)]
+    gpu_rates = [gpu_bandwidth(pool) for pool in pools]
+    gpu_rate = min((rate for rate in gpu_rates if rate), default=None)
+
+    # A job on one node, or in one NVLink domain, uses no NICs.
+    if len(pools) == 1 and first.nodes == 1:
+        return Interconnect(pools, gpu_rate, node_bandwidth=None, nic_bandwidth=None, notes=notes)
+    if len(pools) == 1 and first.nodes <= first.nodes_per_domain and gpu_rate is not None:
+        node_rate = gpu_rate * first.gpus_per_node
+        return Interconnect(pools, gpu_rate, node_rate, nic_bandwidth=gpu_rate, notes=notes)
+
+    # Collect the networks within each pool and between each pair of pools.
     networks = [fastest_network(cluster, pool) for pool in pools if pool.nodes > 1]
     for one, other in itertools.combinations(pools, 2):
         route = required_route(cluster, one, other)
         if route.bandwidth == route.trunk:
             message = f"this problem cannot model the trunk from `{one.name}` to `{other.name}`"
-            raise ExpansionError("cluster.links", message, select)
+            raise ExpansionError("cluster.links", message, fix)
         networks += route.ends
+
     notes += network_notes(networks)
     if len(pools) > 1:
         notes.append("All nodes are assumed to have the link rates of the slowest pool.")
@@ -146,9 +168,10 @@ def interconnect(cluster: Cluster) -> Interconnect:
             "The job spans several NVLink domains: all traffic that leaves a node is assumed "
             "to use its NICs, so predicted times may be too long."
         )
-    node_bandwidth = min(network.achieved for network in networks)
+
+    node_rate = min(network.achieved for network in networks)
     # A GPU sends through one NIC, or through its share of them where it has several.
-    nic_bandwidth = min(
+    nic_rate = min(
         network.achieved / min(network.nic.count, first.gpus_per_node) for network in networks
     )
-    return Interconnect(pools, inside, node_bandwidth, nic_bandwidth, notes)
+    return Interconnect(pools, gpu_rate, node_rate, nic_rate, notes)

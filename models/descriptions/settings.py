@@ -1,7 +1,8 @@
-"""The settings that change what a model computes but not its cost: RoPE, norms, biases, router.
+"""Input records for the settings of a transformer beyond its shape: RoPE, norms, biases, router.
 
-They are independent of any framework, and the defaults are those of Llama 2. An export writes each
-setting that differs from its default, or refuses the model.
+They change what a model computes, but hardly its cost. They are independent of any framework, and
+the defaults are those of Llama 2. An export of launch files writes each setting that differs from
+its default, or refuses the model.
 """
 
 from collections.abc import Mapping
@@ -18,8 +19,8 @@ Tokens = Annotated[int, Field(strict=True, ge=1, le=10**12), WHOLE]
 Factors = Annotated[tuple[Positive, ...], Field(min_length=1, max_length=4096)]
 
 LARGEST_LOSS_WEIGHT = 0.1
-"""Of an auxiliary loss. gpt-oss has 0.9, which `transformers` does not apply by default; in every
-layer of a training run, it would outweigh the language-model loss."""
+"""The largest usable weight of the router's auxiliary loss. gpt-oss has 0.9, which `transformers`
+does not apply by default; in every layer, it would outweigh the language-model loss."""
 
 _SCALING_NEEDS = {
     "llama3": ("original_context", "low_frequency_factor", "high_frequency_factor"),
@@ -182,12 +183,11 @@ class ModelSettings(Record):
     can be made, but no launch file."""
 
 
-def merged(base: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `own` over `base`; nested mappings merge too, unless their `kind` differs."""
-    fields = {**base, **own}
-    for key, value in own.items():
-        under = base.get(key)
-        is_nested = isinstance(value, Mapping) and isinstance(under, Mapping)
+def merged(base: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    """Return `base` with `overrides`; nested mappings merge too, unless their `kind` differs."""
+    fields = {**base, **overrides}
+    for key, value in overrides.items():
+        is_nested = isinstance(value, Mapping) and isinstance(base.get(key), Mapping)
         if is_nested and value.get("kind") in (None, base[key].get("kind")):
             fields[key] = merged(base[key], value)
     return fields

@@ -1,7 +1,12 @@
-"""The constants that are shipped for a GPU and a framework (`training_constants.toml`).
+"""The default calibration of the training cost model for a GPU and a framework.
 
-A constant is its common value times a factor of the GPU and a factor of the framework. Results
-store the constants that they used, so the table may be fitted again.
+The constants are fitted to published runs, and are "shipped" in `training_constants.toml`:
+
+    constant = common value x factor of the GPU's family x factor of the framework
+
+A family is an entry of that table, and is recognised by a GPU's data-sheet rates. For any other
+GPU, the factors are interpolated by peak FLOP/s. `shipped` is the main function. Results store the
+constants that they used, so the table may be fitted again.
 """
 
 import functools
@@ -19,7 +24,7 @@ from planner.models.descriptions.tables import table
 SHIPPED = "shipped"
 """The `name` of a calibration from this table."""
 FITTED = "fitted"
-"""The `name` of one that `planner import training-runs` made from it."""
+"""The `name` of a calibration that `planner import training-runs` fitted to the user's runs."""
 
 SHARES = tuple(
     name
@@ -32,7 +37,7 @@ FASTEST_ATTENTION = 0.73 * 3 / 3.5
 """Share of the peak that attention reaches at most. FlashAttention-2 reaches 73 % on A100 (Dao
 2023, arXiv 2307.08691), which counts forward and backward as 3.5 forward passes; here it is 3."""
 _SCORE_FLOP = 4 * 128
-"""Products for one score of a head of the usual size."""
+"""FLOP of the matrix products per attention score, for the usual head size of 128."""
 MATMUL_SHARES = {"RTX-3090": 1.08, "RTX-4090": 1.0, "RTX-5090": 1.12, "T4": 0.65, "L4": 0.59}
 MATMUL_SHARES |= {"RTX-A6000": 0.8, "L40S": 0.74, "RTX-6000-Ada": 0.74 * 300 / 350}
 """Share of the peak that large products reach (zzc0721/torch-performance-test-data).
@@ -46,7 +51,7 @@ _WITHOUT_BF16 = re.compile(r"(nvidia)?(tesla)?(v100|t4)")
 
 
 class DataSheet(Protocol):
-    """The figures by which a GPU is recognised; its name is only a label."""
+    """The values by which a GPU is recognised; its name is only a label."""
 
     @property
     def peak(self) -> float | None: ...  # noqa: D102
@@ -59,7 +64,7 @@ class DataSheet(Protocol):
 
 
 def shipped_table() -> Mapping[str, Any]:
-    """Return the table, which has one edition."""
+    """Return the contents of `training_constants.toml`, which has no frozen copy."""
     return table("training_constants", "current")
 
 
@@ -69,9 +74,10 @@ def _catalog_gpu(name: str) -> Gpu:
 
 
 def family_of(gpu: DataSheet, constants: Mapping[str, Any]) -> str | None:
-    """Return the entry of the table for a GPU with these rates; `None` if it has none."""
+    """Return the family of a GPU with these rates in the table `constants`; `None` if unknown."""
     if gpu.link == "pcie":
         return None  # No run used PCIe cards, which may have the rates of a module but less power.
+
     rates = (gpu.peak, gpu.peak_4bit, gpu.memory_bandwidth)
     for family, entry in constants["gpus"].items():
         for known in map(_catalog_gpu, entry["gpus"]):
@@ -93,18 +99,21 @@ def validation_notes(gpu: DataSheet) -> list[str]:
 
 
 def _gpu_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the factors of a GPU. Without an entry they lie between those of its neighbours.
-
-    Interpolating by the peak, instead of taking the nearest, keeps a faster GPU faster.
-    """
+    """Return the factors of a GPU by the name of their constant; a missing factor is 1."""
     if family := family_of(gpu, constants):
         return dict(constants["gpus"][family]["factors"])
+
+    # Interpolate log(factor) over log(peak) between the reference families. Unlike taking the
+    # nearest family, that keeps a faster GPU faster.
     references = [constants["gpus"][family] for family in constants["references"]]
-    peaks = [math.log(_catalog_gpu(each["gpus"][0]).peak or 1) for each in references]
+    log_peaks = [math.log(_catalog_gpu(entry["gpus"][0]).peak or 1) for entry in references]
+    names = {name for entry in references for name in entry["factors"]}
     factors = {}
-    for name in {name for each in references for name in each["factors"]}:
-        logs = [math.log(each["factors"].get(name, 1.0)) for each in references]
-        factors[name] = math.exp(np.interp(math.log(gpu.peak or 1), peaks, logs))
+    for name in names:
+        log_factors = [math.log(entry["factors"].get(name, 1.0)) for entry in references]
+        factors[name] = math.exp(np.interp(math.log(gpu.peak or 1), log_peaks, log_factors))
+
+    # For some cards, a published benchmark of matrix products corrects the efficiency.
     for name, share in MATMUL_SHARES.items():
         known = _catalog_gpu(name)
         if (gpu.peak, gpu.memory_bandwidth) == (known.peak, known.memory_bandwidth):
@@ -112,31 +121,54 @@ def _gpu_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> Mapping[str, A
     return factors
 
 
+def _framework_factors(framework: str, constants: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the factors of a framework by the name of their constant; a missing factor is 1."""
+    if framework == "deepspeed":
+        framework = "transformers"  # DeepSpeed has no fitted runs, but the kernels of Trainer.
+    entry = constants["frameworks"].get(framework)
+    return dict(entry["factors"]) if entry else {}
+
+
+def _is_measured(gpu: DataSheet, framework: str, constants: Mapping[str, Any]) -> bool:
+    """Return whether enough runs support the constants of this GPU with this framework."""
+    family = family_of(gpu, constants)
+    entry = constants["frameworks"].get(framework)
+    if family is None or entry is None or validation_notes(gpu):
+        return False
+    return "gpus" not in entry or family in entry["gpus"]
+
+
+def _four_digits(value: float) -> float:
+    """Return a value rounded to four significant digits."""
+    return float(f"{value:.4g}")
+
+
 def shipped(gpu: DataSheet, framework: str) -> Calibration:
     """Return the calibration of a GPU and a framework."""
     constants = shipped_table()
-    of_gpu = _gpu_factors(gpu, constants)
-    entry = constants["frameworks"].get(framework)
-    # DeepSpeed has no fitted runs, but the kernels of Trainer.
-    similar = constants["frameworks"].get("transformers") if framework == "deepspeed" else entry
-    of_framework = similar["factors"] if similar else {}
-    family = family_of(gpu, constants)
-    has_runs = family is not None and not validation_notes(gpu)
-    is_measured = entry is not None and has_runs and family in entry.get("gpus", [family])
+    gpu_factors = _gpu_factors(gpu, constants)
+    framework_factors = _framework_factors(framework, constants)
+    is_measured = _is_measured(gpu, framework, constants)
+
     values = {}
     for name, common in constants["common"].items():
-        value = common * of_gpu.get(name, 1.0) * of_framework.get(name, 1.0)
+        value = common * gpu_factors.get(name, 1.0) * framework_factors.get(name, 1.0)
         if name.endswith("error") and not is_measured:
             value = max(value, constants["unmeasured_error"])
-        values[name] = float(f"{min(value, 1.0) if name in SHARES else value:.4g}")
+        if name in SHARES:
+            value = min(value, 1.0)
+        values[name] = _four_digits(value)
+
     # A framework's gain from kernels for a newer GPU must not lift an older one past its limit.
-    with_softmax = 1 + values["softmax_flop"] / _SCORE_FLOP
-    fastest = FASTEST_ATTENTION * with_softmax / values["matrix_efficiency"]
-    values["attention_speed"] = min(values["attention_speed"], float(f"{fastest:.4g}"))
+    softmax_overhead = 1 + values["softmax_flop"] / _SCORE_FLOP
+    speed_limit = FASTEST_ATTENTION * softmax_overhead / values["matrix_efficiency"]
+    values["attention_speed"] = min(values["attention_speed"], _four_digits(speed_limit))
+
     if gpu.link == "measured":
         values["link_efficiency"] = 1.0  # The measurement includes the losses.
     elif gpu.link == "pcie":
         values["link_efficiency"] = PCIE_EFFICIENCY
+
     if framework == "deepspeed" or (framework == "transformers" and gpu.link == "pcie"):
         # ZeRO-3 prefetches about one matrix, not a layer. Published runs of it, and of FSDP over
         # PCIe, hide little of their transfers.
@@ -148,9 +180,12 @@ def completed(given: Calibration | None, gpu: DataSheet, framework: str) -> Cali
     """Return a calibration with every constant; those that `given` lacks are the shipped ones."""
     if given is None:
         return shipped(gpu, framework)
+
+    # `IDEAL_MECHANISMS` has the optional constants, with their values for loss-free software.
     missing = [name for name in IDEAL_MECHANISMS if getattr(given, name) is None]
     if not missing:
         return given
+
     source = IDEAL_MECHANISMS if given.name == "ideal" else vars(shipped(gpu, framework))
     # Constants that were fitted to pipelines without this term have it in `send_time` already.
     source = source | {"handoff_time": 0.0}

@@ -1,7 +1,9 @@
-"""The tables behind names such as `H100-80G`, and which edition of them an instance reads.
+"""Loads the TOML catalogs behind names such as `H100-80G`, in their current or frozen edition.
 
-An instance file reads the current tables. A stored result must not, or correcting a data sheet
-would refute it: it holds its own figures, or, if it is too old for that, reads the frozen copy.
+An instance file reads the current tables. A stored result must not, because it would fail
+verification as soon as a data sheet is corrected. It therefore holds its own values or, if it is
+too old for that, reads the frozen copy. `with reading(edition)` selects the edition for all
+look-ups in a block.
 """
 
 import functools
@@ -17,7 +19,7 @@ from pydantic import PrivateAttr
 from planner.models.base.record import Record
 
 Edition = Literal["current", "frozen", "none"]
-"""`none` has no entries: it is for data that holds every figure itself."""
+"""`none` has no entries: it is for data that holds every value itself."""
 
 PACKAGES = {
     "calibrations": "planner.models.descriptions",

@@ -1,4 +1,8 @@
-"""The weights of a transformer, tensor by tensor. Every parameter count follows from them.
+"""The weight tensors of a transformer, with their shapes. Every parameter count follows from them.
+
+`tensors_of` goes through the blocks of a model (attention, feed-forward, experts and so on) and
+yields each weight once, with the layers that have it and the dimension that tensor parallelism
+divides.
 
 Small vectors of single families are left out (norms of queries and keys, biases of only some
 matrices, short convolutions): less than 0.1 % of the published models.
@@ -27,6 +31,7 @@ Kind = Literal[
 """The block of a tensor. A norm counts to the block that follows it, in an MoE layer `router`.
 Attention is `full_attention` only where `full_head_size` gives it other heads."""
 
+# The dimensions of a matrix of shape (outputs, inputs).
 ROWS = 0
 COLUMNS = 1
 
@@ -72,55 +77,66 @@ class _Block:
     layers: tuple[int, ...] = ()
 
     def matrix(self, name: str, outputs: int, inputs: int, cut: int | None) -> Iterator[Tensor]:
+        """Yield a matrix and any bias; tensor parallelism divides `cut`: ROWS, COLUMNS or None."""
         stack = (self.model.experts or 1,) if self.kind == "experts" else ()
         name = f"{self.kind}.{name}"
-        dimension = None if cut is None else len(stack) + cut
-        yield Tensor(name, (*stack, outputs, inputs), dimension, self.kind, self.layers)
+        matrix_cut = None if cut is None else len(stack) + cut
+        yield Tensor(name, (*stack, outputs, inputs), matrix_cut, self.kind, self.layers)
+
         if self.model.biases and self.kind != "router":
             # A matrix that is cut by columns adds its bias after the all-reduce.
-            dimension = len(stack) if cut == ROWS else None
+            bias_cut = len(stack) if cut == ROWS else None
             shape = (*stack, outputs)
-            yield Tensor(f"{name}_bias", shape, dimension, self.kind, self.layers, is_matrix=False)
+            yield Tensor(f"{name}_bias", shape, bias_cut, self.kind, self.layers, is_matrix=False)
 
     def norm(self) -> Iterator[Tensor]:
+        """Yield the weight, and any bias, of the norm before the block."""
         shape = (self.model.hidden,)
-        for name in ("norm", "norm_bias") if self.model.biases else ("norm",):
-            name = f"{self.kind}.{name}"
-            yield Tensor(name, shape, None, self.kind, self.layers, is_matrix=False)
+        names = ("norm", "norm_bias") if self.model.biases else ("norm",)
+        for name in names:
+            yield Tensor(
+                f"{self.kind}.{name}", shape, None, self.kind, self.layers, is_matrix=False
+            )
 
     def feed_forward(self, width: int) -> Iterator[Tensor]:
-        token = self.model.effective_expert_latent if self.kind == "experts" else self.model.hidden
+        """Yield the matrices of a feed-forward network with this inner width."""
+        outer = self.model.effective_expert_latent if self.kind == "experts" else self.model.hidden
         if self.model.gated:
-            yield from self.matrix("gate", width, token, ROWS)
-        yield from self.matrix("up", width, token, ROWS)
-        yield from self.matrix("down", token, width, COLUMNS)
+            yield from self.matrix("gate", width, outer, ROWS)
+        yield from self.matrix("up", width, outer, ROWS)
+        yield from self.matrix("down", outer, width, COLUMNS)
 
 
 def tensors_of(model: "Transformer") -> Iterator[Tensor]:
     """Yield the embeddings, the tensors of the layers, and those of the output."""
-    table = (model.vocabulary, model.hidden)
-    yield Tensor("embedding", table, ROWS, "embedding")
+    table_shape = (model.vocabulary, model.hidden)
+    yield Tensor("embedding", table_shape, ROWS, "embedding")
     if model.positions:
         yield Tensor("positions", (model.positions, model.hidden), None, "embedding")
-    usual = model.window_layers if model.full_head_size else model.attention_layers
-    full = tuple(sorted(set(model.attention_layers).difference(usual)))
-    for block, tensors in (
-        (_Block(model, "attention", usual), _attention),
-        (_Block(model.with_full_heads(), "full_attention", full), _attention),
+
+    # Layers with full attention are a block of their own only if they have other heads.
+    usual_layers = model.window_layers if model.full_head_size else model.attention_layers
+    full_layers = tuple(sorted(set(model.attention_layers).difference(usual_layers)))
+    blocks = (
+        (_Block(model, "attention", usual_layers), _attention),
+        (_Block(model.with_full_heads(), "full_attention", full_layers), _attention),
         (_Block(model, "linear_attention", model.linear_attention_layers), _linear_attention),
         (_Block(model, "mamba", model.mamba_layers), _mamba),
         (_Block(model, "feed_forward", model.feed_forward_layers), _dense),
         (_Block(model, "router", model.moe_layers), _mixture),
-    ):
+    )
+    for block, matrices_of in blocks:
         if block.layers:
             yield from block.norm()
-            yield from tensors(block, block.model)
+            yield from matrices_of(block, block.model)
+
     yield from _Block(model, "output").norm()
     if not model.tied:
-        yield Tensor("output", table, ROWS, "output")
+        yield Tensor("output", table_shape, ROWS, "output")
 
 
 def _attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    """Yield the matrices of softmax attention: multi-head, grouped-query or latent."""
     values = model.heads * model.effective_value_size
     if model.key_value_rank:
         yield from _latent_projections(block, model, model.key_value_rank)
@@ -130,13 +146,17 @@ def _attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
         yield from block.matrix("key", keys, model.hidden, ROWS)
         if not (block.kind == "full_attention" and model.full_keys_as_values):
             yield from block.matrix("value", keys, model.hidden, ROWS)
+
     if model.attention_gate:
         yield from block.matrix("gate", values, model.hidden, ROWS)
     yield from block.matrix("output", model.hidden, values, COLUMNS)
 
 
 def _latent_projections(block: _Block, model: "Transformer", rank: int) -> Iterator[Tensor]:
-    """Yield what makes queries, keys and values in DeepSeek-V2 (arXiv 2405.04434)."""
+    """Yield the matrices of latent attention as in DeepSeek-V2 (arXiv 2405.04434).
+
+    `rank` is the width of the compressed keys and values.
+    """
     rope = model.rope_size or 0
     queries = model.heads * (model.effective_head_size + rope)
     if model.query_rank:
@@ -144,9 +164,12 @@ def _latent_projections(block: _Block, model: "Transformer", rank: int) -> Itera
         yield from block.matrix("query_up", queries, model.query_rank, ROWS)
     else:
         yield from block.matrix("query", queries, model.hidden, ROWS)
+
     keys_and_values = model.heads * (model.effective_head_size + model.effective_value_size)
     yield from block.matrix("key_value_down", rank + rope, model.hidden, None)
     yield from block.matrix("key_value_up", keys_and_values, rank, ROWS)
+
+    # The indexer of sparse attention.
     if model.index_heads and model.index_head_size and model.query_rank:
         index_queries = model.index_heads * model.index_head_size
         yield from block.matrix("index_query", index_queries, model.query_rank, None)
@@ -155,6 +178,7 @@ def _latent_projections(block: _Block, model: "Transformer", rank: int) -> Itera
 
 
 def _linear_attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    """Yield the matrices of Gated DeltaNet."""
     value_heads = model.linear_value_heads or 0
     keys = (model.linear_key_heads or 0) * (model.linear_key_size or 0)
     values = value_heads * (model.linear_value_size or 0)
@@ -168,6 +192,7 @@ def _linear_attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
 
 
 def _mamba(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    """Yield the matrices of Mamba-2."""
     heads = model.mamba_heads or 0
     inner = heads * (model.mamba_head_size or 0)
     state = (model.mamba_groups or 0) * (model.mamba_state_size or 0)
@@ -181,10 +206,12 @@ def _dense(block: _Block, model: "Transformer") -> Iterator[Tensor]:
 
 
 def _mixture(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    """Yield the router, the routed experts and the shared experts of a mixture-of-experts layer."""
     yield from block.matrix("weight", model.experts or 1, model.hidden, None)
     if model.expert_latent:
         yield from block.matrix("latent_down", model.expert_latent, model.hidden, None)
         yield from block.matrix("latent_up", model.hidden, model.expert_latent, None)
+
     routed = _Block(model, "experts", block.layers)
     yield from routed.feed_forward(model.effective_expert_feed_forward)
     if model.shared_feed_forward:

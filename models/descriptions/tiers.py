@@ -1,4 +1,9 @@
-"""A pool as tiers, for problems that plan on a regular grid of identical GPUs."""
+"""A cluster as a regular hierarchy, for problems that plan on a grid of identical GPUs.
+
+The job must have one pool of identical nodes, which fill whole NVLink domains. The inner tiers are
+the GPUs of a domain and, for GPUs with several dies, their packages. The outer tier is the domains,
+which the NICs connect.
+"""
 
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
@@ -21,6 +26,7 @@ class InnerTier(NamedTuple):
 
     name: str
     size: int
+    """Units in one group of this tier."""
     unit_bandwidth: float
     """Bytes per second of all GPUs of a unit together, before the calibration's efficiency."""
 
@@ -56,24 +62,33 @@ class Tiers:
     @property
     def inner(self) -> list[InnerTier]:
         """The tiers of a domain, innermost first."""
-        gpus, package = self.gpus_per_domain, self.pool.gpu.package
+        gpus = self.gpus_per_domain
+        package = self.pool.gpu.package
         link = self.pool.gpu.link_bandwidth or _UNUSED_RATE
         if package is None or gpus % package.dies:
             return [InnerTier("gpu", gpus, link)]
+
         # A ring through the domain leaves each package once, so that is the package's rate.
         packages = InnerTier("package", gpus // package.dies, link)
         return [InnerTier("gpu", package.dies, package.bandwidth), packages]
 
     @property
     def notes(self) -> list[str]:
-        """What is approximated in the rates."""
-        between = self.network.notes if self.network and self.domains > 1 else ()
-        inside = link_notes(self.pool) if len(self.inner) == 1 else ()
-        return [*inside, *between]
+        """Sentences for the user on what is approximated in the rates."""
+        notes = []
+        if len(self.inner) == 1:
+            notes += link_notes(self.pool)
+        if self.network and self.domains > 1:
+            notes += self.network.notes
+        return notes
 
 
 def tiers_of(cluster: Cluster, *, by_phase: bool = False) -> Tiers:
-    """Return the job's part of a cluster; raises `ExpansionError` unless it is regular."""
+    """Return the job's part of a cluster; raises `ExpansionError` unless it is regular.
+
+    With `by_phase`, the network's rate is not reduced for oversubscribed uplinks, because the
+    caller models them itself.
+    """
     pool = single_pool(cluster, "take `heterogeneous_training`")
     if pool.gpus % pool.gpus_per_domain:
         raise ExpansionError(
@@ -82,5 +97,8 @@ def tiers_of(cluster: Cluster, *, by_phase: bool = False) -> Tiers:
             f"Select a multiple of {pool.nodes_per_domain} nodes, or set the pool's "
             "`nodes_per_domain` to the nodes that the job has in each domain.",
         )
+
     has_network = pool.gpus > pool.gpus_per_domain or any(nic.count for nic in pool.nics)
-    return Tiers(pool, fastest_network(cluster, pool, by_phase=by_phase) if has_network else None)
+    if not has_network:
+        return Tiers(pool, network=None)
+    return Tiers(pool, fastest_network(cluster, pool, by_phase=by_phase))

@@ -1,4 +1,9 @@
-"""The description of a model that all problems share."""
+"""The input record of a decoder-only transformer, which all problems share.
+
+`Transformer` joins the fields of a plain dense model, defined here, with the optional fields of
+`Variants`: experts, other kinds of attention, and hybrid layers. Its properties fill in defaults,
+say which layers have which blocks, and count the parameters from the list of weight tensors.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Literal, Self
@@ -76,13 +81,17 @@ class Transformer(Variants, _Dense):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
+        """Check that the heads divide evenly, and that the optional fields fit together."""
         if self.head_size is None and self.hidden % self.heads:
             message = f"`hidden` ({self.hidden}) is not a multiple of `heads` ({self.heads})"
             raise field_error("model-shape", message, "Correct one of them, or give `head_size`.")
+
         for field in ("key_value_heads", "full_key_value_heads"):
-            if self.heads % (groups := getattr(self, field) or 1):
+            groups = getattr(self, field) or 1
+            if self.heads % groups:
                 message = f"`heads` ({self.heads}) is not a multiple of `{field}` ({groups})"
                 raise field_error("model-shape", message, "Correct one of them.")
+
         check_variants(self, self.layers)
         return self
 
@@ -132,44 +141,54 @@ class Transformer(Variants, _Dense):
     def moe_layers(self) -> tuple[int, ...]:
         """Indices of the layers with experts."""
         if self.blocks or not self.experts:
-            return self._lettered("E")
+            return self._layers_with_letter("E")
         return self._all_but(self.dense_layers or ())
 
     @property
     def feed_forward_layers(self) -> tuple[int, ...]:
         """Indices of the layers with a dense feed-forward block."""
-        return self._lettered("-") if self.blocks else self._all_but(self.moe_layers)
+        if self.blocks:
+            return self._layers_with_letter("-")
+        return self._all_but(self.moe_layers)
 
     @property
     def attention_layers(self) -> tuple[int, ...]:
         """Indices of the layers with softmax attention, windowed or not."""
-        return self._lettered("*") if self.blocks else self._all_but(self.linear_attention_layers)
+        if self.blocks:
+            return self._layers_with_letter("*")
+        return self._all_but(self.linear_attention_layers)
 
     @property
     def window_layers(self) -> tuple[int, ...]:
         """Indices of the attention layers that see only a `window`."""
-        return self._not_full(self.attention_layers) if self.window else ()
+        return self._without_full_attention(self.attention_layers) if self.window else ()
 
     @property
     def linear_attention_layers(self) -> tuple[int, ...]:
         """Indices of the layers with Gated DeltaNet in place of attention."""
-        return self._not_full(tuple(range(self.layers))) if self.linear_value_heads else ()
+        if not self.linear_value_heads:
+            return ()
+        return self._without_full_attention(tuple(range(self.layers)))
 
     @property
     def mamba_layers(self) -> tuple[int, ...]:
         """Indices of the Mamba-2 layers."""
-        return self._lettered("M")
+        return self._layers_with_letter("M")
 
-    def _lettered(self, letter: str) -> tuple[int, ...]:
+    def _layers_with_letter(self, letter: str) -> tuple[int, ...]:
+        """Return the layers that have this letter in `blocks`."""
         letters = (self.blocks or "")[: self.layers]
-        return tuple(layer for layer, each in enumerate(letters) if each == letter)
+        return tuple(layer for layer, block in enumerate(letters) if block == letter)
 
     def _all_but(self, layers: tuple[int, ...]) -> tuple[int, ...]:
         return tuple(sorted(set(range(self.layers)).difference(layers)))
 
-    def _not_full(self, layers: tuple[int, ...]) -> tuple[int, ...]:
-        every = self.full_attention_every
-        return tuple(layer for layer in layers if every is None or (layer + 1) % every)
+    def _without_full_attention(self, layers: tuple[int, ...]) -> tuple[int, ...]:
+        """Return those of the `layers` that `full_attention_every` does not select."""
+        period = self.full_attention_every
+        if period is None:
+            return layers
+        return tuple(layer for layer in layers if (layer + 1) % period != 0)
 
     def summary(self) -> str:
         """Return one line: layers and parameters."""
@@ -200,9 +219,12 @@ class Transformer(Variants, _Dense):
     @property
     def features(self) -> dict[FeatureName, Feature]:
         """What the model has beyond a plain dense transformer, the most consequential first."""
-        present = {name: bool(getattr(self, each.field)) for name, each in FEATURES.items()}
+        present = {name: bool(getattr(self, feature.field)) for name, feature in FEATURES.items()}
+
+        # For these features, the field may be set without any effect on the layers.
         present["experts"] = bool(self.moe_layers)
         present["window"] = bool(self.window_layers)
-        is_other = self.heads * self.effective_head_size != self.hidden
-        present["head_size"] = is_other and not self.key_value_rank  # Part of latent attention.
+        has_unusual_heads = self.heads * self.effective_head_size != self.hidden
+        # Latent attention always has its own head size, which is not reported separately.
+        present["head_size"] = has_unusual_heads and not self.key_value_rank
         return {name: feature for name, feature in FEATURES.items() if present[name]}

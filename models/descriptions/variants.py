@@ -1,4 +1,9 @@
-"""The fields in which a model departs from a plain dense transformer, and their rules."""
+"""The input fields in which a model departs from a plain dense transformer, and their validation.
+
+`Variants` has the optional fields for experts, other kinds of attention, and hybrid layers.
+`check_variants` checks that they are complete and do not contradict each other. `FEATURES` names
+these departures, so that a problem can say which of them it does not support.
+"""
 
 from typing import Annotated, Literal, NamedTuple
 
@@ -181,23 +186,29 @@ _EXCLUSIVE = (
     ("blocks", "dense_layers"),
     ("blocks", "full_attention_every"),
 )
+"""Pairs of fields that cannot be combined."""
 
 
 def check_variants(model: Variants, layers: int) -> None:
     """Raise a validation error if the fields are incomplete or contradict each other."""
     given = {field for field in Variants.model_fields if getattr(model, field)}
-    needs = [(field, other) for group in _TOGETHER for field in group for other in group]
-    for field, other in (*needs, *_NEEDS.items()):
+
+    requirements = [(field, other) for group in _TOGETHER for field in group for other in group]
+    requirements += _NEEDS.items()
+    for field, other in requirements:
         if field in given and other not in given:
             fix = f"Add `{other}`, or remove `{field}`."
             raise field_error("model-shape", f"`{field}` needs `{other}`", fix)
+
     for field, other in _EXCLUSIVE:
-        if {field, other} <= given:
+        if field in given and other in given:
             message = f"`{field}` and `{other}` cannot be combined"
             raise field_error("model-shape", message, "Remove one of them.")
+
     if model.full_attention_every and not (model.window or model.linear_value_heads):
         message = "`full_attention_every` needs a `window` or linear attention"
         raise field_error("model-shape", message, "Add `window`, or remove `full_attention_every`.")
+
     if model.experts:
         _check_experts(model, model.experts)
     if model.blocks:
