@@ -9,7 +9,8 @@ unfused ("eager") kernels, and for the code of a model's family, which `hf_modul
 Routed experts keep the tokens of the busiest GPU, at the recipe's `expert_load`.
 
 `widths` holds the layer's dimensions in elements per token. The attention "core" is
-softmax(Q K^T) V. `ACTIVATION_BYTES` is 2, and `MASTER_BYTES` is 4.
+softmax(Q K^T) V. `ACTIVATION_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry
+per layout; `only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
 """
 
 from collections import Counter

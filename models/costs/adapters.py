@@ -65,7 +65,7 @@ def module_names(model: Transformer, adapter: Adapter) -> Names:
         "default": family["default"],
     }
 
-    names = []
+    names: list[str] = []
     for target in targets:
         names += shorthands.get(target, [target])
     return tuple(dict.fromkeys(names))

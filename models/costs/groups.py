@@ -6,7 +6,8 @@ and over the NICs if the group spans several domains. Both run at once, so the s
 
 A group's `span` is the number of consecutive GPUs over which its members lie. `links.inside` is a
 GPU's bandwidth in its domain, and `links.outside` that of all NICs of a domain. `setting.fit` holds
-the calibration constants. Degrees may be arrays, so conditions on them use `only_if`.
+the calibration constants. Degrees may be arrays, so a decision on them is written as
+`only_if(condition, value)`, which is `value` where the condition holds, and otherwise 0.
 """
 
 import functools

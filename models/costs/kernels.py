@@ -9,6 +9,7 @@ are those of `compute`.
 All times are seconds per micro-batch. `setting.fit` holds the calibration constants, which
 `Calibration` explains, and `widths` the dimensions of the layer. "Dense" weights are all but those
 of routed experts. The attention "core" is softmax(Q K^T) V, and an adapter is a LoRA adapter.
+Values may be arrays; `only_if(condition, value)` is `value` where the condition holds, else 0.
 """
 
 from typing import NamedTuple

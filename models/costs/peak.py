@@ -8,7 +8,8 @@ Trainer; `tests/peers/test_trainer_memory.py` measures them.
 
 The "head" is the output layer, and the "tables" are the embedding and the head. A "unit" is a set
 of parameters that FSDP gathers together. `sharding` is `gradients` for ZeRO-2 and `parameters` for
-ZeRO-3. `COMPUTED_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry per layout.
+ZeRO-3. `COMPUTED_BYTES` is 2, and `MASTER_BYTES` is 4. Sizes may be arrays, one entry per layout;
+`only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
 """
 
 from collections.abc import Iterator, Sequence

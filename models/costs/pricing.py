@@ -12,8 +12,9 @@ sizes in bytes. `fit` holds the calibration constants, and a "table" is the voca
 matrix of the embedding or the output layer.
 
 The degrees `tensor`, `data`, `context`, `expert`, `expert_tensor` and `shard_group`, the
-`micro_batch` and the rings may be arrays. Costs depend on `pipeline` and `interleave` only through
-whether they exceed 1, and on `micro_batches` only without a pipeline.
+`micro_batch` and the rings may be arrays; `only_if(condition, value)` is `value` where the
+condition holds, and otherwise 0. Costs depend on `pipeline` and `interleave` only through whether
+they exceed 1, and on `micro_batches` only without a pipeline.
 """
 
 import functools

@@ -4,7 +4,8 @@
 returns how much of that falls in every pass, and how much only once per iteration. This depends on
 the framework and on `layout.sharding`: `none`, `optimizer`, `gradients` and `parameters` are ZeRO
 stages 0 to 3. Under hybrid sharding (HSDP), a shard group divides the state, and "outer"
-collectives run among the GPUs that hold the same shard in different groups.
+collectives run among the GPUs that hold the same shard in different groups. Costs may be arrays;
+`only_if(condition, value)` is `value` if the condition holds, and otherwise 0.
 
 With `recipe.as_exported`, the schedule is that of Megatron-FSDP 0.21 or TorchTitan 0.4.0, whose
 collectives `tests/peers` counts. That of Hugging Face's Trainer is the one of the `trl` export.

@@ -7,6 +7,7 @@ gradient and no optimizer state. "Dense" parameters are all but those of routed 
 Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao et al. 2023, arXiv
 2304.11277). `shards` is the number of GPUs in the group that divides the state. Under hybrid
 sharding there are several such groups, and the "copies" of a shard are the GPUs that hold it.
+Values may be arrays; `only_if(condition, value)` is `value` where the condition holds, else 0.
 """
 
 from types import SimpleNamespace

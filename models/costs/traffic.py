@@ -57,8 +57,8 @@ def state_traffic(
     copies = layout.replicas // layout.shards
 
     # Among its copies, a GPU exchanges only its own shard.
-    among_copies = _collective_bytes(layout, dense_units, among_copies=True) / layout.shards
-    among_copies += _collective_bytes(layout, expert_units, among_copies=True) / expert_shards
+    shard_bytes = _collective_bytes(layout, dense_units, among_copies=True) / layout.shards
+    shard_bytes += _collective_bytes(layout, expert_units, among_copies=True) / expert_shards
     dense_bytes = _collective_bytes(layout, dense_units)
     expert_bytes = _collective_bytes(layout, expert_units)
 
@@ -66,7 +66,7 @@ def state_traffic(
     return {
         dense_group: _ring_traffic(layout.shards, layout.tensor, dense_bytes),
         "expert_gradients": _ring_traffic(expert_shards, layout.expert_gpus, expert_bytes),
-        "replicas": _ring_traffic(copies, shard_gpus, among_copies),
+        "replicas": _ring_traffic(copies, shard_gpus, shard_bytes),
     }
 
 

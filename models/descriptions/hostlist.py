@@ -115,7 +115,7 @@ def _prefix_and_suffix(name: str) -> tuple[str, str | None]:
 def _ranges(numbers: list[str]) -> str:
     """Return `01-03,07` for the numbers 01, 02, 03 and 07."""
     runs: list[list[str]] = []
-    expected = None  # The number that continues the last run, padded like that run's first.
+    expected: str | None = None  # The number that continues the last run, padded like its first.
     for number in numbers:
         if number != expected:
             runs.append([])
