@@ -1,5 +1,6 @@
-"""The parts of the view: the input with nodes as indices, and with times in slots.
+"""The compiled input, from which the `View` is built: nodes are indices, and times are slots.
 
-Read `network` and `demands`, or `traffic` for random requests. `periods` converts rates that count
-attempts, and `lanes` those that count delivered pairs. A `shape` says when qubits are held.
+Start with `network` and `demands`, or with `traffic` for random requests. `periods` converts rates
+that count attempts into periods, and `lanes` converts rates that count delivered pairs into
+parallel copies of a protocol. A `shape` says when a protocol holds which qubits.
 """

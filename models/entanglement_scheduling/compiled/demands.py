@@ -1,4 +1,13 @@
-"""Compilation of the workload (listed demands, random demands or tasks) to periodic demands."""
+"""Compilation of the workload (listed demands, random demands or tasks) to periodic demands.
+
+Time is divided into slots. A demand asks for entangled pairs between two nodes; if it is admitted,
+it runs a protocol once in each period. A rigid task is a demand whose period and qubit usage are
+given in the input. This module gives both the same form, `DemandSpec`: it replaces node names by
+indices, and converts rates and jitter limits to slots.
+
+`limits.rates` says what a rate counts: runs of the protocol (`scheduled`), or pairs that arrive
+(`delivered`).
+"""
 
 import math
 from dataclasses import dataclass
@@ -66,31 +75,36 @@ class DemandSpec:
 def compile_demands(
     instance: Fields, network: Network, entries: tuple[Demand | Task, ...]
 ) -> tuple[DemandSpec, ...]:
-    """Return the requirements of the listed or sampled entries of an instance's workload."""
+    """Return one `DemandSpec` per entry; `entries` are the listed or sampled demands or tasks."""
     kind = "task" if isinstance(instance.workload, Tasks) else "demand"
-    node = {name: index for index, name in enumerate(network.names)}
     field = "workload" if isinstance(instance.workload, Random) else f"workload.{kind}s"
+    node_index = {name: index for index, name in enumerate(network.names)}
     periods = _periods(instance, entries)
+
     return tuple(
         _compile_demand(
-            instance, entry, periods[index], f"{kind}{index}", f"{field}[{index}]", node
+            instance, entry, periods[index], f"{kind}{index}", f"{field}[{index}]", node_index
         )
         for index, entry in enumerate(entries)
     )
 
 
 def has_fractional_periods(instance: Fields) -> bool:
-    """Return whether a requested rate is not one pair per period, so `limits.rates` matters."""
+    """Return whether some requested rate differs from one pair per period.
+
+    If so, periods have to be rounded, and `limits.rates` decides in which direction.
+    """
     workload = instance.workload
     slot = instance.hardware.slot
     if isinstance(workload, Tasks):
-        pairs = [(task.rate, task.period) for task in workload.tasks if task.rate is not None]
+        requests = [(task.rate, task.period) for task in workload.tasks if task.rate is not None]
     elif isinstance(workload, Random):
-        pairs = [(rate, period_slots(rate, slot)) for rate in random_rates(slot)]
+        requests = [(rate, period_slots(rate, slot)) for rate in random_rates(slot)]
     else:
-        pairs = [(entry.rate, period_slots(entry.rate, slot)) for entry in workload.demands]
+        requests = [(entry.rate, period_slots(entry.rate, slot)) for entry in workload.demands]
+
     return not all(
-        math.isclose(rate, rate_of(1, period, slot), rel_tol=1e-15) for rate, period in pairs
+        math.isclose(rate, rate_of(1, period, slot), rel_tol=1e-15) for rate, period in requests
     )
 
 
@@ -100,9 +114,11 @@ def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
         return [task.period for task in instance.workload.tasks]
     if instance.limits.periods is not None:
         return list(instance.limits.periods)
-    rounded = longest_period if instance.limits.rates == "scheduled" else period_slots
+
+    # `longest_period` rounds 1 / (rate * slot) down, so the rate is met; `period_slots` rounds up.
+    period_for = longest_period if instance.limits.rates == "scheduled" else period_slots
     rates = [entry.rate for entry in entries if isinstance(entry, Demand)]
-    periods = [rounded(rate, instance.hardware.slot) for rate in rates]
+    periods = [period_for(rate, instance.hardware.slot) for rate in rates]
     return fit_periods(periods, instance.limits.hyperperiod)
 
 
@@ -110,10 +126,11 @@ def _compile_demand(
     instance: Fields,
     entry: Demand | Task,
     period: int,
-    name: str,
+    default_name: str,
     field: str,
-    node: dict[str, int],
+    node_index: dict[str, int],
 ) -> DemandSpec:
+    """Return the `DemandSpec` of one entry, whose path in the input is `field`."""
     slot = instance.hardware.slot
     if isinstance(entry, Task):
         longest = period
@@ -121,16 +138,19 @@ def _compile_demand(
     else:
         longest = longest_period(entry.rate, slot)
         request = RateRequest(entry.rate, slot, entry.window, entry.confidence)
+
+    # Without `limits.rates`, only a demand with a shortened period counts one pair per period.
     rates = instance.limits.rates
     credits_scheduled_rate = rates == "scheduled" or (rates is None and period < longest)
-    bounds = [
+
+    jitter_limits = [
         limit for limit in (global_jitter_limit(instance), entry.max_jitter) if limit is not None
     ]
     return DemandSpec(
-        name=entry.name or name,
+        name=entry.name or default_name,
         field=field,
-        source=None if entry.source is None else node[entry.source],
-        target=None if entry.target is None else node[entry.target],
+        source=None if entry.source is None else node_index[entry.source],
+        target=None if entry.target is None else node_index[entry.target],
         min_fidelity=entry.min_fidelity,
         request=request,
         rate=rate_of(1, period, slot) if credits_scheduled_rate else request.rate,
@@ -138,18 +158,23 @@ def _compile_demand(
         longest_period=longest,
         mandatory=entry.mandatory or instance.objective == "latency",
         weight=entry.weight,
-        jitter=_jitter_slots(bounds, period, slot),
+        jitter=_jitter_slots(jitter_limits, period, slot),
     )
 
 
-def _jitter_slots(bounds: list[float], period: int, slot: float) -> int | None:
-    """Return the tightest jitter limit in slots, or `None` if the windows already imply it."""
-    slots = slots_within(min(bounds), slot) if bounds else period
+def _jitter_slots(limits: list[float], period: int, slot: float) -> int | None:
+    """Return the tightest of some jitter limits (seconds) in slots; `None` if none restricts.
+
+    Each run lies within its own period, so a limit of a period or more is always met.
+    """
+    if not limits:
+        return None
+    slots = slots_within(min(limits), slot)
     return slots if slots < period else None
 
 
 def global_jitter_limit(instance: Fields) -> float | None:
-    """Return the jitter limit that applies to every demand, in seconds."""
+    """Return the jitter limit that applies to every demand, in seconds; `None` if there is none."""
     jitter = instance.limits.jitter
     if isinstance(jitter, str):
         return 0.0 if jitter == "zero" else None

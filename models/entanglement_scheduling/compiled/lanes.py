@@ -1,7 +1,14 @@
-"""Lanes: how many parallel copies of a protocol deliver a requested rate of pairs.
+"""The number of lanes (parallel copies of a protocol) that deliver a requested rate of pairs.
 
-Every repetition of a demand runs m identical lanes that start together. Each delivers a pair with
-the protocol's success probability, independently of the others, so the pairs are binomial.
+In each period a demand runs m identical lanes that start together. Each lane is one attempt, and
+delivers a pair with the protocol's success probability s, independently of the others. A rate of R
+pairs per second with a period of P seconds is thus met on average if m s >= R P.
+
+A request may also ask that every time window brings its k = ceil(R * window) pairs with a given
+probability. The n attempts within a window succeed binomially, and P(at least k succeed) is the
+regularised incomplete beta function I_s(k, n - k + 1).
+
+Periods are in slots throughout, and `success` is s.
 """
 
 import bisect
@@ -33,14 +40,18 @@ class RateRequest:
     """Required probability that a window brings these pairs."""
 
     def attempts(self, success: float, period: int | IntArray) -> FloatArray:
-        """Return the attempts per period that the request needs; infinite where none suffice."""
+        """Return the attempts per period that the request needs; infinite where none suffice.
+
+        The result is not rounded, and has the shape of `period`.
+        """
         periods = np.asarray(period)
         with np.errstate(divide="ignore", over="ignore"):
-            needed: FloatArray = self._pairs_per_slot() * periods / success
+            for_mean_rate: FloatArray = self._pairs_per_slot() * periods / success
             if self.confidence is None:
-                return needed
+                return for_mean_rate
+
             per_window = _fewest_attempts(self._pairs_per_window(), success, self.confidence)
-            return np.maximum(needed, per_window / self._whole_periods(periods))
+            return np.maximum(for_mean_rate, per_window / self._whole_periods(periods))
 
     def lanes(self, success: float, period: int, limit: int) -> int | None:
         """Return the lanes that the request needs; `None` if they are more than `limit`."""
@@ -48,16 +59,21 @@ class RateRequest:
         return math.ceil(attempts) if attempts <= limit else None
 
     def least_success(self, period: int | IntArray, lanes: int | IntArray = 1) -> FloatArray:
-        """Return the success probability at which the lanes suffice; above 1 if they never do."""
-        least = np.asarray(self._pairs_per_slot() * period / lanes)
+        """Return the lowest success probability at which `lanes` meet the request.
+
+        The result is above 1 where the lanes are too few even if every attempt succeeds.
+        """
+        for_mean_rate = np.asarray(self._pairs_per_slot() * period / lanes)
         if self.confidence is None:
-            return least
+            return for_mean_rate
+
         from scipy.special import betaincinv
 
+        # Solve I_s(k, n - k + 1) = confidence for s; n - k attempts of a window may fail.
         pairs = float(self._pairs_per_window())
-        failures = lanes * self._whole_periods(period).astype(np.float64) - pairs
-        confident = betaincinv(pairs, np.maximum(failures, 0) + 1, self.confidence)
-        return np.where(failures < 0, np.inf, np.maximum(least, confident))
+        allowed_failures = lanes * self._whole_periods(period).astype(np.float64) - pairs
+        for_confidence = betaincinv(pairs, np.maximum(allowed_failures, 0) + 1, self.confidence)
+        return np.where(allowed_failures < 0, np.inf, np.maximum(for_mean_rate, for_confidence))
 
     def probability(self, success: float, period: int, lanes: int) -> float | None:
         """Return the least probability that a window brings its pairs; `None` without a window."""
@@ -67,6 +83,7 @@ class RateRequest:
         return _binomial_tail(attempts, success, self._pairs_per_window())
 
     def _pairs_per_slot(self) -> float:
+        """Return the requested pairs per slot, less the allowance for rounding errors."""
         return self.rate * self.slot / (1 + float(RATE_SLACK))
 
     def _pairs_per_window(self) -> int:
@@ -74,10 +91,11 @@ class RateRequest:
         return math.ceil(Fraction(self.rate) * Fraction(self.window) / (1 + RATE_SLACK))
 
     def _whole_periods(self, period: int | IntArray) -> IntArray:
-        """Return how many periods lie wholly in a window, wherever it begins."""
+        """Return how many periods lie wholly in a window, wherever the window begins."""
         assert self.window is not None
-        fitting: IntArray = slots_within(self.window, self.slot) // np.asarray(period)
-        return np.maximum(0, fitting - 1)
+        if_aligned: IntArray = slots_within(self.window, self.slot) // np.asarray(period)
+        # A window that begins in the middle of a period can lose one.
+        return np.maximum(0, if_aligned - 1)
 
 
 def _binomial_tail(attempts: int, success: float, pairs: int) -> float:

@@ -1,4 +1,13 @@
-"""The quantum network as arrays: qubit pools of the nodes, link settings and noise parameters."""
+"""The quantum network as arrays: qubit pools of the nodes, link settings and noise parameters.
+
+Each node has two pools of interchangeable qubits. Communication qubits generate entangled pairs
+over the node's links, and storage qubits only hold them. A link offers one or more settings, each
+with its own fidelity and rate.
+
+With a qubit budget, the planner decides how many communication qubits each node gets. The count in
+the input is then the node's minimum, and the rest of the budget is called spare. An allocation
+distributes the spare qubits among the nodes.
+"""
 
 import heapq
 import math
@@ -74,20 +83,30 @@ class Network:
     speedups: Mapping[int, tuple[float, float]] = field(default_factory=dict)
     """Factors on the rate of a reservation that enters at each end, for links that state them."""
     ring_detours: bool = False
-    """`protocols.ring_detours`."""
+    """Whether the route search also looks for long detours, such as the other way round a ring."""
 
     def delay(self, link: int) -> float:
         """Return the seconds of a message over a link: as stated, or else those of its fibre."""
         return self.delays.get(link, float(self.length[link]) / FIBRE_SPEED)
 
     def physics_on(self, links: Iterable[int]) -> Physics:
-        """Return the physics of a protocol, whose gates wait for the stated delays of its links."""
+        """Return `physics` for a protocol over some links, allowing for their message delays.
+
+        A swap or distillation lasts at least `SWAP_MESSAGES` times the longest delay that the
+        input states for these links.
+        """
         physics = self.physics
-        if not (delay := max((self.delays.get(link, 0) for link in links), default=0)):
+        longest_delay = max((self.delays.get(link, 0) for link in links), default=0)
+        if not longest_delay:
             return physics
-        slots = math.ceil(round(SWAP_MESSAGES * delay / physics.slot, 9))
-        swap, distil = max(physics.swap_slots, slots), max(physics.distil_slots, slots)
-        return replace(physics, swap_slots=swap, distil_slots=distil)
+
+        # Rounding to nine decimals keeps floating-point error from adding a slot.
+        message_slots = math.ceil(round(SWAP_MESSAGES * longest_delay / physics.slot, 9))
+        return replace(
+            physics,
+            swap_slots=max(physics.swap_slots, message_slots),
+            distil_slots=max(physics.distil_slots, message_slots),
+        )
 
     @property
     def minimum(self) -> IntArray:
@@ -99,8 +118,9 @@ class Network:
         return replace(self, communication=communication, spare=0, even=None)
 
     def affords(self, peak: IntArray) -> BoolArray:
-        """Return whether some allocation has that many communication qubits, (..., n)."""
-        return np.asarray(np.maximum(peak - self.minimum, 0).sum(axis=-1) <= self.spare)
+        """Return whether some allocation gives each node `peak` communication qubits, (..., n)."""
+        beyond_minimum = np.maximum(peak - self.minimum, 0)
+        return np.asarray(beyond_minimum.sum(axis=-1) <= self.spare)
 
     @property
     def capacity(self) -> IntArray:
@@ -110,52 +130,64 @@ class Network:
 
 def compile_network(instance: Fields) -> Network:
     """Return the network of an instance; links come in the order of `topology.links`."""
-    graph, hardware = instance.topology.graph(), instance.hardware
+    graph = instance.topology.graph()
     index_of = {node.name: index for index, node in enumerate(graph.nodes)}
+    link_ends = [(index_of[link.a], index_of[link.b]) for link in graph.links]
+
     network = Network(
         names=tuple(index_of),
         communication=qubit_counts(graph, "communication_qubits"),
         storage=qubit_counts(graph, "storage_qubits"),
         is_end=tuple(node.end_node for node in graph.nodes),
-        ends=np.array(
-            [(index_of[link.a], index_of[link.b]) for link in graph.links], np.int64
-        ).reshape(-1, 2),
+        ends=np.array(link_ends, np.int64).reshape(-1, 2),
         length=np.array(link_lengths(graph), dtype=np.float64),
         settings=all_settings(instance),
-        physics=_physics(hardware),
+        physics=_physics(instance.hardware),
         delays={k: link.delay for k, link in enumerate(graph.links) if link.delay is not None},
         speedups={k: link.speedup for k, link in enumerate(graph.links) if link.speedup},
         ring_detours=bool(instance.protocols.ring_detours),
     )
-    minimum = network.communication
-    if graph.qubit_budget is None or not (spare := graph.qubit_budget - int(minimum.sum())):
+    if graph.qubit_budget is None:
         return network
+
+    minimum = network.communication
+    spare = graph.qubit_budget - int(minimum.sum())
+    if not spare:
+        return network
+
+    # Any one node could get all spare qubits, so `communication` counts them at every node.
     even = network.with_qubits(apportion(minimum, graph.qubit_budget, np.ones(len(minimum))))
     return replace(network, communication=minimum + spare, spare=spare, even=even)
 
 
 def apportion(minimum: IntArray, total: int, load: FloatArray) -> IntArray:
-    """Raise the counts to a total, each further qubit going to the highest load per qubit.
+    """Distribute `total` qubits among the nodes, by Adams's divisor method of apportionment.
 
-    This is Adams's divisor method of apportionment.
+    Each node starts with its `minimum`, and each further qubit goes to the node with the highest
+    `load` per qubit. Both arrays and the result are (n,).
     """
     counts = minimum.copy()
-    queue = sorted((-load[node] / count, node) for node, count in enumerate(counts))
+    heap = sorted((-load[node] / count, node) for node, count in enumerate(counts))
     for _ in range(total - int(minimum.sum())):
-        node = queue[0][1]
+        _, node = heap[0]
         counts[node] += 1
-        heapq.heapreplace(queue, (-load[node] / counts[node], node))
+        heapq.heapreplace(heap, (-load[node] / counts[node], node))
     return counts
 
 
 def qubit_counts(graph: Graph, key: str) -> IntArray:
     """Return the `communication_qubits` or `storage_qubits` of each node."""
     default = getattr(graph, key)
-    own = (getattr(node, key) for node in graph.nodes)
-    return np.array([default if count is None else count for count in own], dtype=np.int64)
+    counts = (getattr(node, key) for node in graph.nodes)
+    return np.array([default if count is None else count for count in counts], dtype=np.int64)
 
 
 def _physics(hardware: Hardware) -> Physics:
+    """Return the hardware's durations in slots, and its gate errors as equivalent waits.
+
+    A wait of t depolarising times keeps a pair intact with probability exp(-t), so a gate with the
+    error probability p equals a wait of -ln(1 - p).
+    """
     return Physics(
         slot=hardware.slot,
         swap_slots=max(1, whole_slots(hardware.swap, hardware.slot)),

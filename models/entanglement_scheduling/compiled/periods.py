@@ -1,4 +1,10 @@
-"""Exact conversion between rates and integer periods, and reduction of the hyperperiod."""
+"""Exact conversion between rates and integer periods, and reduction of the hyperperiod.
+
+A demand runs once per period, which is an integer number of time slots; `slot` is the length of a
+slot in seconds. The schedule repeats after the hyperperiod, the least common multiple of all
+periods. Floats are read as the decimals that the user wrote (`Fraction(repr(x))`), so that binary
+rounding cannot change a period by one slot.
+"""
 
 import math
 from collections import Counter
@@ -36,30 +42,36 @@ def rate_to_request(period: int, slot: float) -> float:
 
 
 def fit_periods(periods: Sequence[int], limit: int) -> list[int]:
-    """Return periods, none longer than given, whose least common multiple is at most `limit`.
+    """Shorten periods so that their least common multiple is at most `limit`.
 
-    Periods that fit are kept, and so are all if one alone exceeds the limit. Otherwise every
-    hyperperiod up to the limit is tried, with each period shortened to its next divisor. Solving
-    time grows with the hyperperiod, so the shortest one within `EXTRA_LOAD` of the best is taken.
+    Every hyperperiod up to the limit is tried, with each period shortened to the largest divisor of
+    the hyperperiod that does not exceed it. This raises the demand's rate by the factor period /
+    divisor. Solving time grows with the hyperperiod, so the shortest hyperperiod whose mean factor
+    is within `EXTRA_LOAD` of the best is taken.
 
-    Stored schedules are verified against these periods: the rule must not change.
+    The periods are unchanged if they fit already, or if one of them alone exceeds the limit. Stored
+    schedules are verified against the result, so the rule must not change.
     """
     demands_with = Counter(periods)
     if max(periods, default=1) > limit or math.lcm(*demands_with) <= limit:
         return list(periods)
-    # Entry h - 1 of both arrays belongs to the hyperperiod h.
+
+    # Entry h - 1 of both arrays belongs to the hyperperiod h. As in a sieve, `largest_divisor`
+    # holds the largest divisor of h up to the current period.
     largest_divisor = np.ones(limit, dtype=np.int64)
-    mean_rise = np.zeros(limit)
+    mean_factor = np.zeros(limit)
     for period in range(1, max(periods) + 1):
         largest_divisor[period - 1 :: period] = period
         if period in demands_with:
-            mean_rise += demands_with[period] / len(periods) * period / largest_divisor
-    hyperperiod = 1 + int(np.argmax(mean_rise <= mean_rise.min() + EXTRA_LOAD))
+            mean_factor += demands_with[period] / len(periods) * period / largest_divisor
+
+    is_near_best = mean_factor <= mean_factor.min() + EXTRA_LOAD
+    hyperperiod = 1 + int(np.argmax(is_near_best))
+
     candidates = np.arange(1, hyperperiod + 1)
     divisors = candidates[hyperperiod % candidates == 0]
-    return [
-        int(period) for period in divisors[np.searchsorted(divisors, periods, side="right") - 1]
-    ]
+    shortened = divisors[np.searchsorted(divisors, periods, side="right") - 1]
+    return [int(period) for period in shortened]
 
 
 def divisors_of(slots: int) -> list[int]:

@@ -1,4 +1,10 @@
-"""Shapes: reservation tables that say when a protocol holds qubits of which pool."""
+"""Shapes: reservation tables that say when a protocol holds qubits of which pool.
+
+A pool is a set of interchangeable qubits: the communication qubits or the storage qubits of one
+node. A repetition is one run of a protocol, and its shape is all that a scheduler needs to know
+about it. The resource profile of a shape is the number of qubits held, by pool and time slot.
+`capacity` is the number of qubits in each pool.
+"""
 
 from dataclasses import dataclass
 
@@ -7,7 +13,8 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 
 Levels = dict[int, list[IntArray]]
-"""Per pool: entry l lists the intervals (k, 2) in which more than l qubits are held."""
+"""Level sets of a resource profile. `levels[pool][l]` has one row (begin, end) for each maximal
+interval in which more than l qubits of the pool are held."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +28,7 @@ class Shape:
     length: int
     """Slots from the start to the end of the protocol."""
     pool: IntArray
-    """(segments,)."""
+    """(segments,), as are `begin` and `end`."""
     begin: IntArray
     end: IntArray
     lanes: int = 1
@@ -41,7 +48,11 @@ class Shape:
         return np.bincount(self.pool, self.end - self.begin, minlength=pools).astype(np.int64)
 
     def profile(self, pools: IntArray, slots: int) -> IntArray:
-        """Return the resource profile (pools, slots); `pools` is a sorted superset of its own."""
+        """Return the qubits held in each of `pools` and each slot, (len(pools), slots).
+
+        `pools` must be sorted, and contain every pool that the shape uses.
+        """
+        # Mark where each segment takes and releases its qubit, and sum over time.
         change = np.zeros((len(pools), slots + 1), dtype=np.int64)
         row = np.searchsorted(pools, self.pool)
         np.add.at(change, (row, self.begin), 1)
@@ -51,21 +62,30 @@ class Shape:
 
 def levels_of(shape: Shape) -> Levels:
     """Return the level sets of a shape's resource profile; see `Levels`."""
+    # An empty slot on either side gives every interval a rising and a falling edge.
     pools = np.unique(shape.pool)
-    counts = np.zeros((len(pools), shape.length + 2), dtype=np.int64)
-    counts[:, 1:-1] = shape.profile(pools, shape.length)
-    return {
-        pool: [np.flatnonzero(np.diff(held > level)).reshape(-1, 2) for level in range(held.max())]
-        for pool, held in zip(pools.tolist(), counts, strict=True)
-    }
+    padded = np.zeros((len(pools), shape.length + 2), dtype=np.int64)
+    padded[:, 1:-1] = shape.profile(pools, shape.length)
+
+    levels: Levels = {}
+    for pool, in_use in zip(pools.tolist(), padded, strict=True):
+        levels[pool] = []
+        for level in range(in_use.max()):
+            edges = np.flatnonzero(np.diff(in_use > level))
+            levels[pool].append(edges.reshape(-1, 2))
+    return levels
 
 
 def peak_use(shape: Shape, pools: int) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
     """Return the most qubits that one repetition holds of each pool at once, (pools,)."""
-    pool, step = np.tile(shape.pool, 2), np.repeat([1, -1], len(shape.pool))
+    # Each segment gives two events: it takes a qubit (+1), and releases it (-1).
+    pool = np.tile(shape.pool, 2)
+    slot = np.concatenate([shape.begin, shape.end])
+    step = np.repeat([1, -1], len(shape.pool))
+
     # Sweep the events of one pool after another, releases before acquisitions. The running sum
     # returns to zero after each pool, so one cumulative sum serves all.
-    order = np.lexsort((step, np.concatenate([shape.begin, shape.end]), pool))
+    order = np.lexsort((step, slot, pool))
     peak = np.zeros(pools, dtype=np.int64)
     np.maximum.at(peak, pool[order], np.cumsum(step[order]))
     return peak
@@ -73,7 +93,8 @@ def peak_use(shape: Shape, pools: int) -> np.ndarray[tuple[int], np.dtype[np.int
 
 def max_lanes(shape: Shape, capacity: IntArray) -> int:
     """Return how many copies of a shape the pools can hold at once."""
-    return int((capacity[shape.pool] // peak_use(shape, len(capacity))[shape.pool]).min())
+    peak = peak_use(shape, len(capacity))
+    return int((capacity[shape.pool] // peak[shape.pool]).min())
 
 
 def ragged_arange(count: IntArray) -> IntArray:

@@ -1,4 +1,14 @@
-"""Random requests as arrays: one stream per caller and destination, on SeQUeNCe's static routes."""
+"""Random requests for quantum memories, as the arrays of a multirate loss network.
+
+A caller is an application at an end node. It requests a reservation to a random destination, with
+a random size m. If granted, the reservation holds m memories at both ends of its route, and 2m at
+each router between them, where pairs are swapped. A refused caller pauses and retries, unless its
+requests are a Poisson process.
+
+A stream is the requests of one caller to one destination. It follows the static route that the
+simulator SeQUeNCe would take. `Traffic` holds the streams, from which `costs.loss_network` computes
+the granted requests, and `find_request_issues` validates the input.
+"""
 
 import heapq
 import itertools
@@ -6,13 +16,23 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.input.workload import Callers, Requests
 
-MAX_ROUTERS, MAX_MEMORIES, MAX_CLASSES = 200, 20_000, 1_000_000
+# Limits on the input, which bound the size of the arrays.
+MAX_ROUTERS = 200
+MAX_MEMORIES = 20_000
+MAX_CLASSES = 1_000_000
+"""Largest product of the number of streams and the largest request size."""
+
 TAIL = 4
-"""Standard deviations above the mean use at which, plus two requests, hardly any is refused."""
+"""A router is taken to refuse hardly any request if its memories cover its mean use, this many
+standard deviations of that use, and two of the largest requests. A tuning value."""
+
+ShortestPaths = dict[str, dict[str, list[str]]]
+"""Source -> target -> the nodes of the shortest path, both ends included."""
 
 INPUT_ERRORS = {
     "requests-invalid": (
@@ -24,55 +44,113 @@ INPUT_ERRORS = {
 
 
 class Traffic:
-    """R streams of requests with S sizes on n routers; a caller's streams are consecutive."""
+    """R streams of requests with S possible sizes, on n routers.
+
+    The streams of one caller are consecutive. A router has one of two roles on a route: it is an
+    end, or it swaps.
+
+    Attributes
+    ----------
+    routes
+        Per stream, the names of the routers from the caller to the destination.
+    caller
+        (R,): the caller of each stream.
+    first
+        (callers,): the first stream of each caller.
+    use
+        (R, n): memories per unit of size: 1 at an end, 2 at a swap, and 0 off the route.
+    roles
+        (R, 2n), sparse: column 2v is 1 if router v is an end, and column 2v + 1 if it swaps.
+    sizes
+        (S,): the sizes that any stream requests, ascending.
+    smallest
+        (R, 1): the smallest size of each stream.
+    share
+        (R, S): the probability of each size.
+    need
+        (2, S): the memories that each size needs at an end, and at a swap.
+    duration, cycle, retry
+        (R,): seconds for which a reservation lasts; from its start to that of the caller's next
+        one, if that is granted at once; and of the pause after a refusal.
+    arrivals
+        (R,): Poisson requests per second; 0 for callers that retry.
+    offered
+        (R,): grants per second if no request is refused.
+    load
+        (n,): mean memories in use if no request is refused.
+    is_contended
+        (n,): whether two reservations can be at a router at the same time.
+    ample
+        (n,): memories with which a router refuses no requests, or hardly any.
+    work_size
+        Entries of the largest array that the evaluation of one allocation of memories needs.
+
+    """
 
     def __init__(self, network: Network, workload: Requests) -> None:
         from scipy.sparse import csr_array
 
-        callers = [(group, ends) for group in workload.callers for ends in _pairs(network, group)]
-        groups = [group for group, ends in callers for _ in ends]
+        # List the streams, each with the group of callers that gives its parameters.
         paths = _shortest_paths(network)
-        self.routes = [_route(paths, *pair) for _, ends in callers for pair in ends]
-        self.caller = np.repeat(np.arange(len(callers)), [len(ends) for _, ends in callers])
-        self.first = np.unique(self.caller, return_index=True)[1]
-        """The first stream of each caller."""
-        node = {name: index for index, name in enumerate(paths)}
-        holders = ([node[name] for name in route + route[1:-1]] for route in self.routes)
-        self.use = np.array([np.bincount(own, minlength=len(node)) for own in holders])
-        """(R, n): memories per unit of size, which are one at an end and two at a swap."""
-        self.roles = csr_array(
-            (self.use[..., None] == (1, 2)).reshape(len(groups), -1), dtype=float
-        )
-        """(R, 2n): whether each router is an end, and whether it swaps."""
+        self.routes: list[list[str]] = []
+        groups: list[Callers] = []
+        streams_per_caller = []
+        for group in workload.callers:
+            for pairs in _pairs_by_caller(network, group):
+                self.routes += [_route(paths, source, target) for source, target in pairs]
+                groups += [group] * len(pairs)
+                streams_per_caller.append(len(pairs))
+        self.caller = np.repeat(np.arange(len(streams_per_caller)), streams_per_caller)
+        _, self.first = np.unique(self.caller, return_index=True)
+
+        self.use = _memories_per_size(self.routes, list(paths))
+        has_role = self.use[..., None] == (1, 2)
+        self.roles = csr_array(has_role.reshape(len(groups), -1), dtype=float)
+
+        # Sizes are uniform within each stream's range; `largest` is (R, 1) as well.
         self.smallest, largest = np.array([group.size for group in groups]).T[..., None]
-        sizes = np.arange(largest.max() + 1)
-        share = ((self.smallest <= sizes) & (sizes <= largest)) / (largest - self.smallest + 1)
-        self.sizes = sizes[share.any(axis=0)]
+        all_sizes = np.arange(largest.max() + 1)
+        is_in_range = (self.smallest <= all_sizes) & (all_sizes <= largest)
+        share = np.where(is_in_range, 1 / (largest - self.smallest + 1), 0.0)
+        self.sizes = all_sizes[share.any(axis=0)]
         self.need = np.outer((1, 2), self.sizes)
         self.share = share[:, self.sizes]
-        """(R, S): the probability of each size."""
+
+        # A caller divides its requests equally among its destinations.
         self.duration = np.array([group.duration for group in groups])
         self.cycle = self.duration + [group.lead for group in groups]
         self.retry = np.array([group.retry for group in groups])
         destinations = np.bincount(self.caller)[self.caller]
         self.arrivals = np.array([group.arrival_rate or 0 for group in groups]) / destinations
-        """(R,): Poisson requests per second; 0 for callers that retry."""
         self.offered = np.where(self.arrivals, self.arrivals, 1 / (self.cycle * destinations))
-        """(R,): grants per second if no request is refused."""
+
+        # `erlangs` (R, S) is the mean number of active reservations. If that number is Poisson,
+        # its variance equals its mean.
         erlangs = (self.offered * self.duration)[:, None] * self.share
         self.load = erlangs @ self.sizes @ self.use
-        """(n,): mean memories in use if no request is refused."""
         deviation = np.sqrt(erlangs @ self.sizes**2 @ self.use**2)
-        held = np.maximum.reduceat(self.use * largest, self.first)
-        peak = np.where(self.arrivals @ self.use, np.inf, held.sum(axis=0))
-        self.is_contended = peak > held.max(axis=0)
-        """(n,): whether two requests can meet at a router."""
-        tail = self.load + TAIL * deviation + 2 * held.max(axis=0)
-        self.ample = np.ceil(np.minimum(peak, tail)).astype(np.int64)
-        """(n,): memories with which a router refuses nothing, or next to nothing."""
-        levels = np.minimum(self.ample, network.communication).max() + self.need.max()
-        self.work_size = int(max(self.share.size, len(paths) * levels))
-        """Numbers in the largest array that the evaluation of one allocation needs."""
+
+        # A caller that retries has one reservation at a time, but Poisson requests have no peak.
+        peak_by_caller = np.maximum.reduceat(self.use * largest, self.first)  # (callers, n)
+        largest_request = peak_by_caller.max(axis=0)
+        peak = np.where(self.arrivals @ self.use, np.inf, peak_by_caller.sum(axis=0))
+        self.is_contended = peak > largest_request
+        rarely_exceeded = self.load + TAIL * deviation + 2 * largest_request
+        self.ample = np.ceil(np.minimum(peak, rarely_exceeded)).astype(np.int64)
+
+        occupancy_levels = np.minimum(self.ample, network.communication).max() + self.need.max()
+        self.work_size = int(max(self.share.size, len(paths) * occupancy_levels))
+
+
+def _memories_per_size(routes: list[list[str]], routers: list[str]) -> IntArray:
+    """Return the memories (routes, routers) that a reservation of size 1 holds."""
+    index_of = {name: index for index, name in enumerate(routers)}
+    use = []
+    for route in routes:
+        # Routers between the ends are listed twice, since they hold a memory for each side.
+        holders = [index_of[name] for name in route + route[1:-1]]
+        use.append(np.bincount(holders, minlength=len(index_of)))
+    return np.array(use)
 
 
 def find_request_issues(network: Network, workload: Requests) -> Iterator[Issue]:
@@ -85,21 +163,31 @@ def find_request_issues(network: Network, workload: Requests) -> Iterator[Issue]
         limits = f"{MAX_ROUTERS} routers and a budget of {MAX_MEMORIES:,}"
         yield issue(f"requests are limited to {limits}", "Plan each region alone.")
         return
-    paths, ends = _shortest_paths(network), _end_nodes(network)
+
+    paths = _shortest_paths(network)
+    end_nodes = _end_nodes(network)
     streams = 0
+    largest_size = 0
     for index, group in enumerate(workload.callers):
-        pairs = list(itertools.chain(*_pairs(network, group)))
+        at = ("callers", index)
+        pairs = list(itertools.chain(*_pairs_by_caller(network, group)))
         streams += len(pairs)
-        at, fix = ("callers", index), f"Name end nodes, such as `{'`, `'.join(ends[:8])}`."
-        if group.size[0] > group.size[1]:
+
+        min_size, max_size = group.size
+        largest_size = max(largest_size, max_size)
+        if min_size > max_size:
             yield issue("the range is empty", "Put the smaller size first.", *at, "size")
-        if unknown := {*(group.sources or ()), *(group.targets or ())}.difference(ends):
+
+        named_nodes = {*(group.sources or ()), *(group.targets or ())}
+        if unknown := named_nodes.difference(end_nodes):
+            fix = f"Name end nodes, such as `{'`, `'.join(end_nodes[:8])}`."
             yield issue(f"there is no end node `{min(unknown)}`", fix, *at)
         elif not pairs:
             yield issue("no caller has a destination but itself", "Give two end nodes.", *at)
         elif apart := [f"`{a}` to `{b}`" for a, b in pairs if b not in paths[a]]:
             yield issue(f"no route joins {apart[0]}", "Add a link, or list `from` and `to`.", *at)
-    if streams * max(group.size[1] for group in workload.callers) > MAX_CLASSES:
+
+    if streams * largest_size > MAX_CLASSES:
         message = f"{streams:,} routes times the largest size exceed {MAX_CLASSES:,}"
         yield issue(message, "List fewer nodes under `from` and `to`.")
 
@@ -108,37 +196,50 @@ def _end_nodes(network: Network) -> list[str]:
     return list(itertools.compress(network.names, network.is_end))
 
 
-def _pairs(network: Network, group: Callers) -> Iterator[list[tuple[str, str]]]:
-    """Yield the (source, destination) pairs of each caller of a group."""
-    ends = _end_nodes(network)
-    for source in group.sources or ends:
-        if pairs := [(source, target) for target in group.targets or ends if target != source]:
+def _pairs_by_caller(network: Network, group: Callers) -> Iterator[list[tuple[str, str]]]:
+    """Yield for each caller of a group its (source, destination) pairs, if it has any."""
+    end_nodes = _end_nodes(network)
+    for source in group.sources or end_nodes:
+        pairs = [(source, target) for target in group.targets or end_nodes if target != source]
+        if pairs:
             yield pairs
 
 
-def _shortest_paths(network: Network) -> dict[str, dict[str, list[str]]]:
+def _shortest_paths(network: Network) -> ShortestPaths:
     """Return all shortest paths by Dijkstra's algorithm; as in SeQUeNCe, the first found wins."""
-    names, order = network.names, itertools.count()
+    names = network.names
     neighbours: dict[str, list[tuple[str, float]]] = {name: [] for name in names}
-    # Links without length could send a request round in circles.
+    # Links without length could send a request round in circles, so each counts at least 1 mm.
     for (a, b), length in zip(network.ends, network.length.clip(1e-3).tolist(), strict=True):
         neighbours[names[a]].append((names[b], length))
         neighbours[names[b]].append((names[a], length))
-    paths: dict[str, dict[str, list[str]]] = {name: {} for name in names}
+
+    paths: ShortestPaths = {name: {} for name in names}
+    tie_break = itertools.count()
     for source, settled in paths.items():
-        queue = [(0.0, next(order), [source])]
+        queue = [(0.0, next(tie_break), [source])]
         while queue:
             distance, _, path = heapq.heappop(queue)
-            if path[-1] not in settled:
-                settled[path[-1]] = path
-                for name, length in neighbours[path[-1]]:
-                    heapq.heappush(queue, (distance + length, next(order), [*path, name]))
+            node = path[-1]
+            if node in settled:
+                continue
+            settled[node] = path
+            for name, length in neighbours[node]:
+                heapq.heappush(queue, (distance + length, next(tie_break), [*path, name]))
     return paths
 
 
-def _route(paths: dict[str, dict[str, list[str]]], source: str, target: str) -> list[str]:
-    """Follow SeQUeNCe's forwarding tables, whose paths are searched from the lesser name."""
+def _route(paths: ShortestPaths, source: str, target: str) -> list[str]:
+    """Return the routers that a request passes under SeQUeNCe's forwarding tables.
+
+    Each router takes its next hop from the shortest path between itself and the target. SeQUeNCe
+    searches that path from whichever of the two names sorts first, which matters in ties.
+    """
     route = [source]
-    while (here := route[-1]) != target:
-        route.append(paths[here][target][1] if here < target else paths[target][here][-2])
+    while route[-1] != target:
+        here = route[-1]
+        if here < target:
+            route.append(paths[here][target][1])
+        else:
+            route.append(paths[target][here][-2])
     return route
