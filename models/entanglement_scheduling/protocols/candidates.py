@@ -1,7 +1,17 @@
 """Candidate protocols of a demand: generation on its routes, and Pareto filtering.
 
-The protocol searches run on each route. Protocols that miss the fidelity, exceed the period or do
-not fit the qubits are dropped, then the dominated ones, and a diverse subset of the rest is kept.
+A protocol is a timed list of operations (generations on links, swaps and distillations) that makes
+one entangled pair between two nodes. The scheduler chooses among a few candidates per demand, which
+`find_candidates` computes in three steps:
+
+1. On each route, run the protocol searches that `protocols.schemes` names: `published` or `pareto`.
+   They see a route as a `Chain`, so routes with equal hardware share cached results.
+2. Drop the protocols that miss the fidelity, exceed the period or do not fit the qubits.
+3. Drop the dominated protocols, and keep a small, diverse subset of the rest.
+
+The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
+of node v, and pool 2v + 1 its storage qubits. Lanes are parallel copies of a protocol, which a
+demand needs if one run per period delivers too few pairs.
 """
 
 from collections.abc import Sequence
@@ -35,6 +45,7 @@ from planner.models.entanglement_scheduling.protocols.tree import Scheme
 from planner.models.entanglement_scheduling.protocols.validity import length_of
 
 DOMINANCE_TOLERANCE = 1e-12
+"""Differences in a criterion up to this are rounding errors, and count as ties."""
 MAX_DISTILLED_LINKS = 3
 """On more links, the search for distillations is too slow for a trial or an alternative route."""
 
@@ -65,28 +76,42 @@ def find_candidates(
 
     Parameters
     ----------
+    source, target
+        Indices of the demand's end nodes.
     min_fidelity
         Required end-to-end fidelity, in [0.25, 1].
     period
         Longest allowed protocol, in slots.
     rules
-        Searches to run and their limits. Dominated protocols do not count towards `most`.
+        The routes and searches to use. `rules.most` limits the number of candidates; with
+        `routes: auto` it applies to each route.
     request
-        Pairs to deliver, if `rate` counts these. Each shape then has the lanes that this takes.
+        The rate of pairs to deliver. If given, each shape is replicated into as many lanes as this
+        rate needs. If `None`, each shape has one lane.
 
     """
     has_lanes = request is not None
     candidates = all_candidates(network, source, target, min_fidelity, rules, for_lanes=has_lanes)
+
     feasible = [candidate for candidate in candidates if candidate.shape.length <= period]
     if request is not None:
         feasible = with_lanes(feasible, request, period, network.capacity)
-    feasible = _undominated(_within_budget(feasible, network), 2 * len(network.names))
-    groups, capacity = [feasible], network.capacity if has_lanes else None
-    if rules.routes == "auto":  # A detour is last in every ranking, but may be the only free route.
-        paths = dict.fromkeys(candidate.path for candidate in feasible)
-        groups = [[each for each in feasible if each.path == path] for path in paths]
-    kept = [each for group in groups for each in _diverse_subset(group, rules.most, capacity)]
-    return tuple(sorted(kept, key=lambda candidate: candidate.shape.length))
+    feasible = _within_budget(feasible, network)
+    front = _undominated(feasible, 2 * len(network.names))
+
+    groups = [front]
+    if rules.routes == "auto":
+        # Select route by route: a detour is last in every ranking, but may be the only free route.
+        by_path: dict[tuple[int, ...], list[CandidateProtocol]] = {}
+        for candidate in front:
+            by_path.setdefault(candidate.path, []).append(candidate)
+        groups = list(by_path.values())
+
+    capacity = network.capacity if has_lanes else None
+    selected: list[CandidateProtocol] = []
+    for group in groups:
+        selected += _diverse_subset(group, rules.most, capacity)
+    return tuple(sorted(selected, key=lambda candidate: candidate.shape.length))
 
 
 def _within_budget(
@@ -95,6 +120,8 @@ def _within_budget(
     """Return the candidates that some allocation of the qubit budget can run."""
     if not network.spare:
         return candidates
+
+    # The budget covers only communication qubits, which are the even pools.
     pools = len(network.capacity)
     return [
         candidate
@@ -120,25 +147,28 @@ def all_candidates(
     raise_if_stopped()
     candidates: list[CandidateProtocol] = []
     for rank, path in enumerate(routes_of(network, source, target, rules.routes)):
-        schemes, distillation = rules.schemes, rules.distillation
-        is_spare = rules.routes == "auto" and (rank > 1 or bool(candidates))
-        if is_spare and len(path) > MAX_DISTILLED_LINKS and "pareto" in schemes:
-            schemes, distillation = ("pareto",), ()
+        # Long alternative routes get swaps only. The second route is searched in full if the first
+        # one gave no protocol.
+        schemes = rules.schemes
+        distillation = rules.distillation
+        is_alternative = rules.routes == "auto" and (rank > 1 or bool(candidates))
+        if is_alternative and len(path) > MAX_DISTILLED_LINKS and "pareto" in schemes:
+            schemes = ("pareto",)
+            distillation = ()
+
         links = list(path)
         nodes = np.array(nodes_on(network, links, source), dtype=np.int64)
         chain = chain_of(network, links, source)
-        for on_chain in _protocols_on(
+        chain_candidates = _protocols_on(
             chain, min_fidelity, schemes, distillation, rules.fidelity, for_lanes
-        ):
+        )
+
+        # Translate the chain's link and node indices to those of the network.
+        for on_chain in chain_candidates:
             protocol = on_path(on_chain.protocol, network, links, source)
+            shape = on_nodes(on_chain.shape, nodes)
             candidates.append(
-                CandidateProtocol(
-                    protocol,
-                    on_nodes(on_chain.shape, nodes),
-                    on_chain.quality,
-                    path,
-                    on_chain.scheme,
-                )
+                CandidateProtocol(protocol, shape, on_chain.quality, path, on_chain.scheme)
             )
     return candidates
 
@@ -149,9 +179,8 @@ def with_lanes(
     """Replicate each candidate into the lanes that a request needs; drop those that do not fit."""
     feasible = []
     for candidate in candidates:
-        lanes = request.lanes(
-            candidate.quality.success, period, max_lanes(candidate.shape, capacity)
-        )
+        lane_limit = max_lanes(candidate.shape, capacity)
+        lanes = request.lanes(candidate.quality.success, period, lane_limit)
         if lanes is not None:
             feasible.append(replace(candidate, shape=candidate.shape.with_lanes(lanes)))
     return feasible
@@ -167,17 +196,19 @@ def published_length(network: Network, source: int, target: int, min_fidelity: f
 
 
 def swapped_length(network: Network, source: int, target: int, min_fidelity: float) -> float | None:
-    """Return the fewest slots per delivered pair without distillation, on the shortest path."""
-    for path in shortest_paths(network, source, target, 1):
-        chain = chain_of(network, list(path), source)
-        candidates = _protocols_on(
-            chain, min_fidelity, ("pareto",), (), "decohered", for_lanes=False
-        )
-        return min(
-            (on_chain.shape.length / on_chain.quality.success for on_chain in candidates),
-            default=None,
-        )
-    return None
+    """Return the fewest slots per delivered pair without distillation, on the shortest path.
+
+    The result is `None` if no such protocol reaches the fidelity after decoherence.
+    """
+    paths = shortest_paths(network, source, target, 1)
+    if not paths:
+        return None
+
+    chain = chain_of(network, list(paths[0]), source)
+    candidates = _protocols_on(chain, min_fidelity, ("pareto",), (), "decohered", for_lanes=False)
+    return min(
+        (on_chain.shape.length / on_chain.quality.success for on_chain in candidates), default=None
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,14 +230,16 @@ def _protocols_on(
     fidelity_model: str,
     for_lanes: bool,
 ) -> tuple[ChainCandidate, ...]:
-    """Return the protocols of a chain that reach a fidelity and fit its qubits."""
+    """Run the searches in `schemes` on a chain; return the protocols that pass `assessed`."""
     candidates: list[tuple[str, Protocol]] = []
     if "published" in schemes:
-        plain = published_protocol(chain, min_fidelity)
-        candidates += [] if plain is None else [("published", plain)]
+        published = published_protocol(chain, min_fidelity)
+        if published is not None:
+            candidates.append(("published", published))
     if "pareto" in schemes:
         front = pareto_protocols(chain, min_fidelity, distillation, fidelity_model)
         candidates += [("pareto", protocol) for protocol in front]
+
     if for_lanes:
         unstored = [(scheme, without_storage(chain, protocol)) for scheme, protocol in candidates]
         candidates = list(dict.fromkeys(candidates + unstored))
@@ -216,32 +249,41 @@ def _protocols_on(
 def assessed(
     chain: Chain, candidates: list[tuple[str, Protocol]], min_fidelity: float, fidelity_model: str
 ) -> tuple[ChainCandidate, ...]:
-    """Return those of some schemes' protocols that are valid, reach a fidelity and fit a chain."""
-    network, kept = network_of(chain), []
+    """Return the protocols that are valid, reach `min_fidelity` and fit the qubits of a chain.
+
+    `candidates` pairs the name of a search with a protocol that it found. `fidelity_model` says
+    which fidelity counts: `ideal` or `decohered`.
+    """
+    network = network_of(chain)
     capacity = network.capacity
+    accepted = []
     for scheme, protocol in candidates:
         if length_of(protocol) > MAX_PERIOD:
             continue
+
         quality = assess(network, protocol, 0, chain.hops)
-        if not isinstance(quality, Quality):
+        if not isinstance(quality, Quality):  # The protocol is invalid.
             continue
-        value = quality.decohered if fidelity_model == "decohered" else quality.fidelity
-        if not reaches(value, min_fidelity):
+        fidelity = quality.decohered if fidelity_model == "decohered" else quality.fidelity
+        if not reaches(fidelity, min_fidelity):
             continue
+
         shape = shape_of(network, protocol, 0, chain.hops)
         if (peak_use(shape, len(capacity)) <= capacity).all():
-            kept.append(ChainCandidate(protocol, shape, quality, scheme))
-    return tuple(kept)
+            accepted.append(ChainCandidate(protocol, shape, quality, scheme))
+    return tuple(accepted)
 
 
 def without_storage(chain: Chain, protocol: Protocol) -> Protocol:
     """Return a protocol that uses no storage at nodes with several communication qubits."""
 
-    def unstored(link: Link) -> Link:
-        before, after = (count == 1 for count in chain.communication[link.link : link.link + 2])
-        return link.model_copy(
-            update={"stored": (link.stored[0] and before, link.stored[1] and after)}
+    def unstored(generation: Link) -> Link:
+        left_stored, right_stored = generation.stored
+        stored = (
+            left_stored and chain.communication[generation.link] == 1,
+            right_stored and chain.communication[generation.link + 1] == 1,
         )
+        return generation.model_copy(update={"stored": stored})
 
     operations = (
         unstored(operation) if isinstance(operation, Link) else operation
@@ -251,7 +293,7 @@ def without_storage(chain: Chain, protocol: Protocol) -> Protocol:
 
 
 def on_nodes(shape: Shape, nodes: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Shape:
-    """Return the shape of a chain on the pools of the nodes that it lies on."""
+    """Translate a shape from a chain's pools to the network's; the chain's node i is `nodes[i]`."""
     pool = 2 * nodes[shape.pool // 2] + shape.pool % 2
     return Shape(shape.length, pool, shape.begin, shape.end)
 
@@ -261,6 +303,7 @@ def _undominated(candidates: list[CandidateProtocol], pools: int) -> list[Candid
 
     The criteria are length, success probability, delivered fidelity, and qubit time in each pool.
     """
+    # Likely dominators come first, so each candidate is compared only with the front so far.
     candidates = sorted(
         candidates,
         key=lambda candidate: (
@@ -269,7 +312,8 @@ def _undominated(candidates: list[CandidateProtocol], pools: int) -> list[Candid
             -candidate.quality.success,
         ),
     )
-    kept: list[CandidateProtocol] = []
+
+    front: list[CandidateProtocol] = []
     costs: list[np.ndarray[tuple[int], np.dtype[np.float64]]] = []
     for candidate in candidates:
         quality = candidate.quality
@@ -282,36 +326,39 @@ def _undominated(candidates: list[CandidateProtocol], pools: int) -> list[Candid
             ]
         )
         if not any((other <= cost + DOMINANCE_TOLERANCE).all() for other in costs):
-            kept.append(candidate)
+            front.append(candidate)
             costs.append(cost)
-    return kept
+    return front
 
 
 def _diverse_subset(
-    candidates: list[CandidateProtocol], most: int, capacity: IntArray | None
+    candidates: list[CandidateProtocol], limit: int, capacity: IntArray | None
 ) -> list[CandidateProtocol]:
-    """Select at most `most` candidates round-robin from several rankings, keeping their order.
+    """Select at most `limit` candidates round-robin from several rankings, keeping their order.
 
-    If `capacity` is given, the first measure is the load on the busiest pool.
+    The rankings are by length, communication-qubit time, success probability and fidelity. If
+    `capacity` is given, a ranking by the load on the busiest pool comes first.
     """
-    if len(candidates) <= most:
+    if len(candidates) <= limit:
         return candidates
+
+    indices = range(len(candidates))
     rankings = [
-        sorted(range(len(candidates)), key=lambda i: candidates[i].shape.length),
-        sorted(range(len(candidates)), key=lambda i: int(_link_time(candidates[i]))),
-        sorted(range(len(candidates)), key=lambda i: -candidates[i].quality.success),
-        sorted(range(len(candidates)), key=lambda i: -candidates[i].quality.decohered),
+        sorted(indices, key=lambda i: candidates[i].shape.length),
+        sorted(indices, key=lambda i: _communication_slots(candidates[i].shape)),
+        sorted(indices, key=lambda i: -candidates[i].quality.success),
+        sorted(indices, key=lambda i: -candidates[i].quality.decohered),
     ]
     if capacity is not None:
-        rankings.insert(
-            0, sorted(range(len(candidates)), key=lambda i: candidates[i].shape.load(capacity))
-        )
-    order = [index for same_rank in zip(*rankings, strict=True) for index in same_rank]
-    return [candidates[index] for index in sorted(list(dict.fromkeys(order))[:most])]
+        rankings.insert(0, sorted(indices, key=lambda i: candidates[i].shape.load(capacity)))
+
+    # Take the winner of each ranking, then each runner-up, and so on, skipping repeats.
+    round_robin = [index for same_rank in zip(*rankings, strict=True) for index in same_rank]
+    selected = list(dict.fromkeys(round_robin))[:limit]
+    return [candidates[index] for index in sorted(selected)]
 
 
-def _link_time(candidate: CandidateProtocol) -> int:
-    """Return the communication-qubit slots that a candidate holds."""
-    shape = candidate.shape
-    spans = (shape.end - shape.begin)[shape.pool % 2 == 0]
-    return int(spans.sum())
+def _communication_slots(shape: Shape) -> int:
+    """Return the total slots for which a shape holds communication qubits."""
+    is_communication = shape.pool % 2 == 0
+    return int((shape.end - shape.begin)[is_communication].sum())

@@ -1,7 +1,9 @@
 """Repeater chains: a route as a hashable linear network, and a builder of protocols on it.
 
-The protocol searches work on chains, so that routes with equal hardware share cached results.
-`on_path` maps a chain's protocol back to the network.
+A protocol is a timed list of operations (generations on links, swaps and distillations) that makes
+one entangled pair between the ends of a route. The protocol searches work on chains, whose nodes
+and links are numbered from 0 along the route, so that routes with equal hardware share cached
+results. `chain_of` cuts a chain out of the network, and `on_path` maps a chain's protocol back.
 """
 
 from dataclasses import dataclass
@@ -19,7 +21,7 @@ class Chain:
     """A line of n links; link i joins nodes i and i + 1."""
 
     settings: tuple[LinkSettings, ...]
-    """(n,)."""
+    """(n,): the operating points (fidelity, rate and duration) that each link offers."""
     communication: tuple[int, ...]
     """(n + 1,): communication qubits of each node."""
     storage: tuple[int, ...]
@@ -32,7 +34,7 @@ class Chain:
         return len(self.settings)
 
     def part(self, begin: int, end: int) -> "Chain":
-        """Return the links from node `begin` to node `end` > `begin`."""
+        """Return the subchain from node `begin` to node `end` > `begin`."""
         return Chain(
             self.settings[begin:end],
             self.communication[begin : end + 1],
@@ -71,7 +73,7 @@ def chain_of(network: Network, path: list[int], source: int) -> Chain:
 
 
 def network_of(chain: Chain) -> Network:
-    """Return a chain as a network of its own: node i before link i, in this direction."""
+    """Return a chain as a `Network` with the same node and link indices."""
     count = chain.hops
     return Network(
         names=tuple(f"node{node}" for node in range(count + 1)),
@@ -88,15 +90,16 @@ def network_of(chain: Chain) -> Network:
 def on_path(protocol: Protocol, network: Network, path: list[int], source: int) -> Protocol:
     """Translate a chain's protocol to the link indices and orientations of a network's path."""
     nodes = nodes_on(network, path, source)
-    forward = [
+    is_forward = [
         int(network.ends[link][0]) == node for link, node in zip(path, nodes[:-1], strict=True)
     ]
 
     def moved(operation: Operation) -> Operation:
         if not isinstance(operation, Link):
             return operation
-        before, after = operation.stored
-        stored = (before, after) if forward[operation.link] else (after, before)
+        # `stored` follows the order of the link's ends, which may be against the path.
+        left, right = operation.stored
+        stored = (left, right) if is_forward[operation.link] else (right, left)
         return operation.model_copy(update={"link": path[operation.link], "stored": stored})
 
     return Protocol(operations=tuple(moved(operation) for operation in protocol.operations))

@@ -1,4 +1,9 @@
-"""The shape (reservation table) of a protocol: when it holds qubits of which pool."""
+"""The shape (reservation table) of a protocol: when it holds qubits of which pool.
+
+Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage qubits. A half is one of
+the two qubits of an entangled pair. `validity` traces the lifetime of each half; this module turns
+the lifetimes into segments, each of which holds one qubit of a pool for an interval of slots.
+"""
 
 import numpy as np
 
@@ -31,6 +36,7 @@ def shape_of(network: Network, protocol: Protocol, source: int, target: int) -> 
     trace = trace_protocol(network, protocol, source, target)
     if not isinstance(trace, ProtocolTrace):
         raise ValueError("; ".join(f"{defect.where}: {defect.detail}" for defect in trace))
+
     segments = merge_segments([segment for half in trace.halves for segment in _segments_of(half)])
     pool, begin, end = np.array(segments, dtype=np.int64).T
     return Shape(trace.length, pool, begin, end)
@@ -38,38 +44,45 @@ def shape_of(network: Network, protocol: Protocol, source: int, target: int) -> 
 
 def merge_segments(segments: list[Segment]) -> list[Segment]:
     """Return the segments, with adjacent ones of the same pool merged."""
-    return _merge_with_indices(segments)[0]
+    merged, _ = _merge_with_indices(segments)
+    return merged
 
 
 def _merge_with_indices(segments: list[Segment]) -> tuple[list[Segment], list[int]]:
     """Return the merged segments, and for each input segment the index of its merged one."""
-    open_until: dict[tuple[int, int], list[int]] = {}
-    result: list[list[int]] = []
+    merged: list[Segment] = []
     merged_index = [0] * len(segments)
-    for given in sorted(range(len(segments)), key=segments.__getitem__):
-        pool, begin, end = segments[given]
-        earlier = open_until.get((pool, begin))
-        if earlier:
-            index = earlier.pop()
-            result[index][2] = end
+    # (pool, slot) -> the merged segments that end there, and can thus be extended.
+    ending_at: dict[tuple[int, int], list[int]] = {}
+
+    for position in sorted(range(len(segments)), key=segments.__getitem__):
+        pool, begin, end = segments[position]
+        extendable = ending_at.get((pool, begin))
+        if extendable:
+            index = extendable.pop()
+            _, earlier_begin, _ = merged[index]
+            merged[index] = (pool, earlier_begin, end)
         else:
-            index = len(result)
-            result.append([pool, begin, end])
-        open_until.setdefault((pool, end), []).append(index)
-        merged_index[given] = index
-    return [(pool, begin, end) for pool, begin, end in result], merged_index
+            index = len(merged)
+            merged.append((pool, begin, end))
+        ending_at.setdefault((pool, end), []).append(index)
+        merged_index[position] = index
+
+    return merged, merged_index
 
 
 def half_segments(trace: ProtocolTrace) -> list[list[int]]:
-    """Return the indices of the shape's segments that hold each half of a pair.
+    """Return, for each of `trace.halves`, the indices of the shape's segments that hold it.
 
-    Two for a half that moves to storage (its communication qubit, then the other), else one.
+    A half that moves to storage has two: its communication qubit, then its storage qubit. Any other
+    half has one.
     """
-    held = [_segments_of(half) for half in trace.halves]
-    merged_index = iter(
-        _merge_with_indices([segment for segments in held for segment in segments])[1]
-    )
-    return [[next(merged_index) for _ in segments] for segments in held]
+    by_half = [_segments_of(half) for half in trace.halves]
+    _, merged_index = _merge_with_indices([segment for segments in by_half for segment in segments])
+
+    # Cut the flat list of indices into one list per half again.
+    indices = iter(merged_index)
+    return [[next(indices) for _ in segments] for segments in by_half]
 
 
 def _segments_of(half: Half) -> list[Segment]:

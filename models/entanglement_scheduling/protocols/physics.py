@@ -1,8 +1,17 @@
 """Entanglement swapping, distillation and depolarising noise on Bell-diagonal states.
 
-A state is the vector of the probabilities of (Phi+, Phi-, Psi+, Psi-), in this order: the two bits
-of an index are the bit flip and the phase flip that separate its Bell state from Phi+. Werner
-states are the vectors (F, b, b, b) with b = (1 - F) / 3 and w = (4 F - 1) / 3.
+A state is the vector (a, b, c, d) of the probabilities of Phi+, Phi-, Psi+ and Psi-. Its fidelity
+is F = a. The two bits of an index are the bit flip and the phase flip that separate its Bell state
+from Phi+. Werner states are the vectors (F, e, e, e) with e = (1 - F) / 3, and have the Werner
+parameter w = (4 F - 1) / 3.
+
+Single-click generation gives pairs that are not Bell-diagonal: with the probability `bright`, both
+qubits are in the bright state |1>. EPL distillation removes this error, so its inputs have their
+own form, `BrightPair`.
+
+A half is one of the two qubits of a pair. Waiting times are in units of the depolarising time T of
+the qubit's memory: after the time t, the qubit is intact with probability exp(-t), and otherwise
+fully mixed.
 """
 
 import math
@@ -10,8 +19,8 @@ import math
 Bell = tuple[float, float, float, float]
 """Probabilities of Phi+, Phi-, Psi+ and Psi-; their sum is 1."""
 BrightPair = tuple[float, float, float, float, float]
-"""A pair of single-click form: populations of |00>, |01>, |10>, |11> and the coherence of the
-middle two (real)."""
+"""A single-click pair: the populations of |00>, |01>, |10> and |11>, and the real coherence between
+|01> and |10>."""
 ROUNDING = 1e-12
 """Tolerance for rounding errors in a fidelity."""
 
@@ -35,45 +44,49 @@ def fidelity(parameter: float) -> float:
 def swap(x: Bell, y: Bell) -> Bell:
     """Return the state after a swap, in which the Pauli errors of both pairs compose.
 
-    Of Werner states it is the Werner state with w = w_x w_y.
+    Entry k is the sum of x[i] y[j] over all i XOR j = k. For Werner states, w = w_x w_y.
     """
+    a1, b1, c1, d1 = x
+    a2, b2, c2, d2 = y
     return (
-        x[0] * y[0] + x[1] * y[1] + x[2] * y[2] + x[3] * y[3],
-        x[0] * y[1] + x[1] * y[0] + x[2] * y[3] + x[3] * y[2],
-        x[0] * y[2] + x[2] * y[0] + x[1] * y[3] + x[3] * y[1],
-        x[0] * y[3] + x[3] * y[0] + x[1] * y[2] + x[2] * y[1],
+        a1 * a2 + b1 * b2 + c1 * c2 + d1 * d2,
+        a1 * b2 + b1 * a2 + c1 * d2 + d1 * c2,
+        a1 * c2 + c1 * a2 + b1 * d2 + d1 * b2,
+        a1 * d2 + d1 * a2 + b1 * c2 + c1 * b2,
     )
 
 
 def bbpssw(x: Bell, y: Bell) -> tuple[Bell, float]:
-    """Return state and success probability of distilling two pairs after a twirl.
+    """Return the state and the success probability of BBPSSW distillation of two pairs.
 
-    Both are made Werner states of their fidelity first, and so is the result (Bennett et al.,
+    Both inputs and the result are twirled to Werner states of the same fidelity (Bennett et al.,
     Phys. Rev. Lett. 76, 722, 1996).
     """
-    first, b = x[0], (1.0 - x[0]) / 3.0
-    second, c = y[0], (1.0 - y[0]) / 3.0
-    success = first * second + first * c + second * b + 5.0 * b * c
-    return werner((first * second + b * c) / success), success
+    f1, f2 = x[0], y[0]
+    e1, e2 = (1.0 - f1) / 3.0, (1.0 - f2) / 3.0
+    success = f1 * f2 + f1 * e2 + f2 * e1 + 5.0 * e1 * e2
+    return werner((f1 * f2 + e1 * e2) / success), success
 
 
 def dejmps(x: Bell, y: Bell) -> tuple[Bell, float]:
-    """Return state and success probability of distilling two pairs without a twirl.
+    """Return the state and the success probability of DEJMPS distillation, which needs no twirl.
 
-    Deutsch et al., Phys. Rev. Lett. 77, 2818 (1996). If the parities of the pairs never agree, both
-    success probability and fidelity are zero.
+    It succeeds if both pairs have the same parity: even (Phi+ or Psi-) or odd (Deutsch et al.,
+    Phys. Rev. Lett. 77, 2818, 1996). If they never do, success probability and fidelity are zero.
     """
-    even_x, odd_x = x[0] + x[3], x[1] + x[2]
-    even_y, odd_y = y[0] + y[3], y[1] + y[2]
-    success = even_x * even_y + odd_x * odd_y
+    a1, b1, c1, d1 = x
+    a2, b2, c2, d2 = y
+    success = (a1 + d1) * (a2 + d2) + (b1 + c1) * (b2 + c2)
     if success <= 0.0:
         return werner(0.0), 0.0
-    return (
-        (x[0] * y[0] + x[3] * y[3]) / success,
-        (x[0] * y[3] + x[3] * y[0]) / success,
-        (x[1] * y[1] + x[2] * y[2]) / success,
-        (x[1] * y[2] + x[2] * y[1]) / success,
-    ), success
+
+    state = (
+        (a1 * a2 + d1 * d2) / success,
+        (a1 * d2 + d1 * a2) / success,
+        (b1 * b2 + c1 * c2) / success,
+        (b1 * c2 + c1 * b2) / success,
+    )
+    return state, success
 
 
 def bright_pair(fidelity: float, bright: float) -> BrightPair:
@@ -83,69 +96,92 @@ def bright_pair(fidelity: float, bright: float) -> BrightPair:
     state does not explain is attributed to dephasing.
     """
     dark = 1.0 - bright
+    # F = dark / 2 + coherence, and a valid state has |coherence| <= dark / 2.
     coherence = min(max(2.0 * fidelity - dark, -dark), dark) / 2.0
     return (0.0, dark / 2.0, dark / 2.0, bright, coherence)
 
 
 def wait_bright(pair: BrightPair, first: float, second: float) -> BrightPair:
-    """Return a single-click pair after its qubits depolarise for these times, in units of T."""
-    keep_a, keep_b = math.exp(-first), math.exp(-second)
-    zero_zero, zero_one, one_zero, one_one, coherence = pair
-    zero, one = zero_zero + one_zero, zero_one + one_one
-    # A depolarised first half is 0 or 1 with equal chance, whatever the second is; then vice versa.
-    lost = (1.0 - keep_a) / 2.0
-    zero_zero, one_zero = keep_a * zero_zero + lost * zero, keep_a * one_zero + lost * zero
-    zero_one, one_one = keep_a * zero_one + lost * one, keep_a * one_one + lost * one
-    zero, one = zero_zero + zero_one, one_zero + one_one
-    lost = (1.0 - keep_b) / 2.0
-    zero_zero, zero_one = (
-        keep_b * zero_zero + lost * zero,
-        keep_b * zero_one + lost * zero,
-    )
-    one_zero, one_one = keep_b * one_zero + lost * one, keep_b * one_one + lost * one
-    return (zero_zero, zero_one, one_zero, one_one, keep_a * keep_b * coherence)
+    """Return a single-click pair after its first and second half have waited for these times."""
+    p00, p01, p10, p11, coherence = pair
+
+    # If the first half depolarises, it is 0 or 1 with equal probability, whatever the second is.
+    first_intact = math.exp(-first)
+    mixed = (1.0 - first_intact) / 2.0
+    second_is_0, second_is_1 = p00 + p10, p01 + p11
+    p00 = first_intact * p00 + mixed * second_is_0
+    p10 = first_intact * p10 + mixed * second_is_0
+    p01 = first_intact * p01 + mixed * second_is_1
+    p11 = first_intact * p11 + mixed * second_is_1
+
+    # The same holds for the second half.
+    second_intact = math.exp(-second)
+    mixed = (1.0 - second_intact) / 2.0
+    first_is_0, first_is_1 = p00 + p01, p10 + p11
+    p00 = second_intact * p00 + mixed * first_is_0
+    p01 = second_intact * p01 + mixed * first_is_0
+    p10 = second_intact * p10 + mixed * first_is_1
+    p11 = second_intact * p11 + mixed * first_is_1
+
+    return (p00, p01, p10, p11, first_intact * second_intact * coherence)
 
 
 def epl(x: BrightPair, y: BrightPair) -> tuple[Bell, float]:
-    """Return state and success probability of extreme-photon-loss distillation of two raw pairs.
+    """Return the state and the success probability of extreme-photon-loss (EPL) distillation.
 
-    Both nodes apply a controlled NOT from the first pair on the second and keep the first where
-    both read 1 (Campbell and Benjamin, Phys. Rev. Lett. 101, 130502, 2008). Of fresh ideal pairs
-    it makes a perfect one with probability (1 - bright)^2 / 2; phase flips with probability f on
-    both leave (1 - f)^2 + f^2. The result is Bell-diagonal, with its Psi+ named Phi+.
+    Both nodes apply a controlled NOT from the first pair to the second, measure the second, and
+    keep the first if both read 1 (Campbell and Benjamin, Phys. Rev. Lett. 101, 130502, 2008). Two
+    fresh ideal pairs give a perfect one with probability (1 - bright)^2 / 2. Phase flips with
+    probability f on both leave the fidelity (1 - f)^2 + f^2. The result is Bell-diagonal; its Psi+
+    is relabelled as Phi+.
     """
-    zero_zero, one_one = x[0] * y[3], x[3] * y[0]
-    zero_one, one_zero = x[1] * y[2], x[2] * y[1]
-    coherence = 2.0 * x[4] * y[4]
-    success = zero_zero + one_one + zero_one + one_zero
+    x00, x01, x10, x11, x_coherence = x
+    y00, y01, y10, y11, y_coherence = y
+
+    # Both nodes read 1 if the second pair's bits are the opposite of the first pair's.
+    p00, p11 = x00 * y11, x11 * y00
+    p01, p10 = x01 * y10, x10 * y01
+    success = p00 + p11 + p01 + p10
     if success <= 0.0:
         return werner(0.0), 0.0
-    same, other = (zero_one + one_zero) / 2.0, (zero_zero + one_one) / 2.0
-    half = coherence / 2.0
-    state = ((same + half) / success, (same - half) / success, other / success, other / success)
+
+    # The coherence moves weight between the two Bell states without a bit flip.
+    unflipped = (p01 + p10) / 2.0
+    flipped = (p00 + p11) / 2.0
+    coherence = 2.0 * x_coherence * y_coherence
+    state = (
+        (unflipped + coherence / 2.0) / success,
+        (unflipped - coherence / 2.0) / success,
+        flipped / success,
+        flipped / success,
+    )
     return state, success
 
 
 def depolarise(state: Bell, time: float) -> Bell:
-    """Return a state after one of its halves depolarised for `time` >= 0, in units of T."""
-    keep = math.exp(-time)
-    lost = (1.0 - keep) / 4.0
+    """Return a state after one of its halves has waited for `time` >= 0, in units of T."""
+    intact = math.exp(-time)
+    mixed = (1.0 - intact) / 4.0
     a, b, c, d = state
-    return (keep * a + lost, keep * b + lost, keep * c + lost, keep * d + lost)
+    return (intact * a + mixed, intact * b + mixed, intact * c + mixed, intact * d + mixed)
 
 
 def herald_loss(rate: float, duration: float, decay: float) -> float:
-    """Return the depolarisation, in units of T, between a herald and the end of its generation.
+    """Return the effective wait, in units of T, between a herald and the end of its generation.
 
-    A link of `rate` pairs/s stops at its first pair, at a time t within `duration` seconds. The
-    result is -ln E[exp(-decay (duration - t))], with `decay` in 1/s.
+    A link of `rate` pairs per second stops at its first pair, which is heralded at an exponentially
+    distributed time t within `duration` seconds. The pair then decays at `decay` per second. The
+    result is -ln E[exp(-decay (duration - t))]. With g(x) = (1 - exp(-x)) / x, this mean is
+
+        exp(-min(rate, decay) duration) g(|rate - decay| duration) / g(rate duration).
     """
 
-    def log_mean_decay(x: float) -> float:
+    def log_g(x: float) -> float:
         return math.log(-math.expm1(-x) / x) if x > 0 else 0.0
 
-    slower, difference = min(rate, decay) * duration, abs(rate - decay) * duration
-    return max(0.0, slower - log_mean_decay(difference) + log_mean_decay(rate * duration))
+    slower = min(rate, decay) * duration
+    difference = abs(rate - decay) * duration
+    return max(0.0, slower - log_g(difference) + log_g(rate * duration))
 
 
 def heralded_bright(
@@ -153,19 +189,24 @@ def heralded_bright(
 ) -> BrightPair:
     """Return the mean state of a single-click pair at the end of its generation.
 
-    Both halves wait for the same random time, so they do not depolarise independently.
+    `decays` are the decay rates of its two halves; see `herald_loss` for the units. Both halves
+    wait for the same random time, so they do not depolarise independently.
     """
-    first, second, both = (
+    first_intact, second_intact, both_intact = (
         math.exp(-herald_loss(rate, duration, decay)) for decay in (*decays, sum(decays))
     )
+
+    # Average over which halves have depolarised: none, the second, the first, or both.
     cases = (
-        (both, pair),
-        (first - both, wait_bright(pair, 0.0, math.inf)),
-        (second - both, wait_bright(pair, math.inf, 0.0)),
-        (1 - first - second + both, wait_bright(pair, math.inf, math.inf)),
+        (both_intact, pair),
+        (first_intact - both_intact, wait_bright(pair, 0.0, math.inf)),
+        (second_intact - both_intact, wait_bright(pair, math.inf, 0.0)),
+        (1 - first_intact - second_intact + both_intact, wait_bright(pair, math.inf, math.inf)),
     )
-    a, b, c, d, coherence = (sum(share * state[i] for share, state in cases) for i in range(5))
-    return (a, b, c, d, coherence)
+    p00, p01, p10, p11, coherence = (
+        sum(probability * state[entry] for probability, state in cases) for entry in range(5)
+    )
+    return (p00, p01, p10, p11, coherence)
 
 
 def reaches(fidelity: float, target: float) -> bool:

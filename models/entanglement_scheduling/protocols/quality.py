@@ -1,4 +1,13 @@
-"""Fidelity and success probability of a protocol, by propagating Bell-diagonal states."""
+"""Fidelity and success probability of a protocol, by propagating Bell-diagonal states.
+
+A protocol is a timed list of operations that makes one entangled pair: generations on links
+(`Link`), swaps and distillations. `validity` traces it, and finds how long each half (one qubit of
+a pair) waits. This module then applies the formulas of `physics` operation by operation, once
+without noise and once with it. Waits are in units of the memory's depolarising time.
+
+A herald is the signal that a generation has succeeded. It may come well before the end of the slots
+that the generation has reserved.
+"""
 
 import math
 from dataclasses import dataclass, replace
@@ -34,14 +43,16 @@ class Quality:
 def assess(
     network: Network, protocol: Protocol, source: int, target: int
 ) -> Quality | tuple[ProtocolDefect, ...]:
-    """Validate a protocol between two nodes, and compute what it delivers.
+    """Validate a protocol between two nodes, and compute its fidelity and success probability.
 
-    Every half depolarises from its herald (without `herald_wait`, from the end of its generation)
-    to the start of the operation that consumes it (`storage_time` in a storage qubit,
-    `communication_time` in a communication qubit); what survives an operation goes on waiting
-    during it, and the end-to-end pair until the protocol ends. Heralds are independent, so mean
-    states are exact. A link operation succeeds with probability 1 - exp(-rate * its own duration),
-    a swap with `swap_success`, a distillation with that of its waited inputs.
+    Each half depolarises from its herald (without `herald_wait`, from the end of its generation)
+    until the start of the operation that measures it. The two halves of the final pair depolarise
+    until the protocol ends. The time constant is `storage_time` in a storage qubit, and
+    `communication_time` in a communication qubit. The times of the heralds are independent, so
+    propagating mean states is exact.
+
+    A generation succeeds with probability 1 - exp(-rate * duration), and a swap with
+    `swap_success`. The success of a distillation depends on the states of its inputs.
 
     Returns
     -------
@@ -52,6 +63,7 @@ def assess(
     trace = trace_protocol(network, protocol, source, target)
     if not isinstance(trace, ProtocolTrace):
         return trace
+
     noiseless = replace(network.physics, herald_wait=False, swap_noise=0.0, distil_noise=0.0)
     ideal, _ = _propagate(replace(network, physics=noiseless), trace, waiting=False)
     decohered, success = _propagate(network, trace, waiting=True)
@@ -59,8 +71,8 @@ def assess(
 
 
 def _propagate(network: Network, trace: ProtocolTrace, *, waiting: bool) -> tuple[float, float]:
-    """Return fidelity at the end and success probability, with or without the waits."""
-    states: list[Bell] = []
+    """Return the final fidelity and the success probability; waits count only if `waiting`."""
+    states: list[Bell] = []  # The output of each operation so far.
     success = 1.0
     for step in trace.steps:
         waits = step.waits if waiting else (NO_WAIT,) * len(step.waits)
@@ -68,25 +80,30 @@ def _propagate(network: Network, trace: ProtocolTrace, *, waiting: bool) -> tupl
             case Link() as link:
                 state, probability = _generate(network, link)
             case Swap(inputs=(first, second)):
-                waited = [
-                    _wait(states[i], wait) for i, wait in zip((first, second), waits, strict=True)
-                ]
-                state, probability = physics.swap(*waited), network.physics.swap_success
+                first_wait, second_wait = waits
+                state = physics.swap(
+                    _wait(states[first], first_wait), _wait(states[second], second_wait)
+                )
                 state = physics.depolarise(state, network.physics.swap_noise)
+                probability = network.physics.swap_success
             case Distil() as distil:
                 state, probability = _distil(network, trace.steps, states, distil, waits)
             case _:
                 assert_never(step.operation)
         states.append(state)
         success *= probability
-    final = _wait(states[-1], trace.last) if waiting else states[-1]
-    return _clamp(final[0]), _clamp(success)
+
+    final_state = _wait(states[-1], trace.final_waits) if waiting else states[-1]
+    fidelity = final_state[0]
+    return _clamp(fidelity), _clamp(success)
 
 
 def _generate(network: Network, link: Link) -> tuple[Bell, float]:
+    """Return the mean state at the end of a generation, and its success probability."""
     setting = network.settings[link.link][link.setting]
-    duration, decay = link.duration * network.physics.slot, sum(_herald_decays(network, link))
-    loss = physics.herald_loss(setting.rate, duration, decay)
+    seconds = link.duration * network.physics.slot
+    decay = sum(_herald_decays(network, link))
+    loss = physics.herald_loss(setting.rate, seconds, decay)
     return physics.depolarise(physics.werner(setting.fidelity), loss), link_success(network, link)
 
 
@@ -120,17 +137,21 @@ def _distil(
     operation: Distil,
     waits: tuple[Waits, ...],
 ) -> tuple[Bell, float]:
+    """Return the output state of a distillation, and its success probability."""
     first, second = operation.inputs
+
+    # Gate noise acts like a further wait of each input, divided between its two halves.
     noise = network.physics.distil_noise / 2
-    waits = tuple((one + noise, other + noise) for one, other in waits)
+    first_waits, second_waits = ((one + noise, other + noise) for one, other in waits)
+
     if operation.scheme == "epl":
-        kept, spent = (
-            physics.wait_bright(_single_click_pair(network, steps[index]), *wait)
-            for index, wait in zip((first, second), waits, strict=True)
-        )
-        return physics.epl(kept, spent)
+        # EPL needs the single-click form of its inputs, which `states` does not keep.
+        first_pair = physics.wait_bright(_single_click_pair(network, steps[first]), *first_waits)
+        second_pair = physics.wait_bright(_single_click_pair(network, steps[second]), *second_waits)
+        return physics.epl(first_pair, second_pair)
+
     scheme = physics.bbpssw if operation.scheme == "bbpssw" else physics.dejmps
-    return scheme(_wait(states[first], waits[0]), _wait(states[second], waits[1]))
+    return scheme(_wait(states[first], first_waits), _wait(states[second], second_waits))
 
 
 def _single_click_pair(network: Network, step: Step) -> physics.BrightPair:
@@ -140,6 +161,7 @@ def _single_click_pair(network: Network, step: Step) -> physics.BrightPair:
     setting = network.settings[step.operation.link][step.operation.setting]
     if setting.bright is None:
         raise TypeError("epl needs the bright-state population of a setting")
+
     pair = physics.bright_pair(setting.fidelity, setting.bright)
     duration = step.operation.duration * network.physics.slot
     decays = _herald_decays(network, step.operation)

@@ -11,6 +11,7 @@ from planner.models.entanglement_scheduling.protocols.candidates import (
 )
 
 MAX_DRAWS = 100_000
+"""Node pairs that are drawn before the sampling gives up."""
 
 
 class UnreachableLoad(ValueError):
@@ -18,32 +19,46 @@ class UnreachableLoad(ValueError):
 
 
 def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
-    """Return demands between end nodes whose rates add up to the load, or just above.
+    """Return random demands whose rates add up to `workload.load`, or just above.
 
-    As in the load experiments of arXiv 2111.13124.
+    This follows the load experiments of arXiv 2111.13124. Each demand joins a random pair of end
+    nodes. Its rate is one pair per 2^i slots, drawn from those rates that the pair's protocol can
+    sustain and that fit into the remaining load.
 
-    Raises `UnreachableLoad` where hardly any pair can be served.
+    Raises
+    ------
+    UnreachableLoad
+        If no pair of end nodes can be served, or `MAX_DRAWS` draws do not reach the load.
+
     """
     rng = np.random.default_rng(workload.seed)
     ends = [node for node, is_end in enumerate(network.is_end) if is_end]
     rates = random_rates(network.physics.slot)
-    remaining_load, demands, unservable = workload.load, list[Demand](), set[tuple[int, int]]()
-    length_of = swapped_length if workload.served_by == "swaps" else published_length
+    slots_per_pair = swapped_length if workload.served_by == "swaps" else published_length
+
+    demands: list[Demand] = []
+    unservable: set[tuple[int, int]] = set()
+    remaining_load = workload.load
     for _ in range(MAX_DRAWS):
         if len(unservable) == len(ends) * (len(ends) - 1):
             break
+
         source, target = (ends[end] for end in rng.choice(len(ends), 2, replace=False))
-        length = length_of(network, source, target, workload.min_fidelity)
-        allowed = [rate for i, rate in enumerate(rates) if length is not None and length < 2**i]
-        if not allowed:
+        slots = slots_per_pair(network, source, target, workload.min_fidelity)
+        sustainable = [rate for i, rate in enumerate(rates) if slots is not None and slots < 2**i]
+        if not sustainable:
             unservable.add((source, target))
         else:
-            within = [rate for rate in allowed if rate <= remaining_load] or allowed[-1:]
-            rate = within[int(rng.integers(len(within)))]
+            choices = [rate for rate in sustainable if rate <= remaining_load]
+            if not choices:  # The lowest rate exceeds the load by the least.
+                choices = sustainable[-1:]
+            rate = choices[int(rng.integers(len(choices)))]
             demands.append(_demand(network, source, target, workload.min_fidelity, rate))
             remaining_load -= rate
+
         if remaining_load <= 0:
             return tuple(demands)
+
     found_rate = workload.load - remaining_load
     raise UnreachableLoad(f"only {found_rate:g} of {workload.load:g} pairs per second were found")
 

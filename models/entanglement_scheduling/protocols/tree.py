@@ -1,4 +1,12 @@
-"""Protocol trees: generations, swaps and distillations on a chain, before they are scheduled."""
+"""Protocol trees: generations, swaps and distillations on a chain, before they are scheduled.
+
+A leaf (`link`) generates an entangled pair over one link of a repeater chain. A `swap` joins the
+pairs of two adjacent subchains into one longer pair, and a `distil` turns two pairs over the same
+subchain into one of higher fidelity. The root gives the end-to-end pair.
+
+Positions in a tree are relative, so the searches can reuse one subtree in many places. `flatten`
+expands a tree into a list of tasks with absolute positions, which the schedulers take as input.
+"""
 
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
@@ -26,7 +34,7 @@ class ProtocolTree:
     setting: int = 0
     """For a generation, the index of the link setting."""
     scheme: Scheme = "bbpssw"
-    """Of a distillation."""
+    """For a distillation, its scheme."""
 
 
 class Task(NamedTuple):
@@ -38,41 +46,45 @@ class Task(NamedTuple):
     inputs: tuple[int, ...]
     """Indices of the tasks whose pairs it uses."""
     path_time: float
+    """Length of the critical path up to and including this task, in seconds."""
     name: str
-    """Breaks ties of order."""
+    """A unique name, such as `l;0;` for the first generation. Schedulers break ties by it."""
     setting: int
     scheme: Scheme
 
 
 def flatten(tree: ProtocolTree) -> list[Task]:
-    """Return the operations of a tree in post-order."""
+    """Return the operations of a tree in post-order: inputs first, and the root last."""
     tasks: list[Task] = []
-    counts = {"link": 0, "swap": 0, "distil": 0}
-    # A node is visited twice: to push its inputs, and to become a task once these are finished.
+    count_by_kind = {"link": 0, "swap": 0, "distil": 0}
+    unconsumed: list[int] = []  # Tasks whose parent is not listed yet.
+
+    # A subtree is visited twice: to push its inputs, and to become a task once these are listed.
     stack: list[tuple[ProtocolTree, int, bool]] = [(tree, 0, False)]
-    finished: list[int] = []
     while stack:
-        node, begin, expanded = stack.pop()
-        if not expanded:
-            stack.append((node, begin, True))
-            stack += [(child, begin + offset, False) for child, offset in reversed(node.inputs)]
+        subtree, begin, is_expanded = stack.pop()
+        if not is_expanded:
+            stack.append((subtree, begin, True))
+            stack += [(child, begin + offset, False) for child, offset in reversed(subtree.inputs)]
             continue
-        count = len(node.inputs)
-        inputs = tuple(finished[len(finished) - count :])
-        del finished[len(finished) - count :]
-        name = f"{node.kind[0]};{counts[node.kind]};"
-        counts[node.kind] += 1
-        finished.append(len(tasks))
+
+        first_input = len(unconsumed) - len(subtree.inputs)
+        inputs = tuple(unconsumed[first_input:])
+        del unconsumed[first_input:]
+        unconsumed.append(len(tasks))
+
+        name = f"{subtree.kind[0]};{count_by_kind[subtree.kind]};"
+        count_by_kind[subtree.kind] += 1
         tasks.append(
             Task(
-                node.kind,
+                subtree.kind,
                 begin,
-                begin + node.hops,
+                begin + subtree.hops,
                 inputs,
-                node.path_time,
+                subtree.path_time,
                 name,
-                node.setting,
-                node.scheme,
+                subtree.setting,
+                subtree.scheme,
             )
         )
     return tasks

@@ -1,5 +1,11 @@
 """Validation of a protocol by tracing the lifetime of both halves (qubits) of every pair.
 
+A protocol is a timed list of operations, each of which outputs one entangled pair. A `Link`
+generates a pair between neighbours. A `Swap` joins two pairs that meet at a node, by measuring
+their halves there. A `Distil` measures one pair to improve another between the same nodes.
+`trace_protocol` executes the list symbolically. It returns either all defects, or a trace from
+which `quality` computes the fidelity and `occupation` the qubit usage.
+
 An operation waits only for the halves on which it acts: two at the node of a swap, or four at the
 end nodes of a distillation. Operations on different qubits commute, since their Pauli corrections
 are tracked classically. A swap or distillation may therefore run before a swap inside its input
@@ -77,14 +83,15 @@ class Half:
 
     node: int
     stored: bool
+    """Whether it moves to a storage qubit, rather than staying in its communication qubit."""
     begin: int
     """First slot of its generation."""
     generated: int
     """Slot after its generation."""
     ready: int
     """Slot from which the next operation may act on it."""
-    since: int
-    """Slot up to which its waiting has been counted."""
+    waiting_since: int
+    """Slot at which its current wait began; earlier waits belong to earlier steps."""
     end: int | None = None
     """Slot from which its qubit is free; `None` while no operation has consumed it."""
 
@@ -111,7 +118,7 @@ class ProtocolTrace:
     halves: list[Half]
     length: int
     """Slots until the end of the operation that ends last."""
-    last: Waits
+    final_waits: Waits
     """Waiting of the end-to-end pair from its last use until the end of the protocol."""
 
 
@@ -133,12 +140,14 @@ def trace_protocol(
     tracer.finish(source, target)
     if tracer.defects:
         return tuple(tracer.defects)
+
+    # The end nodes hold the final pair until all operations have finished.
     steps = [step for step in tracer.steps if step is not None]
     length = length_of(protocol)
-    first, second = steps[-1].pair
-    for half in (first, second):
+    final_pair = steps[-1].pair
+    for half in final_pair:
         half.end = length
-    return ProtocolTrace(steps, tracer.halves, length, tracer.waits((first, second), length))
+    return ProtocolTrace(steps, tracer.halves, length, tracer.waits(final_pair, length))
 
 
 class _Tracer:
@@ -147,13 +156,17 @@ class _Tracer:
     def __init__(self, network: Network, protocol: Protocol) -> None:
         self.network = network
         self.gates = network.physics_on(op.link for op in protocol.operations if op.kind == "link")
+        """The durations of swaps and distillations on the links of this protocol."""
         self.steps: list[Step | None] = []
         self.halves: list[Half] = []
         self.used: set[int] = set()
+        """The operations whose pairs a later operation has consumed."""
         self.defects: list[ProtocolDefect] = []
 
     def add_error(self, code: str, index: int, detail: str, field: str = "") -> None:
-        where = f"operations[{index}]" + (f".{field}" if field else "")
+        where = f"operations[{index}]"
+        if field:
+            where += f".{field}"
         self.defects.append(ProtocolDefect(code, where, detail))
 
     def apply(self, index: int, operation: Operation) -> None:
@@ -175,6 +188,7 @@ class _Tracer:
         for index in range(last):
             if index not in self.used:
                 self.add_error("protocol-pair-unused", index, "no operation uses this pair")
+
         step = self.steps[last]
         if step is not None:
             ends = {half.node for half in step.pair}
@@ -183,6 +197,7 @@ class _Tracer:
                 self.add_error("protocol-wrong-ends", last, f"the last pair joins {names}")
 
     def link(self, index: int, operation: Link) -> Step | None:
+        """Trace a generation, which creates one half at each end of its link."""
         network = self.network
         if operation.link >= len(network.settings):
             self.add_error(
@@ -196,18 +211,31 @@ class _Tracer:
             )
             return None
         self.check_duration(index, operation, settings[operation.setting].slots)
+
         end = operation.start + operation.duration
         halves = []
         for node, stored in zip(network.ends[operation.link], operation.stored, strict=True):
             if stored and network.storage[node] < 1:
                 detail = f"{network.names[node]} has no storage qubit"
                 self.add_error("protocol-no-storage", index, detail, "stored")
-            halves.append(Half(int(node), stored, operation.start, end, end, end))
+            halves.append(
+                Half(
+                    int(node),
+                    stored,
+                    begin=operation.start,
+                    generated=end,
+                    ready=end,
+                    waiting_since=end,
+                )
+            )
         self.halves += halves
         return Step(operation, (halves[0], halves[1]))
 
     def inputs(self, index: int, operation: Swap | Distil) -> tuple[Step, Step] | None:
-        """Return the two steps whose pairs an operation uses, and mark them as used."""
+        """Return the two steps whose pairs an operation uses, and mark them as used.
+
+        The result is `None` if either pair is unavailable or undefined.
+        """
         steps = []
         for source in operation.inputs:
             if source >= index:
@@ -223,6 +251,7 @@ class _Tracer:
                     "inputs",
                 )
                 continue
+
             self.used.add(source)
             step = self.steps[source]
             if step is not None:
@@ -230,35 +259,41 @@ class _Tracer:
         return (steps[0], steps[1]) if len(steps) == 2 else None
 
     def swap(self, index: int, operation: Swap) -> Step | None:
+        """Trace a swap, which measures the two inner halves and pairs up the two outer ones."""
         steps = self.inputs(index, operation)
         self.check_duration(index, operation, self.gates.swap_slots)
         if steps is None:
             return None
-        (left, right), (near, far) = steps[0].pair, steps[1].pair
-        meeting = {left.node, right.node} & {near.node, far.node}
-        if len(meeting) != 1:
+
+        first, second = steps
+        shared = {half.node for half in first.pair} & {half.node for half in second.pair}
+        if len(shared) != 1:
             self.add_error(
-                "protocol-swap-ends", index, f"its pairs share {len(meeting)} ends, not 1", "inputs"
+                "protocol-swap-ends", index, f"its pairs share {len(shared)} ends, not 1", "inputs"
             )
             return None
-        node = meeting.pop()
-        outer, inner = (left, right) if right.node == node else (right, left)
-        facing, beyond = (near, far) if near.node == node else (far, near)
-        self.check_ready(index, operation, (inner, facing))
+
+        node = shared.pop()
+        first_inner, first_outer = _inner_and_outer(first.pair, node)
+        second_inner, second_outer = _inner_and_outer(second.pair, node)
+        self.check_ready(index, operation, (first_inner, second_inner))
+
         waits = (
-            (self.wait(inner, operation.start), 0.0),
-            (self.wait(facing, operation.start), 0.0),
+            (self.wait(first_inner, operation.start), 0.0),
+            (self.wait(second_inner, operation.start), 0.0),
         )
-        inner.end = facing.end = operation.start + operation.duration
-        return Step(operation, (outer, beyond), waits)
+        first_inner.end = second_inner.end = operation.start + operation.duration
+        return Step(operation, (first_outer, second_outer), waits)
 
     def distil(self, index: int, operation: Distil) -> Step | None:
+        """Trace a distillation, which keeps its first input and measures its second."""
         steps = self.inputs(index, operation)
         self.check_duration(index, operation, self.gates.distil_slots)
         if steps is None:
             return None
-        kept, spent = steps[0].pair, steps[1].pair
-        if {half.node for half in kept} != {half.node for half in spent}:
+
+        surviving, measured = steps[0].pair, steps[1].pair
+        if {half.node for half in surviving} != {half.node for half in measured}:
             self.add_error(
                 "protocol-distil-ends", index, "its pairs do not join the same nodes", "inputs"
             )
@@ -266,25 +301,29 @@ class _Tracer:
         if operation.scheme == "epl" and not all(self.is_bright(step) for step in steps):
             detail = "epl takes two fresh pairs of settings with a bright-state population"
             self.add_error("protocol-distil-epl", index, detail, "scheme")
-        self.check_ready(index, operation, kept + spent)
-        waits = (self.waits(kept, operation.start), self.waits(spent, operation.start))
+        self.check_ready(index, operation, surviving + measured)
+
+        # The gates act at the start, so the surviving pair waits during the operation too.
+        waits = (self.waits(surviving, operation.start), self.waits(measured, operation.start))
         end = operation.start + operation.duration
-        for half in kept:
-            half.ready, half.since = end, operation.start
-        for half in spent:
+        for half in surviving:
+            half.ready = end
+            half.waiting_since = operation.start
+        for half in measured:
             half.end = end
-        return Step(operation, kept, waits)
+        return Step(operation, surviving, waits)
 
     def is_bright(self, step: Step) -> bool:
+        """Return whether a step generates a single-click pair, as EPL distillation needs."""
         match step.operation:
             case Link(link=link, setting=setting):
                 return self.network.settings[link][setting].bright is not None
             case _:
                 return False
 
-    def check_duration(self, index: int, operation: Operation, least: int) -> None:
-        if operation.duration < least:
-            self.add_error("protocol-too-short", index, f"it takes {least} slots", "duration")
+    def check_duration(self, index: int, operation: Operation, min_slots: int) -> None:
+        if operation.duration < min_slots:
+            self.add_error("protocol-too-short", index, f"it takes {min_slots} slots", "duration")
 
     def check_ready(self, index: int, operation: Swap | Distil, halves: tuple[Half, ...]) -> None:
         ready = max(half.ready for half in halves)
@@ -296,8 +335,14 @@ class _Tracer:
     def wait(self, half: Half, until: int) -> float:
         """Return the wait of a half up to a slot, in units of its qubit's depolarising time."""
         physics = self.network.physics
-        memory = physics.storage_time if half.stored else physics.communication_time
-        return max(0, until - half.since) * physics.slot / memory
+        depolarising_time = physics.storage_time if half.stored else physics.communication_time
+        return max(0, until - half.waiting_since) * physics.slot / depolarising_time
 
     def waits(self, pair: Pair, until: int) -> Waits:
         return self.wait(pair[0], until), self.wait(pair[1], until)
+
+
+def _inner_and_outer(pair: Pair, node: int) -> Pair:
+    """Return the half of a pair that is at `node`, and then the other half."""
+    first, second = pair
+    return (first, second) if first.node == node else (second, first)

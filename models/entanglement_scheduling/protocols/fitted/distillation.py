@@ -1,4 +1,17 @@
-"""Distilling protocols of several lengths: a Pareto search in coarse slots, stretched in time."""
+"""Distilling protocols of several lengths: a Pareto search in coarse slots, stretched in time.
+
+Longer generations succeed more often, but let pairs decohere, so a demand needs a choice of
+lengths. Searching for protocols at each length would be slow. `distilling_protocols` instead works
+in three steps on a repeater chain:
+
+1. Search once, in coarse time slots, for protocols that swap and distil. Each result is a template:
+   it fixes the operations and the order of their starts and ends.
+2. Screen the templates at a few lengths, and keep those with the most pairs per unit of qubit time.
+3. Stretch each kept template to the lengths in `MEAN_WAITS`, until it misses the fidelity.
+
+The mean wait of a link is the mean time until it generates a pair, 1 / rate. The load of a protocol
+is the time for which it holds each qubit of its busiest pool.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -28,104 +41,163 @@ from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.protocols.tree import Scheme
 
-SEARCH_SLOTS, SCREENING_SLOTS, SURVEY_SLOTS = 6, 40, 500
-"""Slots in the slowest link's mean wait. The search takes time in proportion to them."""
+# Tuning values. Stored bounds are verified against the protocols that they give.
+SEARCH_SLOTS = 6
+"""Slots per mean wait of the slowest link, in the search. Its time is proportional to them."""
+SCREENING_SLOTS = 40
+"""Slots per mean wait of the slowest link, in the screening."""
+SURVEY_SLOTS = 500
+"""Largest number of slots per mean wait of the slowest link, in `survey_distillation`."""
 MAX_SEARCH_SLOTS = 2_000
-"""Slots that the search assumes for any slower setting."""
+"""Longest generation in the search; slower settings are treated as this long."""
 MEAN_WAITS = (0.35, 0.5, 0.7, 1.0, 1.3, 1.6, 1.9, 2.3, 2.7, 3.2, 3.8, 4.6)
-"""Lengths of a generation that are tried, in mean waits for a pair."""
-SCREENED_WAITS, TREES = (0.35, 1.3, 2.7), 3
-"""Lengths at which all trees are compared, and the trees that are kept from each comparison."""
+"""Lengths of a generation that are tried, as multiples of its mean wait."""
+SCREENED_WAITS = (0.35, 1.3, 2.7)
+"""The lengths at which templates are screened."""
+TEMPLATES_PER_LENGTH = 3
+"""Templates that are kept at each of those lengths."""
 MAX_SCREENED = 200
-"""Operations of the trees that are compared, from the smallest on."""
+"""The screening stops once its templates have more operations than this in total."""
 MIN_LOAD_FACTOR = 1.5
-"""Factor by which the fidelity must raise the load of swaps before distillation is tried."""
+"""Distillation is tried only if the fidelity target raises the load per pair of swap-only
+protocols by more than this factor."""
+
+ANY_FIDELITY = 0.25
+"""The fidelity of pure noise, which serves as a target that excludes nothing."""
 
 
 def _longest_wait(chain: Chain) -> float:
-    return max(min(1 / each.rate for each in own) for own in chain.settings)
+    """Return the mean wait of the slowest link in its fastest setting, in seconds."""
+    return max(min(1 / setting.rate for setting in settings) for settings in chain.settings)
 
 
 def _resampled(chain: Chain, slots_per_wait: int) -> Chain:
-    """Return a chain in a slot that depends only on its links, so that results can be shared."""
-    old, slot = chain.physics, _longest_wait(chain) / slots_per_wait
-    swap, distil = (max(1, round(n * old.slot / slot)) for n in (old.swap_slots, old.distil_slots))
-    physics = replace(old, slot=slot, swap_slots=swap, distil_slots=distil)
-    settings = (
-        tuple(replace(each, slots=1, success=1.0) for each in own) for own in chain.settings
+    """Return a chain whose slot is a fraction of `_longest_wait`, with no minimum for generations.
+
+    The new slot depends only on the links, so chains in different slots can share cached results.
+    """
+    old = chain.physics
+    slot = _longest_wait(chain) / slots_per_wait
+    physics = replace(
+        old,
+        slot=slot,
+        swap_slots=max(1, round(old.swap_slots * old.slot / slot)),
+        distil_slots=max(1, round(old.distil_slots * old.slot / slot)),
     )
+
+    settings = []
+    for of_link in chain.settings:
+        settings.append(tuple(replace(setting, slots=1, success=1.0) for setting in of_link))
     return replace(chain, settings=tuple(settings), physics=physics)
 
 
-def _stretched(protocol: Protocol, factor: float, chain: Chain) -> Protocol:
-    """Scale the times between a protocol's events, and give its gates the chain's durations."""
-    spans = [(each.start, each.start + each.duration) for each in protocol.operations]
-    gate_slots = {"swap": chain.physics.swap_slots, "distil": chain.physics.distil_slots}
-    moved = dict.fromkeys(sorted({time for span in spans for time in span}), 0)
-    latest = 0
-    for time in moved:  # A longest-path pass, which keeps the order of events.
-        for each, (begin, end) in zip(protocol.operations, spans, strict=True):
-            if end == time:
-                slots = gate_slots.get(each.kind) or math.ceil(each.duration * factor)
-                latest = max(latest, moved[begin] + slots)
-        moved[time] = latest
-    operations = (
-        each.model_copy(update={"start": moved[begin], "duration": moved[end] - moved[begin]})
-        for each, (begin, end) in zip(protocol.operations, spans, strict=True)
-    )
-    return Protocol.model_construct(operations=tuple(operations))
-
-
-@lru_cache(maxsize=8192)
-def _at_length(chain: Chain, tree: Protocol, waits: float) -> tuple[ChainCandidate, ...]:
-    factor = waits * _longest_wait(chain) / chain.physics.slot / SEARCH_SLOTS
-    return assessed(chain, [("pareto", _stretched(tree, factor, chain))], 0.25, "ideal")
-
-
-def _reaching(
-    chain: Chain, tree: Protocol, lengths: Sequence[float], target: Target
-) -> Iterator[ChainCandidate]:
-    """Yield a tree at increasing lengths, until it misses the target."""
-    raise_if_stopped()
-    for own in (own for waits in lengths for own in _at_length(chain, tree, waits)):
-        if not reaches(
-            own.quality.decohered if target.decoheres else own.quality.fidelity, target.fidelity
-        ):
-            return
-        yield own
-
-
-@lru_cache(maxsize=1024)
-def _best_trees(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -> list[Protocol]:
-    """Return the lightest protocols that distil; none if swaps alone reach the target cheaply."""
-    surveys = (survey_swaps(chain, each) for each in (target, Target(0.25, decoheres=False)))
-    load, least_load = ((own.load / own.success).min(initial=np.inf) for own in surveys)
-    if load <= MIN_LOAD_FACTOR * least_load:
-        return []
+def _search_chain(chain: Chain) -> Chain:
+    """Return a chain in the search's slots: gates take one, and generations their mean wait."""
     slot = _longest_wait(chain) / SEARCH_SLOTS
 
     def with_mean_wait(setting: LinkSetting) -> LinkSetting:
         slots = round(1 / (setting.rate * slot))
         return replace(setting, slots=min(max(1, slots), MAX_SEARCH_SLOTS))
 
-    settings = tuple(tuple(map(with_mean_wait, own)) for own in chain.settings)
+    settings = tuple(tuple(map(with_mean_wait, of_link)) for of_link in chain.settings)
     physics = replace(chain.physics, slot=slot, swap_slots=1, distil_slots=1)
-    coarse = replace(chain, settings=settings, physics=physics)
-    found = cheapest_protocols(coarse, target.fidelity, schemes)
-    found = (tree for tree in found if any(each.kind == "distil" for each in tree.operations))
-    trees = (own for tree in found for own in dict.fromkeys((tree, without_storage(chain, tree))))
-    capacity, work = network_of(chain).capacity, 0
-    pairs_per_slot: list[dict[Protocol, float]] = [{} for _ in SCREENED_WAITS]
-    for tree in trees:
-        for known, own in zip(
-            pairs_per_slot, _reaching(chain, tree, SCREENED_WAITS, target), strict=False
-        ):
-            known[tree] = own.quality.success / own.shape.load(capacity)
-        if (work := work + len(tree.operations)) > MAX_SCREENED:
+    return replace(chain, settings=settings, physics=physics)
+
+
+def _stretched(template: Protocol, factor: float, chain: Chain) -> Protocol:
+    """Lengthen a template's generations by `factor`, and give its gates the chain's durations.
+
+    The starts and ends of operations keep their order, so the qubits still suffice. An operation
+    may therefore last longer than it needs.
+    """
+    spans = [(op.start, op.start + op.duration) for op in template.operations]
+    gate_slots = {"swap": chain.physics.swap_slots, "distil": chain.physics.distil_slots}
+
+    # Move each event to the first slot that follows the previous event, and leaves enough time for
+    # all operations that end at it.
+    new_time: dict[int, int] = {}
+    latest = 0
+    for time in sorted({time for span in spans for time in span}):
+        for operation, (begin, end) in zip(template.operations, spans, strict=True):
+            if end != time:
+                continue
+            if operation.kind == "link":
+                slots = math.ceil(operation.duration * factor)
+            else:
+                slots = gate_slots[operation.kind]
+            latest = max(latest, new_time[begin] + slots)
+        new_time[time] = latest
+
+    operations = []
+    for operation, (begin, end) in zip(template.operations, spans, strict=True):
+        timing = {"start": new_time[begin], "duration": new_time[end] - new_time[begin]}
+        operations.append(operation.model_copy(update=timing))
+    return Protocol.model_construct(operations=tuple(operations))
+
+
+@lru_cache(maxsize=8192)
+def _at_length(chain: Chain, template: Protocol, waits: float) -> ChainCandidate | None:
+    """Return a template with generations of `waits` mean waits; `None` if it does not fit."""
+    factor = waits * _longest_wait(chain) / chain.physics.slot / SEARCH_SLOTS
+    protocol = _stretched(template, factor, chain)
+    candidates = assessed(chain, [("pareto", protocol)], ANY_FIDELITY, "ideal")
+    return candidates[0] if candidates else None
+
+
+def _lengths_reaching(
+    chain: Chain, template: Protocol, lengths: Sequence[float], target: Target
+) -> Iterator[ChainCandidate]:
+    """Yield a template at increasing `lengths` (in mean waits), until it misses the target."""
+    raise_if_stopped()
+    for waits in lengths:
+        candidate = _at_length(chain, template, waits)
+        if candidate is None:
+            continue
+
+        quality = candidate.quality
+        fidelity = quality.decohered if target.decoheres else quality.fidelity
+        if not reaches(fidelity, target.fidelity):
+            return
+        yield candidate
+
+
+def _swap_load_per_pair(chain: Chain, target: Target) -> float:
+    """Return the least load per delivered pair without distillation; infinite if out of reach."""
+    survey = survey_swaps(chain, target)
+    return float((survey.load / survey.success).min(initial=np.inf))
+
+
+def _templates(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -> Iterator[Protocol]:
+    """Yield distilling protocols by rising generation time, each also with less use of storage."""
+    for protocol in cheapest_protocols(_search_chain(chain), target.fidelity, schemes):
+        if any(operation.kind == "distil" for operation in protocol.operations):
+            yield from dict.fromkeys((protocol, without_storage(chain, protocol)))
+
+
+@lru_cache(maxsize=1024)
+def _best_templates(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -> list[Protocol]:
+    """Return the templates with the most pairs per load; none if swaps reach the target cheaply."""
+    load_at_target = _swap_load_per_pair(chain, target)
+    load_without_target = _swap_load_per_pair(chain, Target(ANY_FIDELITY, decoheres=False))
+    if load_at_target <= MIN_LOAD_FACTOR * load_without_target:
+        return []
+
+    # For each screened length, score the templates by their pairs per slot of load.
+    capacity = network_of(chain).capacity
+    scores_by_length: list[dict[Protocol, float]] = [{} for _ in SCREENED_WAITS]
+    screened_operations = 0
+    for template in _templates(chain, target, schemes):
+        candidates = _lengths_reaching(chain, template, SCREENED_WAITS, target)
+        for scores, candidate in zip(scores_by_length, candidates, strict=False):
+            scores[template] = candidate.quality.success / candidate.shape.load(capacity)
+
+        screened_operations += len(template.operations)
+        if screened_operations > MAX_SCREENED:
             break
-    best = (
-        tree for known in pairs_per_slot for tree in nlargest(TREES, known, key=known.__getitem__)
-    )
+
+    best: list[Protocol] = []
+    for scores in scores_by_length:
+        best += nlargest(TEMPLATES_PER_LENGTH, scores, key=scores.__getitem__)
     return list(dict.fromkeys(best))
 
 
@@ -133,36 +205,45 @@ def _best_trees(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -> li
 def distilling_protocols(
     chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
 ) -> tuple[ChainCandidate, ...]:
-    """Return the best protocols that distil, in all lengths at which they reach a target.
+    """Return the best protocols that distil by `schemes`, in all lengths that reach a target.
 
-    With `serial`, they include the best ones for a single communication qubit per node.
+    With `serial`, they include the best ones for a single communication qubit per node. The result
+    is empty if swaps alone reach the target cheaply.
     """
-    searched = [_resampled(chain, SCREENING_SLOTS)]
+    screening_chain = _resampled(chain, SCREENING_SLOTS)
+    chains = [screening_chain]
     if serial:
-        # More qubits give more small trees, which can use up `MAX_SCREENED` before a good one.
-        searched.append(replace(searched[0], communication=(1,) * (chain.hops + 1)))
+        # More qubits give more small templates, which can use up `MAX_SCREENED` before a good one.
+        chains.append(replace(screening_chain, communication=(1,) * (chain.hops + 1)))
 
-    # Each scheme is also screened alone, so that the trees of another cannot crowd out its own.
-    choices = [schemes, *((own,) for own in schemes)]
-    trees = dict.fromkeys(
-        tree
-        for coarse, own in product(searched, choices)
-        for tree in _best_trees(coarse, target, own)
-    )
-    return tuple(own for tree in trees for own in _reaching(chain, tree, MEAN_WAITS, target))
+    # Each scheme is also screened alone, so that the templates of another cannot crowd it out.
+    scheme_sets = [schemes, *((scheme,) for scheme in schemes)]
+    templates: list[Protocol] = []
+    for screened, scheme_set in product(chains, scheme_sets):
+        templates += _best_templates(screened, target, scheme_set)
+
+    candidates: list[ChainCandidate] = []
+    for template in dict.fromkeys(templates):
+        candidates += _lengths_reaching(chain, template, MEAN_WAITS, target)
+    return tuple(candidates)
 
 
 @lru_cache(maxsize=1024)
 def survey_distillation(
     chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
 ) -> Survey:
-    """Sample the distilling protocols, in slots that are long enough for a valid protocol."""
-    chain = max(chain, _resampled(chain, SURVEY_SLOTS), key=lambda own: own.physics.slot)
-    found = distilling_protocols(chain, target, schemes, serial)
-    capacity, physics = network_of(chain).capacity, chain.physics
+    """Return the success, length, load and possible lanes of each of `distilling_protocols`."""
+    # In very short slots, a protocol would have more slots than any period may have.
+    resampled = _resampled(chain, SURVEY_SLOTS)
+    if resampled.physics.slot > chain.physics.slot:
+        chain = resampled
+
+    candidates = distilling_protocols(chain, target, schemes, serial)
+    capacity = network_of(chain).capacity
+    slot = chain.physics.slot
     return Survey(
-        success=np.array([each.quality.success for each in found]),
-        length=np.array([each.shape.length * physics.slot for each in found]),
-        load=np.array([each.shape.load(capacity) * physics.slot for each in found]),
-        lanes=np.array([max_lanes(each.shape, capacity) for each in found]),
+        success=np.array([candidate.quality.success for candidate in candidates]),
+        length=np.array([candidate.shape.length * slot for candidate in candidates]),
+        load=np.array([candidate.shape.load(capacity) * slot for candidate in candidates]),
+        lanes=np.array([max_lanes(candidate.shape, capacity) for candidate in candidates]),
     )

@@ -1,4 +1,18 @@
-"""The fitted protocols of a demand on its routes, for any number of periods at once."""
+"""The ways to serve a demand with generations that are fitted to its period.
+
+A demand runs a protocol once per period, in one or more parallel copies (lanes). Its rate, the
+period and the number of lanes determine the success probability that each lane needs. Longer
+generations succeed more often but hold their qubits longer, so the best protocol differs from one
+period to the next. An `Option` is one such combination of period, lanes and protocol.
+
+`options_of` returns the options for many periods at once. On each route, it selects from
+
+- swap-only protocols, whose durations `swaps.fit` computes for the needed success, and
+- distilling protocols, which `distillation` offers in a fixed set of lengths.
+
+The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
+of node v, and pool 2v + 1 its storage qubits. Load is the time held per qubit of a pool.
+"""
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
@@ -6,6 +20,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
 from planner.models.entanglement_scheduling.compiled.network import Network
@@ -31,6 +46,9 @@ from planner.models.entanglement_scheduling.protocols.fitted.distillation import
     survey_distillation,
 )
 from planner.models.entanglement_scheduling.protocols.fitted.swaps import (
+    RIGHT,
+    Fit,
+    Layouts,
     Survey,
     Target,
     fit,
@@ -44,11 +62,11 @@ from planner.models.entanglement_scheduling.protocols.time_limit import raise_if
 from planner.models.entanglement_scheduling.protocols.tree import Scheme
 
 LANES = sorted({round(1.25**power) for power in range(42)})
-"""Numbers of lanes that are tried, beside the most that fit."""
+"""Numbers of lanes that are tried, in steps of about 25 %. The most that fit are tried too."""
 
 
 class Route(NamedTuple):
-    """A route of a demand, and what its protocols must reach and may use."""
+    """A route of a demand, with the fidelity to reach and the distillation schemes to try."""
 
     links: list[int]
     nodes: list[int]
@@ -56,11 +74,11 @@ class Route(NamedTuple):
     target: Target
     distillation: tuple[Scheme, ...]
     serial: bool = False
-    """`protocols.serial_distillation`."""
+    """Whether to also search for distillations that need only one communication qubit per node."""
 
 
 class Generation(NamedTuple):
-    """The fields of a `Link` on a chain; most options never become a protocol."""
+    """The fields of a `Link` on a chain; a cheaper form, as most options never become protocols."""
 
     start: int
     duration: int
@@ -69,53 +87,69 @@ class Generation(NamedTuple):
 
 
 class Option(NamedTuple):
-    """A way to serve a demand; `shape` is that of one lane, on the pools of the network."""
+    """A way to serve a demand: `lanes` copies of a protocol, once every `period` slots."""
 
     period: int
     lanes: int
     shape: Shape
+    """That of one lane, on the pools of the network."""
     route: Route
     steps: Protocol | list[Generation]
+    """The protocol on the route's chain. For a swap-only protocol, only each link's generation."""
 
     def protocol(self, network: Network) -> Protocol:
         """Return the operations on the links of the network."""
-        route, steps = self.route, self.steps
-        if not isinstance(steps, Protocol):
-            builder, pair = ProtocolBuilder(route.chain), 0
-            builder.operations = [Link(link=i, **each._asdict()) for i, each in enumerate(steps)]
-            ready = builder.length
-            for link in range(1, len(steps)):
-                pair = builder.swap(pair, link, ready)
-            steps = builder.protocol
-        return on_path(steps, network, route.links, route.nodes[0])
+        if isinstance(self.steps, Protocol):
+            on_chain = self.steps
+        else:
+            on_chain = _swap_protocol(self.route.chain, self.steps)
+        return on_path(on_chain, network, self.route.links, self.route.nodes[0])
+
+
+def _swap_protocol(chain: Chain, generations: list[Generation]) -> Protocol:
+    """Return the protocol that swaps at all repeaters once the last generation has ended."""
+    builder = ProtocolBuilder(chain)
+    builder.operations = [
+        Link(link=link, **generation._asdict()) for link, generation in enumerate(generations)
+    ]
+    swap_start = builder.length
+    left_pair = 0
+    for link in range(1, len(generations)):
+        left_pair = builder.swap(left_pair, link, swap_start)
+    return builder.protocol
 
 
 def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[Route]:
+    """Yield the routes to try; unless `rules.widened`, only the shortest, without distillation."""
     source, sink, fidelity = demand.ends_and_fidelity
     target = Target(fidelity, rules.fidelity == "decohered")
-    most = (rules.reservation_routes or rules.routes) if rules.widened else 1
-    for rank, path in enumerate(routes_of(network, source, sink, most)):
+    count = (rules.reservation_routes or rules.routes) if rules.widened else 1
+
+    # Under a qubit budget, `network` gives each node all spare qubits. Nodes with fewer qubits need
+    # other protocols, so each route is also tried with the budget spread evenly.
+    allocations = [network] if network.even is None else [network, network.even]
+
+    for rank, path in enumerate(routes_of(network, source, sink, count)):
         links = list(path)
-        is_long_detour = most == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
+        is_long_detour = count == "auto" and rank > 0 and len(links) > MAX_DISTILLED_LINKS
         schemes = rules.distillation if rules.widened and not is_long_detour else ()
-        # Under a budget, nodes with few qubits need protocols of their own.
-        for own in filter(None, (network, network.even)):
+        for allocated in allocations:
             raise_if_stopped()
-            nodes = nodes_on(own, links, source)
-            chain = chain_of(own, links, source)
+            nodes = nodes_on(allocated, links, source)
+            chain = chain_of(allocated, links, source)
             yield Route(links, nodes, chain, target, schemes, bool(rules.serial_distillation))
 
 
 def survey(network: Network, demand: DemandSpec, rules: Protocols) -> Survey:
     """Sample the protocols that reach a demand's fidelity, whatever its rate."""
-    parts = [Survey(*np.zeros((4, 0)))]
+    surveys = [Survey(*np.zeros((4, 0)))]  # The result if there is no route.
     for route in _routes(network, demand, rules):
-        parts.append(survey_swaps(route.chain, route.target))
+        surveys.append(survey_swaps(route.chain, route.target))
         if route.distillation:
-            parts.append(
+            surveys.append(
                 survey_distillation(route.chain, route.target, route.distillation, route.serial)
             )
-    return Survey(*np.hstack(parts))
+    return Survey(*np.hstack(surveys))
 
 
 class _SwapFit(NamedTuple):
@@ -128,96 +162,176 @@ class _SwapFit(NamedTuple):
 
 
 def _swap_shape(generations: list[Generation], length: int) -> Shape:
-    segments = []
-    for link, each in enumerate(generations):
-        for node, is_stored in enumerate(each.stored, start=link):
-            segments.append((2 * node + is_stored, each.start, length))
+    """Return the shape of a swap-only protocol of `length` slots, on the pools of its chain."""
+    segments = []  # (pool, begin, end)
+    for link, (start, duration, _, stored) in enumerate(generations):
+        for node, is_stored in enumerate(stored, start=link):
             if is_stored:
-                segments.append((2 * node, each.start, each.start + each.duration))
+                segments.append((2 * node + 1, start, length))
+                segments.append((2 * node, start, start + duration))
+            else:
+                segments.append((2 * node, start, length))
     return Shape(length, *np.array(segments).T)
 
 
 def _swap_options(
-    route: Route, request: RateRequest, periods: Sequence[int], most: int
+    route: Route, request: RateRequest, periods: Sequence[int], limit: int
 ) -> Iterator[Option]:
+    """Yield up to `limit` swap-only options for each period."""
     nodes = np.array(route.nodes)
-    for own in _swap_fits(route.chain, route.target, request, tuple(periods), most):
-        yield Option(own.period, own.lanes, on_nodes(own.shape, nodes), route, own.generations)
+    swap_fits = _swap_fits(route.chain, route.target, request, tuple(periods), limit)
+    for period, lanes, shape, generations in swap_fits:
+        yield Option(period, lanes, on_nodes(shape, nodes), route, generations)
 
 
 @lru_cache(maxsize=128)
 def _swap_fits(
-    chain: Chain, target: Target, request: RateRequest, periods: tuple[int, ...], most: int
+    chain: Chain, target: Target, request: RateRequest, periods: tuple[int, ...], limit: int
 ) -> list[_SwapFit]:
-    """Return for each period the lightest protocol, and the lightest of five special kinds."""
-    ways = layouts(chain, target)
-    counts = {*ways.lanes.tolist(), *(count for count in LANES if count < ways.lanes.max())} - {0}
-    period, lanes = np.meshgrid(periods, sorted(counts))
-    needed = request.least_success(period, lanes)
+    """Return up to `limit` swap-only protocols for each period, with their lanes.
+
+    A layout is a choice of link settings, link order and storage. A case is a pair of a period and
+    a number of lanes. Every layout is fitted to every case.
+    """
+    layout = layouts(chain, target)
+    lane_counts = {count for count in LANES if count < layout.lanes.max()}
+    lane_counts.update(layout.lanes.tolist())
+    lane_counts.discard(0)
+
+    # Keep the cases whose needed success is below that of the swaps alone.
+    period, lanes = np.meshgrid(periods, sorted(lane_counts))
+    needed_success = request.least_success(period, lanes)
     swap_success = chain.physics.swap_success ** (chain.hops - 1)
-    period, lanes, needed = (each[needed < swap_success] for each in (period, lanes, needed))
-    found = fit(chain, target, needed[:, None] / swap_success)
-    works = (found.werner >= target.werner) & (found.length <= period[:, None])
-    row, way = np.nonzero(works & (lanes[:, None] <= ways.lanes))
+    is_possible = needed_success < swap_success
+    period = period[is_possible]
+    lanes = lanes[is_possible]
+    fitted = fit(chain, target, needed_success[is_possible][:, None] / swap_success)
+
+    is_feasible = (
+        (fitted.werner >= target.werner)
+        & (fitted.length <= period[:, None])
+        & (lanes[:, None] <= layout.lanes)
+    )
+    cases, layout_indices = np.nonzero(is_feasible)
+
+    swap_fits = []
+    for winners in _winners_by_period(layout, fitted, period, lanes, cases, layout_indices):
+        for winner in list(dict.fromkeys(winners))[:limit]:
+            case, index = cases[winner], layout_indices[winner]
+            by_link = zip(
+                fitted.start[case, index].tolist(),
+                fitted.duration[case, index].tolist(),
+                layout.setting[index].tolist(),
+                layout.stored[index].tolist(),
+                strict=True,
+            )
+            generations = [Generation(*fields) for fields in by_link]
+            shape = _swap_shape(generations, int(fitted.length[case, index]))
+            swap_fits.append(_SwapFit(int(period[case]), int(lanes[case]), shape, generations))
+    return swap_fits
+
+
+def _winners_by_period(
+    layout: Layouts,
+    fitted: Fit,
+    period: IntArray,
+    lanes: IntArray,
+    cases: IntArray,
+    layout_indices: IntArray,
+) -> list[list[int]]:
+    """Return for each period the best feasible protocol by each of six criteria.
+
+    `period` and `lanes` have one entry per case. Feasible protocol i is the layout
+    `layout_indices[i]` fitted to the case `cases[i]`, and the result holds such indices i.
+    """
     # The 4-norm stresses the busiest nodes. Rounding makes ties the same on every machine.
-    load = (lanes[row] * np.linalg.norm(found.load[row, way], 4, axis=1)).round(6)
-    leads, storage = ways.precedes[way, 0, 1], ways.stored[way].sum(axis=(1, 2))
-    criteria = load, found.length[row, way], leads, ~leads, lanes[row], storage
-    rankings = np.array([np.lexsort((load, first, period[row])) for first in criteria])
-    _, first_of_period = np.unique(np.sort(period[row]), return_index=True)
-    fits = []
-    for winners in rankings[:, first_of_period].T.tolist():
-        for index in list(dict.fromkeys(winners))[:most]:
-            n, v = row[index], way[index]
-            fields = found.start[n, v], found.duration[n, v], ways.setting[v], ways.stored[v]
-            generations = list(map(Generation, *(each.tolist() for each in fields)))
-            shape = _swap_shape(generations, int(found.length[n, v]))
-            fits.append(_SwapFit(int(period[n]), int(lanes[n]), shape, generations))
-    return fits
+    node_load = fitted.load[cases, layout_indices]
+    load = (lanes[cases] * np.linalg.norm(node_load, 4, axis=1)).round(6)
+
+    first_link_is_early = layout.precedes[layout_indices, 0, RIGHT]
+    criteria = (
+        load,
+        fitted.length[cases, layout_indices],
+        first_link_is_early,  # False sorts first, so this prefers a late first link.
+        ~first_link_is_early,
+        lanes[cases],
+        layout.stored[layout_indices].sum(axis=(1, 2)),
+    )
+
+    # Sort by period, then criterion, then load. The first protocol of each period wins.
+    rankings = np.array([np.lexsort((load, criterion, period[cases])) for criterion in criteria])
+    _, first_of_period = np.unique(np.sort(period[cases]), return_index=True)
+    winners: list[list[int]] = rankings[:, first_of_period].T.tolist()
+    return winners
 
 
 def _distilling_options(
-    route: Route, request: RateRequest, periods: Sequence[int], most: int
+    route: Route, request: RateRequest, periods: Sequence[int], limit: int
 ) -> Iterator[Option]:
-    """Yield for each period the lightest protocols that distil."""
-    capacity, nodes = network_of(route.chain).capacity, np.array(route.nodes)
-    options = []
-    for own in distilling_protocols(route.chain, route.target, route.distillation, route.serial):
-        limit, load = max_lanes(own.shape, capacity), own.shape.load(capacity)
-        for period in (each for each in periods if each >= own.shape.length):
-            if lanes := request.lanes(own.quality.success, period, limit):
-                option = Option(period, lanes, on_nodes(own.shape, nodes), route, own.protocol)
-                options.append((lanes * load, option))
-    options.sort(key=lambda entry: entry[0])
+    """Yield for each period the `limit` distilling options of least load on their busiest pool."""
+    capacity = network_of(route.chain).capacity
+    nodes = np.array(route.nodes)
+    candidates = distilling_protocols(route.chain, route.target, route.distillation, route.serial)
+
+    by_load = []
+    for candidate in candidates:
+        lane_limit = max_lanes(candidate.shape, capacity)
+        load = candidate.shape.load(capacity)
+        for period in periods:
+            if period < candidate.shape.length:
+                continue
+            lanes = request.lanes(candidate.quality.success, period, lane_limit)
+            if lanes:
+                shape = on_nodes(candidate.shape, nodes)
+                option = Option(period, lanes, shape, route, candidate.protocol)
+                by_load.append((lanes * load, option))
+    by_load.sort(key=lambda entry: entry[0])
+
     for period in periods:
-        yield from [option for _, option in options if option.period == period][:most]
+        yield from [option for _, option in by_load if option.period == period][:limit]
 
 
 def options_of(
     network: Network, demand: DemandSpec, rules: Protocols, periods: Sequence[int]
 ) -> list[Option]:
-    """Return the ways to serve a demand alone; those of one period do not depend on the others."""
-    found: list[Option] = []
+    """Return the ways to serve a demand on an otherwise idle network, in each of `periods` (slots).
+
+    The options of one period do not depend on which other periods are asked for.
+    """
+    options: list[Option] = []
     for route in _routes(network, demand, rules):
-        found += _swap_options(route, demand.request, periods, rules.most)
+        options += _swap_options(route, demand.request, periods, rules.most)
         if route.distillation:
-            found += _distilling_options(route, demand.request, periods, rules.most)
+            options += _distilling_options(route, demand.request, periods, rules.most)
     if not network.spare:
-        return found
+        return options
+
+    # The qubit budget must cover the peak use of communication qubits, which are the even pools.
     pools = len(network.capacity)
-    return [own for own in found if network.affords(own.lanes * peak_use(own.shape, pools)[::2])]
+    return [
+        option
+        for option in options
+        if network.affords(option.lanes * peak_use(option.shape, pools)[::2])
+    ]
 
 
 def fitted_candidates(
     network: Network, demand: DemandSpec, rules: Protocols
 ) -> tuple[CandidateProtocol, ...]:
-    """Return the options in a demand's own period as the evaluator sees them, shortest first."""
+    """Return the candidate protocols for a demand's own period, the shortest first.
+
+    Quality, shape and lanes are recomputed from each option's operations, as the evaluator does.
+    """
     source, target, _ = demand.ends_and_fidelity
-    options, found = options_of(network, demand, rules, [demand.period]), []
-    for protocol, route in {each.protocol(network): each.route for each in options}.items():
+    options = options_of(network, demand, rules, [demand.period])
+    route_of = {option.protocol(network): option.route for option in options}
+
+    candidates = []
+    for protocol, route in route_of.items():
         quality = assess(network, protocol, source, target)
         assert isinstance(quality, Quality)
         shape = shape_of(network, protocol, source, target)
-        found.append(CandidateProtocol(protocol, shape, quality, tuple(route.links), "pareto"))
-    found = with_lanes(found, demand.request, demand.period, network.capacity)
-    return tuple(sorted(found, key=lambda candidate: candidate.shape.length))
+        candidates.append(CandidateProtocol(protocol, shape, quality, tuple(route.links), "pareto"))
+
+    candidates = with_lanes(candidates, demand.request, demand.period, network.capacity)
+    return tuple(sorted(candidates, key=lambda candidate: candidate.shape.length))

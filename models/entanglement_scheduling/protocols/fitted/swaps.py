@@ -1,7 +1,21 @@
 """Swap-only protocols with the shortest generations for a given success probability.
 
-Links of rates r that last d = ln(1 + r w / u) / r minimise the sum of d / w at their joint success.
-Newton's method finds the Lagrange multiplier u, for V layouts of h links and N successes at once.
+These protocols generate one entangled pair on each of the h links of a repeater chain, and then
+swap at all repeaters at once. A link of rate r that tries for the time d succeeds with probability
+1 - exp(-r d). Longer generations thus succeed more often, but hold their qubits longer.
+
+A layout fixes everything but the durations: each link's setting (its fidelity and rate), which of a
+repeater's two links runs first, which qubits move to storage, and a weight w for each link.
+`layouts` lists V of them. `fit` then minimises the sum of d / w over the links, such that all links
+succeed with a given joint probability. With a Lagrange multiplier u, the optimum is
+
+    d = ln(1 + r w / u) / r,
+
+and Newton's method finds u, for all V layouts and N probabilities at once.
+
+The quality of a pair is measured by its Werner parameter (4 F - 1) / 3, for the fidelity F. A swap
+multiplies the parameters of its inputs, and a qubit that waits for t in a memory with the coherence
+time T multiplies the parameter by exp(-t / T).
 """
 
 import itertools
@@ -14,13 +28,18 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.entanglement_scheduling.protocols.chain import Chain
 from planner.models.entanglement_scheduling.protocols.physics import ROUNDING, parameter
 
+# Tuning values. Stored bounds are verified against the protocols that they give.
 LATE_WEIGHTS = (1.0, 0.5, 0.2, 0.05)
-"""Weights w of the links that run last; shortening them spares the pairs that wait."""
+"""Weights w that are tried for the links that run last. A lower weight shortens these links, so
+the pairs of the earlier links wait less."""
 UPGRADES = sorted({round(1.25**power) - 1 for power in range(30)})
-"""Numbers of setting upgrades that are tried beyond those that the ideal fidelity needs."""
+"""Numbers of setting upgrades that are tried beyond those that the noiseless fidelity needs."""
 LOG_ODDS = np.arange(-9, 4.1, 0.25)
-"""Joint successes of the generations at which a chain is surveyed."""
+"""The joint success probabilities p at which `survey_swaps` samples, as ln(p / (1 - p))."""
 NEWTON_STEPS = 7
+
+LEFT, RIGHT = 0, 1
+"""The two ends of a link, on the last axis of arrays of the shape (..., h, 2)."""
 
 
 class Target(NamedTuple):
@@ -36,177 +55,285 @@ class Target(NamedTuple):
 
 
 class Layouts(NamedTuple):
-    """Ways to generate the links of a chain, as late as possible before one round of swaps."""
+    """V ways to generate the h links of a chain, as late as possible before one round of swaps."""
 
     setting: IntArray
-    """(V, h)."""
+    """(V, h): index of each link's setting."""
     weight: FloatArray
-    """(V, h)."""
+    """(V, h): the weight w; a link with a higher weight gets a longer generation."""
     precedes: BoolArray
     """(V, h, 2): whether a link ends before its left or right neighbour begins."""
     stored: BoolArray
     """(V, h, 2): whether its left or right qubit moves to storage."""
     lanes: IntArray
-    """(V,): parallel copies that the qubits can hold."""
+    """(V,): parallel copies of the protocol that the qubits can hold."""
 
 
 class Fit(NamedTuple):
-    """The layouts at N successes. Times are in slots, and other arrays are (N, V)."""
+    """The protocols of V layouts at N success probabilities; times are in slots."""
 
     start: IntArray
-    """(N, V, h)."""
+    """(N, V, h): first slot of each generation."""
     duration: IntArray
-    """(N, V, h)."""
+    """(N, V, h): slots of each generation."""
     load: FloatArray
     """(N, V, h + 1): busy slots per communication qubit of each node."""
     length: IntArray
+    """(N, V): slots of the whole protocol."""
     success: FloatArray
+    """(N, V): probability that all generations and swaps succeed."""
     werner: FloatArray
+    """(N, V): Werner parameter of the end-to-end pair."""
 
 
 class Survey(NamedTuple):
-    """Sampled protocols that reach a target, with one entry for each."""
+    """A sample of protocols that reach a fidelity; each array has one entry per protocol."""
 
     success: FloatArray
+    """Probability of delivering a pair."""
     length: FloatArray
     """Seconds."""
     load: FloatArray
     """Busy seconds per qubit of the busiest pool."""
     lanes: FloatArray
+    """Parallel copies that the qubits can hold."""
 
 
-def _settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
-    """Return settings of the links by greedy upgrades, from the fastest to the cleanest."""
-    links = chain.settings
-    chosen = [max(own, key=lambda each: (each.rate, each.fidelity)) for own in links]
+def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
+    """Return choices of one setting per link, by greedy upgrades from the fastest settings.
+
+    An upgrade gives one link a setting of higher fidelity. The result samples the choices that
+    reach the target without noise (see `UPGRADES`), and ends with the highest fidelities.
+    """
+    chosen = [
+        max(settings, key=lambda setting: (setting.rate, setting.fidelity))
+        for settings in chain.settings
+    ]
     sufficient = []
     while True:
-        indices = tuple(own.index(each) for own, each in zip(links, chosen, strict=True))
-        if np.prod([parameter(each.fidelity) for each in chosen]) >= target.werner:
+        indices = tuple(chain.settings[link].index(setting) for link, setting in enumerate(chosen))
+        if np.prod([parameter(setting.fidelity) for setting in chosen]) >= target.werner:
             sufficient.append(indices)
+
+        # Rank the upgrades by their extra weighted time per relative gain in the Werner parameter.
         time_per_gain = {}
         for link, old in enumerate(chosen):
-            for new in (each for each in links[link] if each.fidelity > old.fidelity):
-                gain = (new.fidelity - old.fidelity) / parameter(new.fidelity)
-                time_per_gain[link, new] = (1 / new.rate - 1 / old.rate) / weight[link] / gain
+            for new in chain.settings[link]:
+                if new.fidelity > old.fidelity:
+                    gain = (new.fidelity - old.fidelity) / parameter(new.fidelity)
+                    time_per_gain[link, new] = (1 / new.rate - 1 / old.rate) / weight[link] / gain
         if not time_per_gain:
             return [sufficient[count] for count in UPGRADES if count < len(sufficient)] + [indices]
+
         link, new = min(time_per_gain, key=time_per_gain.__getitem__)
         chosen[link] = new
 
 
 def _at_nodes(ends: BoolArray | IntArray) -> IntArray:
-    """Sum values at the ends of links, (..., h, 2), by node."""
-    total = np.zeros((*ends.shape[:-2], ends.shape[-2] + 1), dtype=np.int64)
-    total[..., :-1] = ends[..., 0]
-    total[..., 1:] += ends[..., 1]
+    """Sum values at the ends of links, (..., h, 2), by node, (..., h + 1)."""
+    *leading, hops, _ = ends.shape
+    total = np.zeros((*leading, hops + 1), dtype=np.int64)
+    total[..., :-1] = ends[..., LEFT]
+    total[..., 1:] += ends[..., RIGHT]
     return total
+
+
+def _link_ends(chain: Chain) -> tuple[IntArray, BoolArray]:
+    """Return the node at both ends of each link, and whether it is a repeater; both (h, 2)."""
+    node = np.arange(chain.hops)[:, None] + np.array([LEFT, RIGHT])
+    return node, (node > 0) & (node < chain.hops)
+
+
+def _generation_orders(chain: Chain) -> list[BoolArray]:
+    """Return the distinct values of `Layouts.precedes`, (h, 2): odd or even links run first."""
+    node, is_repeater = _link_ends(chain)
+    link = np.arange(chain.hops)[:, None]
+
+    # A repeater with storage may generate its two links one after the other. It has to if it has
+    # only one communication qubit.
+    may_be_sequential = np.array(chain.storage) > 0
+    must_be_sequential = may_be_sequential & (np.array(chain.communication) == 1)
+
+    orders: dict[bytes, BoolArray] = {}
+    for early_parity in (1, 0):
+        for is_sequential in (must_be_sequential, may_be_sequential):
+            precedes = (link % 2 == early_parity) & is_repeater & is_sequential[node]
+            orders[precedes.tobytes()] = precedes
+    return list(orders.values())
+
+
+def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> list[BoolArray]:
+    """Return three values of `Layouts.stored`, (h, 2), for one order of the links.
+
+    They store only the qubits that must make way for a later link; also the other qubits of the
+    early links; or as many qubits as possible. `rate` is the highest rate of each link.
+    """
+    node, is_repeater = _link_ends(chain)
+    storage = np.array(chain.storage)
+    has_storage_for_all = storage[node] >= np.where(is_repeater, 2, 1)
+
+    # A repeater's only storage qubit goes to the earlier link, or else to the slower one.
+    is_unclaimed = (storage - _at_nodes(precedes))[node] > 0
+    is_slower = np.stack([rate < np.roll(rate, 1), rate <= np.roll(rate, -1)], axis=1)
+    can_store = has_storage_for_all | (is_unclaimed & is_slower)
+
+    is_early = precedes.any(axis=1)
+    return [precedes, precedes | (can_store & is_early[:, None]), precedes | can_store]
+
+
+def _max_lanes(chain: Chain, precedes: BoolArray, stored: BoolArray) -> int:
+    """Return how many copies of a layout the qubits of a chain can hold."""
+    # Both arrays are (2, h + 1), for communication and storage qubits. A link that precedes its
+    # neighbour passes its communication qubit on.
+    available = np.array([chain.communication, chain.storage])
+    needed = _at_nodes(np.array([~precedes, stored]))
+    return int((available[needed > 0] // needed[needed > 0]).min())
 
 
 @lru_cache(maxsize=2048)
 def layouts(chain: Chain, target: Target) -> Layouts:
-    """Return the distinct combinations of order, storage, weights and settings."""
-    qubits, storage = pools = np.array([chain.communication, chain.storage])
-    link = np.arange(chain.hops)[:, None]
-    node = link + np.array([0, 1])
-    is_repeater = (node > 0) & (node < chain.hops)
-    rate = np.array([max(each.rate for each in own) for own in chain.settings])
-    is_slower = np.stack([rate < np.roll(rate, 1), rate <= np.roll(rate, -1)], axis=1)
-    # A repeater with storage may generate its links in turn, and must if it has only one qubit.
-    orders = [
-        (link % 2 == parity) & is_repeater & ((storage > 0) & is_sequential)[node]
-        for parity, is_sequential in itertools.product((1, 0), (qubits == 1, True))
-    ]
-    rows: dict[object, tuple[object, ...]] = {}
-    for precedes in {order.tobytes(): order for order in orders}.values():
+    """Return the distinct combinations of link order, weights, storage and settings."""
+    rate = np.array([max(setting.rate for setting in settings) for settings in chain.settings])
+
+    distinct: dict[object, tuple[object, ...]] = {}
+    for precedes in _generation_orders(chain):
         is_early = precedes.any(axis=1)
-        # A repeater's only storage qubit goes to the earlier link, or else to the slower one.
-        unclaimed = (storage - _at_nodes(precedes))[node]
-        can_store = (storage[node] > is_repeater) | ((unclaimed > 0) & is_slower)
-        # Equal weights minimise the qubit time; favouring slow links shortens the protocol.
-        for late, power in itertools.product(LATE_WEIGHTS if is_early.any() else (1.0,), (0, 2)):
-            weight = np.where(is_early, 1, late) * (rate / rate.min()) ** power
-            settings = _settings(chain, weight, target)
-            for prefers_storage in (False, is_early[:, None], True):
-                stored = precedes | (can_store & prefers_storage)
-                held = _at_nodes(np.array([~precedes, stored]))
-                lanes = (pools[held > 0] // held[held > 0]).min()
+        late_weights = LATE_WEIGHTS if is_early.any() else (1.0,)
+        storage_choices = _storage_choices(chain, precedes, rate)
+
+        # The power 0 minimises the qubit time. The power 2 lengthens the fast links and shortens
+        # the slow ones, which shortens the protocol.
+        for late_weight, power in itertools.product(late_weights, (0, 2)):
+            weight = np.where(is_early, 1, late_weight) * (rate / rate.min()) ** power
+            setting_choices = _upgraded_settings(chain, weight, target)
+            for stored in storage_choices:
+                lanes = _max_lanes(chain, precedes, stored)
                 key = weight.tobytes(), precedes.tobytes(), stored.tobytes()
-                rows |= {(own, key): (own, weight, precedes, stored, lanes) for own in settings}
-    return Layouts(*map(np.array, zip(*rows.values(), strict=True)))
+                for setting in setting_choices:
+                    distinct[setting, key] = (setting, weight, precedes, stored, lanes)
+
+    columns = zip(*distinct.values(), strict=True)
+    return Layouts(*(np.array(column) for column in columns))
+
+
+def _loss_of(mean_pairs: FloatArray) -> FloatArray:
+    """Return the loss -ln(success) of a generation with the mean r d; this is its own inverse."""
+    return np.asarray(-np.log(-np.expm1(-np.maximum(mean_pairs, 1e-300))))
 
 
 def _durations(
-    rate: FloatArray, weight: FloatArray, least: FloatArray, success: FloatArray
+    rate: FloatArray, weight: FloatArray, min_slots: FloatArray, success: FloatArray
 ) -> IntArray:
-    """Return the slots (N, V, h) in which all links succeed with a probability; rates per slot."""
+    """Return the slots (N, V, h) in which all links succeed with the joint probability `success`.
+
+    `rate` (pairs per slot), `weight` and `min_slots` are (V, h). The loss of a link is -ln of its
+    success probability, which at the optimum is ln(1 + u / (r w)). The losses of all links must
+    add up to at most -ln(success).
+    """
     allowed_loss = -np.log(success) * (1 - 1e-9)  # Rounding errors must not miss the success.
     scale = rate * weight
+
+    # Newton's method in ln u. It starts where one link alone has all the allowed loss, which is
+    # above the root; the total loss is convex in ln u, so the steps never overshoot.
     multiplier = np.expm1(allowed_loss) * scale.min(axis=1)
     # NumPy sums over a short first axis several times as fast as over a short last one.
     scale_by_link = np.ascontiguousarray(scale.T)[:, None]
-    for _ in range(NEWTON_STEPS):  # The loss is convex in ln u, and the start is above the root.
-        odds = multiplier / scale_by_link
-        excess = np.log1p(odds).sum(axis=0) - allowed_loss
-        multiplier *= np.exp(-excess / (odds / (1 + odds)).sum(axis=0))
-    slots = np.maximum(np.ceil(np.log1p(scale / multiplier[..., None]) / rate), least)
+    for _ in range(NEWTON_STEPS):
+        failure_odds = multiplier / scale_by_link
+        excess = np.log1p(failure_odds).sum(axis=0) - allowed_loss
+        slope = (failure_odds / (1 + failure_odds)).sum(axis=0)
+        multiplier *= np.exp(-excess / slope)
+    slots = np.maximum(np.ceil(np.log1p(scale / multiplier[..., None]) / rate), min_slots)
 
-    def loss_of(mean_pairs: FloatArray) -> FloatArray:
-        """Return -ln(success) of a generation; the function is its own inverse."""
-        return np.asarray(-np.log(-np.expm1(-np.maximum(mean_pairs, 1e-300))))
+    # Rounding up to slots leaves some loss unused. Spend it on shortening one link after another.
+    loss = _loss_of(rate * slots)
+    for link in range(rate.shape[1]):
+        unused_loss = allowed_loss - loss.sum(axis=2)
+        enough = np.ceil(_loss_of(loss[..., link] + unused_loss) / rate[:, link])
+        slots[..., link] = np.maximum(np.minimum(slots[..., link], enough), min_slots[:, link])
+        loss[..., link] = _loss_of(rate[:, link] * slots[..., link])
 
-    loss = loss_of(rate * slots)
-    for link in range(rate.shape[1]):  # Rounding all links up leaves enough to shorten some.
-        spare = allowed_loss - loss.sum(axis=2)
-        enough = np.ceil(loss_of(loss[..., link] + spare) / rate[:, link])
-        slots[..., link] = np.maximum(np.minimum(slots[..., link], enough), least[:, link])
-        loss[..., link] = loss_of(rate[:, link] * slots[..., link])
-    return np.asarray(np.minimum(slots, 2**53), dtype=np.int64)
+    return np.asarray(np.minimum(slots, 2**53), dtype=np.int64)  # The cap prevents an overflow.
+
+
+def _link_parameters(chain: Chain, setting: IntArray) -> tuple[FloatArray, FloatArray, FloatArray]:
+    """Return pairs per slot, Werner parameter and fewest slots of the settings (V, h) of links."""
+    slot = chain.physics.slot
+    by_link = []
+    for link, offered in enumerate(chain.settings):
+        table = np.array([(s.rate * slot, parameter(s.fidelity), s.slots) for s in offered])
+        by_link.append(table[setting[:, link]])
+    rate, werner, min_slots = np.array(by_link).T
+    return rate, werner, min_slots
 
 
 def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
-    """Fit the layouts to joint successes of their generations in (0, 1), (N, V) or (N, 1)."""
-    ways, physics = layouts(chain, target), chain.physics
-    tables = (
-        np.array([(each.rate * physics.slot, parameter(each.fidelity), each.slots) for each in own])
-        for own in chain.settings
-    )
-    rate, fresh, least = np.array([own[ways.setting[:, i]] for i, own in enumerate(tables)]).T
-    duration = _durations(rate, ways.weight, least, success)
-    wait_for_left = np.roll(duration, 1, axis=2) * ways.precedes[..., 0]
-    wait_for_right = np.roll(duration, -1, axis=2) * ways.precedes[..., 1]
-    wait = np.maximum(wait_for_left, wait_for_right)
+    """Return the protocols of all layouts whose generations jointly succeed with `success`.
+
+    `success` is (N, V) or (N, 1), in (0, 1). The protocols may miss the target, so the caller
+    compares their `werner` with it.
+    """
+    layout = layouts(chain, target)
+    physics = chain.physics
     swaps = chain.hops - 1
-    swap_start, swap_slots = (duration + wait).max(axis=2), physics.swap_slots if swaps else 0
+    swap_slots = physics.swap_slots if swaps else 0
+
+    rate, fresh_werner, min_slots = _link_parameters(chain, layout.setting)
+    duration = _durations(rate, layout.weight, min_slots, success)
     link_success = -np.expm1(-rate * duration)
 
-    lifetime = np.where(ways.stored, physics.storage_time, physics.communication_time)
+    # A late link ends just as the swaps start. The pair of an early link waits for the generations
+    # of the neighbours that it precedes.
+    wait_for_left = np.where(layout.precedes[..., LEFT], np.roll(duration, 1, axis=2), 0)
+    wait_for_right = np.where(layout.precedes[..., RIGHT], np.roll(duration, -1, axis=2), 0)
+    wait = np.maximum(wait_for_left, wait_for_right)
+    swap_start = (duration + wait).max(axis=2)
+
+    # Noise multiplies the Werner parameter by exp(-noise). Both qubits of a pair decay while it
+    # waits, but only the qubits at the two ends of the chain decay during the swaps.
+    lifetime = np.where(layout.stored, physics.storage_time, physics.communication_time)
     qubit_decay = physics.slot / lifetime
-    decay, end_decay = qubit_decay.sum(axis=2), qubit_decay[:, 0, 0] + qubit_decay[:, -1, 1]
-    noise = (decay * wait).sum(axis=2) + end_decay * swap_slots + physics.swap_noise * swaps
-    if physics.herald_wait:  # The vectorised form of `physics.herald_loss`.
-        spread = np.maximum(abs(rate - decay) * duration, 1e-12)
-        mean = -np.expm1(-spread) / spread * rate * duration / link_success
-        noise += (np.minimum(rate, decay) * duration - np.log(mean)).sum(axis=2)
-    busy = duration[..., None] + ~ways.stored * (wait + swap_slots)[..., None]
+    pair_decay = qubit_decay.sum(axis=2)
+    end_decay = qubit_decay[:, 0, LEFT] + qubit_decay[:, -1, RIGHT]
+    noise = (pair_decay * wait).sum(axis=2) + end_decay * swap_slots + physics.swap_noise * swaps
+    if physics.herald_wait:
+        # A pair also waits for the rest of its own generation; see `physics.herald_loss`.
+        spread = np.maximum(abs(rate - pair_decay) * duration, 1e-12)
+        correction = -np.expm1(-spread) / spread * rate * duration / link_success
+        noise += (np.minimum(rate, pair_decay) * duration - np.log(correction)).sum(axis=2)
+    if not target.decoheres:
+        noise = np.zeros_like(noise)
+
+    # A qubit that is not stored keeps its communication qubit busy until the swaps end.
+    holding = np.where(layout.stored, 0, (wait + swap_slots)[..., None])
+    busy = duration[..., None] + holding
     return Fit(
         start=swap_start[..., None] - wait - duration,
         duration=duration,
         load=_at_nodes(busy) / np.array(chain.communication),
         length=swap_start + swap_slots,
         success=link_success.prod(axis=2) * physics.swap_success**swaps,
-        werner=fresh.prod(axis=1) * np.exp(-noise * target.decoheres),
+        werner=fresh_werner.prod(axis=1) * np.exp(-noise),
     )
 
 
 @lru_cache(maxsize=1024)
 def survey_swaps(chain: Chain, target: Target) -> Survey:
-    """Sample each layout on a grid of successes, and where decoherence just meets the target."""
-    grid = fit(chain, target, 1 / (1 + np.exp(-LOG_ODDS[:, None])))
-    limit = np.array([[np.interp(-target.werner, -own, LOG_ODDS) for own in grid.werner.T]])
-    edge = fit(chain, target, 1 / (1 + np.exp(-limit)))
-    found = Fit._make(map(np.concatenate, zip(grid, edge, strict=True)))
-    lanes = np.broadcast_to(layouts(chain, target).lanes, found.length.shape)
-    works, slot = (found.werner >= target.werner) & (lanes * found.success > 0), chain.physics.slot
-    length, load = found.length[works] * slot, found.load[works].max(axis=1) * slot
-    return Survey(*np.array([found.success[works], length, load, lanes[works]]))
+    """Return a sample of the swap-only protocols that reach a target, for all layouts."""
+    on_grid = fit(chain, target, 1 / (1 + np.exp(-LOG_ODDS[:, None])))
+
+    # A higher success needs longer generations, and so lowers the fidelity. Add for each layout the
+    # success that just meets the target. `interp` needs rising values, hence the minus signs.
+    limits = [np.interp(-target.werner, -werner, LOG_ODDS) for werner in on_grid.werner.T]
+    at_limit = fit(chain, target, 1 / (1 + np.exp(-np.array([limits]))))
+    samples = Fit._make(np.concatenate(both) for both in zip(on_grid, at_limit, strict=True))
+
+    lanes = np.broadcast_to(layouts(chain, target).lanes, samples.length.shape)
+    is_usable = (samples.werner >= target.werner) & (lanes > 0) & (samples.success > 0)
+    slot = chain.physics.slot
+    return Survey(
+        success=samples.success[is_usable],
+        length=samples.length[is_usable] * slot,
+        load=samples.load[is_usable].max(axis=1) * slot,
+        lanes=lanes[is_usable].astype(np.float64),
+    )

@@ -1,7 +1,13 @@
 """Labels of the protocol search: vectorised swaps and distillations, and Pareto pruning.
 
-A label is a protocol tree for a subchain, with its Bell-diagonal state and its qubit times. Two
-sets of labels are combined pairwise, and only non-dominated results are kept.
+The search is a dynamic program over the subchains of a repeater chain. A label is one way to make
+an entangled pair across a subchain: a tree of generations, swaps and distillations, with the
+resulting state and the time for which it occupies communication qubits. A state is the vector of
+the probabilities of the Bell states Phi+, Phi-, Psi+ and Psi-; its first entry is the fidelity.
+
+`link_labels` gives the labels of one link. `swap_labels` and `distil_labels` combine every label of
+one set with every label of another, and keep the results that are not dominated in fidelity and
+qubit time. The formulas for states are those of `physics`, applied to arrays.
 """
 
 from collections.abc import Callable
@@ -19,58 +25,49 @@ MAX_FRONT_SIZE = 60
 MIN_FIDELITY_GAIN = 1e-6
 """Least gain in fidelity that justifies a higher cost."""
 MAX_GENERATIONS = 40
-"""Most generations in one tree."""
-_Columns = tuple[FloatArray, IntArray, IntArray, IntArray, IntArray, IntArray]
+"""Most generations in a tree that ends with a distillation. All three limits are tuning values."""
+
+FIDELITY = 0
+"""The column of a state that holds its fidelity."""
 _FLIPS = np.array([[0, 1, 2, 3], [1, 0, 3, 2], [2, 3, 0, 1], [3, 2, 1, 0]])
 """Entry [k, i] is k XOR i: the Pauli error that turns Bell state i into k."""
 
 
 @dataclass(frozen=True, slots=True)
 class Labels:
-    """A set of k labels as columns; times are slots of communication qubits."""
+    """A set of k labels as columns; times are slots of generation on communication qubits."""
 
     state: FloatArray
     """(k, 4): Bell-diagonal state, without decoherence."""
-    left: IntArray
-    """(k,): slots taken of the first node."""
-    right: IntArray
-    """(k,): slots taken of the last node."""
+    left_slots: IntArray
+    """(k,): slots taken at the first node."""
+    right_slots: IntArray
+    """(k,): slots taken at the last node."""
     load: IntArray
-    """(k,): slots that the busiest node needs at least, with all its communication qubits."""
-    total: IntArray
-    """(k,): slots of generation, over all links."""
-    links: IntArray
-    """(k,): generations."""
-    tree: tuple[ProtocolTree, ...]
+    """(k,): estimated slots that the busiest node needs, with all its communication qubits."""
+    total_slots: IntArray
+    """(k,): slots of all generations together."""
+    generations: IntArray
+    """(k,): number of generations."""
+    trees: tuple[ProtocolTree, ...] = ()
+    """One per label. Newly combined labels get their trees only if they survive pruning."""
 
     @property
     def fidelity(self) -> FloatArray:
         """Return the fidelities, (k,)."""
-        return self.state[:, 0]
-
-    def take(self, indices: IntArray) -> "Labels":
-        """Return the labels at some indices."""
-        return Labels(
-            self.state[indices],
-            self.left[indices],
-            self.right[indices],
-            self.load[indices],
-            self.total[indices],
-            self.links[indices],
-            tuple(self.tree[index] for index in indices.tolist()),
-        )
+        return self.state[:, FIDELITY]
 
 
 def concatenate(label_sets: list[Labels]) -> Labels:
     """Return the labels of all sets, in order."""
     return Labels(
-        np.concatenate([labels.state for labels in label_sets]),
-        np.concatenate([labels.left for labels in label_sets]),
-        np.concatenate([labels.right for labels in label_sets]),
-        np.concatenate([labels.load for labels in label_sets]),
-        np.concatenate([labels.total for labels in label_sets]),
-        np.concatenate([labels.links for labels in label_sets]),
-        tuple(tree for labels in label_sets for tree in labels.tree),
+        state=np.concatenate([labels.state for labels in label_sets]),
+        left_slots=np.concatenate([labels.left_slots for labels in label_sets]),
+        right_slots=np.concatenate([labels.right_slots for labels in label_sets]),
+        load=np.concatenate([labels.load for labels in label_sets]),
+        total_slots=np.concatenate([labels.total_slots for labels in label_sets]),
+        generations=np.concatenate([labels.generations for labels in label_sets]),
+        trees=tuple(tree for labels in label_sets for tree in labels.trees),
     )
 
 
@@ -78,187 +75,197 @@ def link_labels(chain: Chain) -> Labels:
     """Return one label per setting of a chain's only link."""
     settings = chain.settings[0]
     slots = np.array([setting.slots for setting in settings], dtype=np.int64)
-    qubits = min(chain.communication)
+    trees = tuple(
+        ProtocolTree("link", 1, setting.fidelity, setting.rate, 1.0 / setting.rate, setting=index)
+        for index, setting in enumerate(settings)
+    )
     return Labels(
-        np.array([physics.werner(setting.fidelity) for setting in settings]),
-        slots,
-        slots,
-        -(-slots // qubits),
-        slots,
-        np.ones(len(settings), dtype=np.int64),
-        tuple(
-            ProtocolTree(
-                "link", 1, setting.fidelity, setting.rate, 1.0 / setting.rate, setting=index
-            )
-            for index, setting in enumerate(settings)
-        ),
+        state=np.array([physics.werner(setting.fidelity) for setting in settings]),
+        left_slots=slots,
+        right_slots=slots,
+        load=_ceil_divide(slots, min(chain.communication)),
+        total_slots=slots,
+        generations=np.ones(len(settings), dtype=np.int64),
+        trees=trees,
     )
 
 
 def swap_labels(chain: Chain, node: int, first: Labels, second: Labels) -> Labels:
     """Return the non-dominated swaps of the labels of two subchains that meet at `node`."""
-    a, b = _index_pairs(len(first.tree), len(second.tree))
-    state = _convolve(first.state[a], second.state[b])
-    middle = -(-(first.right[a] + second.left[b]) // chain.communication[node])
-    load = np.maximum(np.maximum(first.load[a], second.load[b]), middle)
-    columns = (
-        state,
-        first.left[a],
-        second.right[b],
-        load,
-        first.total[a] + second.total[b],
-        first.links[a] + second.links[b],
+    i, j = _index_pairs(first, second)
+    slots_at_node = first.right_slots[i] + second.left_slots[j]
+    load_at_node = _ceil_divide(slots_at_node, chain.communication[node])
+    combined = Labels(
+        state=_swap_states(first.state[i], second.state[j]),
+        left_slots=first.left_slots[i],
+        right_slots=second.right_slots[j],
+        load=np.maximum(np.maximum(first.load[i], second.load[j]), load_at_node),
+        total_slots=first.total_slots[i] + second.total_slots[j],
+        generations=first.generations[i] + second.generations[j],
     )
-    time = chain.physics.swap_slots * chain.physics.slot
+    swap_time = chain.physics.swap_slots * chain.physics.slot
 
-    def tree(index: int, fidelity: float) -> ProtocolTree:
-        one, other = first.tree[int(a[index])], second.tree[int(b[index])]
-        longest = max(one.path_time, other.path_time) + time
-        inputs = ((one, 0), (other, one.hops))
-        return ProtocolTree("swap", one.hops + other.hops, fidelity, 0.0, longest, inputs)
+    def tree_of(row: int) -> ProtocolTree:
+        left, right = first.trees[int(i[row])], second.trees[int(j[row])]
+        fidelity = float(combined.state[row, FIDELITY])
+        path_time = max(left.path_time, right.path_time) + swap_time
+        inputs = ((left, 0), (right, left.hops))
+        return ProtocolTree("swap", left.hops + right.hops, fidelity, 0.0, path_time, inputs)
 
-    return _pruned_labels(columns, tree)
+    return _non_dominated(combined, tree_of)
 
 
 def distil_labels(chain: Chain, first: Labels, second: Labels, scheme: Scheme) -> Labels:
     """Return the non-dominated distillations of two labels that improve on both inputs."""
-    a, b = _index_pairs(len(first.tree), len(second.tree))
-    state, success = _distil_states(chain, scheme, first, second, a, b)
-    better = state[:, 0] > np.maximum(first.fidelity[a], second.fidelity[b]) + MIN_FIDELITY_GAIN
-    better &= (success > 0) & (first.links[a] + second.links[b] <= MAX_GENERATIONS)
-    a, b, state = a[better], b[better], state[better]
-    columns = (
-        state,
-        first.left[a] + second.left[b],
-        first.right[a] + second.right[b],
-        first.load[a] + second.load[b],
-        first.total[a] + second.total[b],
-        first.links[a] + second.links[b],
+    i, j = _index_pairs(first, second)
+    state, success = _distil_states(chain, scheme, first, second, i, j)
+
+    input_fidelity = np.maximum(first.fidelity[i], second.fidelity[j])
+    is_better = state[:, FIDELITY] > input_fidelity + MIN_FIDELITY_GAIN
+    is_small = first.generations[i] + second.generations[j] <= MAX_GENERATIONS
+    is_useful = is_better & (success > 0) & is_small
+    i, j = i[is_useful], j[is_useful]
+
+    combined = Labels(
+        state=state[is_useful],
+        left_slots=first.left_slots[i] + second.left_slots[j],
+        right_slots=first.right_slots[i] + second.right_slots[j],
+        load=first.load[i] + second.load[j],
+        total_slots=first.total_slots[i] + second.total_slots[j],
+        generations=first.generations[i] + second.generations[j],
     )
-    time = chain.physics.distil_slots * chain.physics.slot
+    distil_time = chain.physics.distil_slots * chain.physics.slot
 
-    def tree(index: int, fidelity: float) -> ProtocolTree:
-        one, other = first.tree[int(a[index])], second.tree[int(b[index])]
-        longest = max(one.path_time, other.path_time) + time
+    def tree_of(row: int) -> ProtocolTree:
+        one, other = first.trees[int(i[row])], second.trees[int(j[row])]
+        fidelity = float(combined.state[row, FIDELITY])
+        path_time = max(one.path_time, other.path_time) + distil_time
         inputs = ((one, 0), (other, 0))
-        return ProtocolTree("distil", one.hops, fidelity, 0.0, longest, inputs, scheme=scheme)
+        return ProtocolTree("distil", one.hops, fidelity, 0.0, path_time, inputs, scheme=scheme)
 
-    return _pruned_labels(columns, tree)
+    return _non_dominated(combined, tree_of)
 
 
 def prune(labels: Labels) -> Labels:
     """Return the labels that lie on a Pareto front of fidelity against some cost."""
-    return labels.take(
-        _pareto_indices(labels.fidelity, labels.left, labels.right, labels.load, labels.total)
-    )
+    return _non_dominated(labels, labels.trees.__getitem__)
 
 
-def _pruned_labels(columns: _Columns, tree: Callable[[int, float], ProtocolTree]) -> Labels:
-    """Return the non-dominated new labels, building trees for these only."""
-    state, left, right, load, total, links = columns
-    indices = _pareto_indices(state[:, 0], left, right, load, total)
-    return Labels(
-        state[indices],
-        left[indices],
-        right[indices],
-        load[indices],
-        total[indices],
-        links[indices],
-        tuple(tree(index, float(state[index, 0])) for index in indices.tolist()),
-    )
+def _non_dominated(labels: Labels, tree_of: Callable[[int], ProtocolTree]) -> Labels:
+    """Return the labels on any of three Pareto fronts; `tree_of` gives the tree of a row.
 
-
-def _pareto_indices(
-    fidelity: FloatArray, left: IntArray, right: IntArray, load: IntArray, total: IntArray
-) -> IntArray:
-    """Return the union of the fronts for load, total time, and load plus time at the end nodes."""
-    ends = left + right
+    The fronts are those of fidelity against load, against total slots, and against load plus the
+    slots at the end nodes, which a later swap adds to its own node's load.
+    """
+    end_slots = labels.left_slots + labels.right_slots
     fronts = [
-        _front(fidelity, load, total),
-        _front(fidelity, total, load),
-        _front(fidelity, load + ends, total),
+        _front(labels.fidelity, labels.load, tie_break=labels.total_slots),
+        _front(labels.fidelity, labels.total_slots, tie_break=labels.load),
+        _front(labels.fidelity, labels.load + end_slots, tie_break=labels.total_slots),
     ]
-    indices: IntArray = np.unique(np.concatenate(fronts))
-    return indices
+    indices = np.unique(np.concatenate(fronts))
+
+    return Labels(
+        state=labels.state[indices],
+        left_slots=labels.left_slots[indices],
+        right_slots=labels.right_slots[indices],
+        load=labels.load[indices],
+        total_slots=labels.total_slots[indices],
+        generations=labels.generations[indices],
+        trees=tuple(tree_of(index) for index in indices.tolist()),
+    )
 
 
 def _front(fidelity: FloatArray, cost: IntArray, tie_break: IntArray) -> IntArray:
     """Return the indices of the Pareto front of fidelity against one cost."""
+    # In order of rising cost, a label is on the front if it raises the best fidelity so far.
     order = np.lexsort((tie_break, -fidelity, cost))
-    best = np.maximum.accumulate(fidelity[order])
-    indices: IntArray = order[np.diff(best, prepend=-1.0) > MIN_FIDELITY_GAIN]
+    best_so_far = np.maximum.accumulate(fidelity[order])
+    indices: IntArray = order[np.diff(best_so_far, prepend=-1.0) > MIN_FIDELITY_GAIN]
+
     if indices.size > MAX_FRONT_SIZE:
-        indices = indices[np.linspace(0, indices.size - 1, MAX_FRONT_SIZE).round().astype(np.int64)]
+        evenly_spaced = np.linspace(0, indices.size - 1, MAX_FRONT_SIZE).round().astype(np.int64)
+        indices = indices[evenly_spaced]
     return indices
 
 
-def _index_pairs(first: int, second: int) -> tuple[IntArray, IntArray]:
-    a, b = np.divmod(np.arange(first * second, dtype=np.int64), max(1, second))
-    return a, b
+def _index_pairs(first: Labels, second: Labels) -> tuple[IntArray, IntArray]:
+    """Return the indices i into `first` and j into `second` of all pairs of labels."""
+    pairs = np.arange(len(first.trees) * len(second.trees), dtype=np.int64)
+    i, j = np.divmod(pairs, max(1, len(second.trees)))
+    return i, j
 
 
-def _convolve(x: FloatArray, y: FloatArray) -> FloatArray:
-    """Return `physics.swap` of rows of states, (n, 4)."""
+def _ceil_divide(slots: IntArray, qubits: int) -> IntArray:
+    return -(-slots // qubits)
+
+
+def _swap_states(x: FloatArray, y: FloatArray) -> FloatArray:
+    """Return the swaps of rows of states, (n, 4): entry k is the sum of x[i] y[k XOR i] over i."""
     state: FloatArray = np.einsum("ni,nki->nk", x, y[:, _FLIPS])
     return state
 
 
 def _distil_states(
-    chain: Chain, scheme: Scheme, first: Labels, second: Labels, a: IntArray, b: IntArray
+    chain: Chain, scheme: Scheme, first: Labels, second: Labels, i: IntArray, j: IntArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return states (n, 4) and success (n,) of distilling labels a with b; 0 if not applicable.
+    """Return the states (n, 4) and success probabilities (n,) of distilling first[i] and second[j].
 
-    BBPSSW is computed as DEJMPS on Werner states, with the result twirled again.
+    The success is 0 where the scheme does not apply. BBPSSW is computed as DEJMPS on Werner states,
+    with the result twirled to a Werner state again.
     """
     if scheme == "epl":
-        return _epl(chain, first, second, a, b)
-    x, y = first.state[a], second.state[b]
+        return _epl(chain, first, second, i, j)
+
+    x, y = first.state[i], second.state[j]
     if scheme == "bbpssw":
-        x, y = _werner(x[:, 0]), _werner(y[:, 0])
-    even_x, even_y = x[:, 0] + x[:, 3], y[:, 0] + y[:, 3]
-    success = even_x * even_y + (1 - even_x) * (1 - even_y)
-    safe = np.where(success > 0, success, 1.0)
+        x, y = _werner(x[:, FIDELITY]), _werner(y[:, FIDELITY])
+
+    # DEJMPS succeeds if both pairs have the same parity; Phi+ (a) and Psi- (d) are even.
+    a1, b1, c1, d1 = x.T
+    a2, b2, c2, d2 = y.T
+    even1, even2 = a1 + d1, a2 + d2
+    success = even1 * even2 + (1 - even1) * (1 - even2)
     state = np.stack(
-        [
-            x[:, 0] * y[:, 0] + x[:, 3] * y[:, 3],
-            x[:, 0] * y[:, 3] + x[:, 3] * y[:, 0],
-            x[:, 1] * y[:, 1] + x[:, 2] * y[:, 2],
-            x[:, 1] * y[:, 2] + x[:, 2] * y[:, 1],
-        ],
-        axis=1,
+        [a1 * a2 + d1 * d2, a1 * d2 + d1 * a2, b1 * b2 + c1 * c2, b1 * c2 + c1 * b2], axis=1
     )
-    state /= safe[:, None]
+    state /= np.where(success > 0, success, 1.0)[:, None]
     if scheme == "bbpssw":
-        state = _werner(state[:, 0])
-    useful = (x[:, 0] > 0.5) & (y[:, 0] > 0.5)
-    return state, np.where(useful, success, 0.0)
+        state = _werner(state[:, FIDELITY])
+
+    # A pair of fidelity 1/2 or less cannot improve another.
+    are_entangled = (a1 > 0.5) & (a2 > 0.5)
+    return state, np.where(are_entangled, success, 0.0)
 
 
 def _epl(
-    chain: Chain, first: Labels, second: Labels, a: IntArray, b: IntArray
+    chain: Chain, first: Labels, second: Labels, i: IntArray, j: IntArray
 ) -> tuple[FloatArray, FloatArray]:
-    state, success = np.zeros((a.size, 4)), np.zeros(a.size)
-    one, other = _bright_links(chain, first), _bright_links(chain, second)
-    raw = np.isin(a, list(one)) & np.isin(b, list(other))
-    for row in np.flatnonzero(raw).tolist():
-        state[row], success[row] = physics.epl(one[int(a[row])], other[int(b[row])])
+    """Return `_distil_states` for EPL, which applies only to two fresh single-click pairs."""
+    first_pairs = _bright_links(chain, first)
+    second_pairs = _bright_links(chain, second)
+    applies = np.isin(i, list(first_pairs)) & np.isin(j, list(second_pairs))
+
+    state = np.zeros((i.size, 4))
+    success = np.zeros(i.size)
+    for row in np.flatnonzero(applies).tolist():
+        state[row], success[row] = physics.epl(first_pairs[int(i[row])], second_pairs[int(j[row])])
     return state, success
 
 
 def _bright_links(chain: Chain, labels: Labels) -> dict[int, physics.BrightPair]:
-    """Return the single-click states of the labels that are raw generations, as EPL needs."""
-    settings = {
-        index: chain.settings[0][tree.setting]
-        for index, tree in enumerate(labels.tree)
-        if tree.kind == "link"
-    }
-    return {
-        index: physics.bright_pair(setting.fidelity, setting.bright)
-        for index, setting in settings.items()
-        if setting.bright is not None
-    }
+    """Return, by index, the states of the labels that are one single-click generation."""
+    pairs = {}
+    for index, tree in enumerate(labels.trees):
+        if tree.kind != "link":
+            continue
+        setting = chain.settings[0][tree.setting]
+        if setting.bright is not None:
+            pairs[index] = physics.bright_pair(setting.fidelity, setting.bright)
+    return pairs
 
 
 def _werner(fidelity: FloatArray) -> FloatArray:
+    """Return the Werner states (n, 4) of some fidelities."""
     rest = (1 - fidelity) / 3
     return np.stack([fidelity, rest, rest, rest], axis=1)

@@ -1,9 +1,17 @@
 """Multi-objective dynamic program over subchains, for protocols that swap and distil.
 
-A label is a protocol tree for a subchain. Labels of adjacent subchains are joined by swaps and
-improved by distillation, and only those on a Pareto front of fidelity against qubit time are kept.
-The most promising labels of the full chain are then scheduled. The fastest swap-only protocol is
-added, or, if swaps alone miss the fidelity, the tree of the published search.
+The input is a repeater chain, and the output is protocols that make an entangled pair between its
+ends with little use of communication qubits. A label is a tree of generations, swaps and
+distillations for a subchain. It has a fidelity and two main costs: its load, which is the time that
+its busiest node needs, and the total slots of its generations.
+
+1. `chain_labels` joins the labels of adjacent subchains by swaps, and improves them by
+   distillation. Only labels on a Pareto front of fidelity against cost are kept.
+2. The cheapest labels of the full chain that reach the fidelity are scheduled on the qubits.
+3. The fastest swap-only protocol is added or, if swaps alone miss the fidelity, the tree of the
+   search by Skrzypczyk and Wehner (`published/`).
+
+All fidelities here are ideal: they ignore decoherence and gate noise.
 """
 
 from collections.abc import Iterator
@@ -28,6 +36,7 @@ from planner.models.entanglement_scheduling.protocols.pareto.swap_chain import (
     place_swap_chain,
     swap_chain,
 )
+from planner.models.entanglement_scheduling.protocols.physics import ROUNDING
 from planner.models.entanglement_scheduling.protocols.published.mapping import (
     Unmappable,
     map_tree,
@@ -41,10 +50,13 @@ from planner.models.entanglement_scheduling.protocols.time_limit import raise_if
 from planner.models.entanglement_scheduling.protocols.tree import ProtocolTree, Scheme
 from planner.models.entanglement_scheduling.protocols.validity import length_of
 
+# Tuning values.
 DISTILLATION_ROUNDS = 3
 """Most levels of distillation on one subchain."""
 LABELS_PER_RANKING = 8
-"""Labels that are scheduled from each ranking by load."""
+"""Labels that are scheduled from the front of load and total slots, and by least load."""
+LABELS_BY_TOTAL_SLOTS = 2
+"""Labels that are scheduled by fewest total slots."""
 FIDELITY_MARGINS = (0.0, 0.01, 0.02, 0.04, 0.07, 0.1, 0.15, 0.2)
 """Margins added to the target of the ideal fidelity, to allow for decoherence."""
 
@@ -54,43 +66,57 @@ def pareto_protocols(
 ) -> list[Protocol]:
     """Return protocols of a chain whose ideal fidelity reaches `min_fidelity`.
 
-    If `fidelity_model` is `decohered`, protocols for higher targets are added. The caller assesses
-    which of them still reach the fidelity after decoherence.
+    `distillation` lists the schemes that they may use. If `fidelity_model` is `decohered`,
+    protocols for higher targets are added. The caller assesses which of them still reach the
+    fidelity after decoherence.
     """
     margins = FIDELITY_MARGINS if fidelity_model == "decohered" else FIDELITY_MARGINS[:1]
     targets = [min_fidelity + margin for margin in margins if min_fidelity + margin <= 1.0]
+
     protocols: list[Protocol] = []
     for target in targets:
         swap_only = swap_chain(chain, target)
-        protocols += [] if swap_only is None else [place_swap_chain(chain, swap_only).protocol]
+        if swap_only is not None:
+            protocols.append(place_swap_chain(chain, swap_only).protocol)
+
     labels = chain_labels(chain, distillation)
-    indices = dict.fromkeys(i for target in targets for i in _promising(labels, target))
+    indices = dict.fromkeys(index for target in targets for index in _promising(labels, target))
     for index in indices:
-        protocol = _schedule_tree(chain, labels.tree[index])
-        protocols += [] if protocol is None else [protocol]
+        protocol = _schedule_tree(chain, labels.trees[index])
+        if protocol is not None:
+            protocols.append(protocol)
+
+    # The published search distils only by BBPSSW.
     if "bbpssw" in distillation and swap_chain(chain, min_fidelity) is None:
         tree = published_tree(chain, min_fidelity, MIN_RATE)
         protocol = None if tree is None else _schedule_tree(chain, tree)
-        protocols += [] if protocol is None else [protocol]
+        if protocol is not None:
+            protocols.append(protocol)
+
     return list(dict.fromkeys(protocols))
 
 
 def cheapest_protocols(
     chain: Chain, min_fidelity: float, distillation: tuple[Scheme, ...]
 ) -> Iterator[Protocol]:
-    """Yield the promising protocols by total generation time; each is scheduled only on demand."""
+    """Yield protocols that reach a fidelity, by rising total slots; each is scheduled on demand."""
     labels = chain_labels(chain, distillation)
-    indices = {i for margin in FIDELITY_MARGINS for i in _promising(labels, min_fidelity + margin)}
-    order = sorted(indices, key=lambda index: (labels.total[index], index))
-    return filter(None, (_schedule_tree(chain, labels.tree[index]) for index in order))
+    indices: set[int] = set()
+    for margin in FIDELITY_MARGINS:
+        indices.update(_promising(labels, min_fidelity + margin))
+
+    for index in sorted(indices, key=lambda index: (labels.total_slots[index], index)):
+        protocol = _schedule_tree(chain, labels.trees[index])
+        if protocol is not None:
+            yield protocol
 
 
 @lru_cache(maxsize=4096)
 def chain_labels(chain: Chain, distillation: tuple[Scheme, ...]) -> Labels:
     """Return the non-dominated labels of a chain, for all fidelities."""
     base = _undistilled_labels(chain, distillation)
-    better = _distil_repeatedly(chain, base, distillation)
-    return base if better is None else prune(concatenate([base, better]))
+    distilled = _distil_repeatedly(chain, base, distillation)
+    return base if distilled is None else prune(concatenate([base, distilled]))
 
 
 @lru_cache(maxsize=4096)
@@ -98,74 +124,80 @@ def _undistilled_labels(chain: Chain, distillation: tuple[Scheme, ...]) -> Label
     """Return the labels whose last operation is a generation or a swap."""
     if chain.hops == 1:
         return link_labels(chain)
-    joins = []
+
+    swaps = []
     for node in range(1, chain.hops):
         raise_if_stopped()
+
         # Swaps are associative, so the right operand need only be one link or a distilled pair.
-        last = chain.part(node, chain.hops)
-        tail = (
-            chain_labels(last, distillation)
-            if last.hops == 1
-            else _distilled_labels(last, distillation)
-        )
-        if tail is not None:
-            joins.append(
-                swap_labels(chain, node, chain_labels(chain.part(0, node), distillation), tail)
-            )
-    return prune(concatenate(joins))
+        right_chain = chain.part(node, chain.hops)
+        right: Labels | None
+        if right_chain.hops == 1:
+            right = chain_labels(right_chain, distillation)
+        else:
+            right = _distilled_labels(right_chain, distillation)
+
+        if right is not None:
+            left = chain_labels(chain.part(0, node), distillation)
+            swaps.append(swap_labels(chain, node, left, right))
+    return prune(concatenate(swaps))
 
 
 @lru_cache(maxsize=4096)
 def _distilled_labels(chain: Chain, distillation: tuple[Scheme, ...]) -> Labels | None:
-    """Return the labels whose last operation is a distillation."""
+    """Return the labels whose last operation is a distillation; `None` if there are none."""
     return _distil_repeatedly(chain, _undistilled_labels(chain, distillation), distillation)
 
 
 def _distil_repeatedly(
     chain: Chain, base: Labels, distillation: tuple[Scheme, ...]
 ) -> Labels | None:
-    """Return the labels that pumping or nested distillation makes of `base`, if any help."""
+    """Return the labels that repeated distillation makes of `base`; `None` if it never helps."""
     rounds: list[Labels] = []
     latest = base
     for _ in range(DISTILLATION_ROUNDS):
-        new = [
-            made
-            for scheme in distillation
-            for other in ((base,) if latest is base else (base, latest))
-            if (made := distil_labels(chain, latest, other, scheme)).tree
-        ]
-        if not new:
+        # Distil the latest labels with those of `base` (pumping), and with each other (nesting).
+        partners = [base] if latest is base else [base, latest]
+        improved = []
+        for scheme in distillation:
+            for partner in partners:
+                distilled = distil_labels(chain, latest, partner, scheme)
+                if distilled.trees:
+                    improved.append(distilled)
+        if not improved:
             break
-        latest = prune(concatenate(new))
+
+        latest = prune(concatenate(improved))
         rounds.append(latest)
     return prune(concatenate(rounds)) if rounds else None
 
 
 def _promising(labels: Labels, target: float) -> list[int]:
-    """Return the labels that reach a fidelity with the least load or total generation time."""
-    enough = np.flatnonzero(labels.fidelity >= target - 1e-12)
-    by_load = enough[np.lexsort((labels.total[enough], labels.load[enough]))]
-    by_time = enough[np.lexsort((labels.load[enough], labels.total[enough]))]
-    front = _front(labels, by_load)
-    return list(
-        dict.fromkeys(
-            [
-                *front[:LABELS_PER_RANKING],
-                *by_load[:LABELS_PER_RANKING].tolist(),
-                *by_time[:2].tolist(),
-            ]
-        )
-    )
+    """Return the indices of the labels that reach a fidelity with the least load or total slots."""
+    reaching = np.flatnonzero(labels.fidelity >= target - ROUNDING)
+    load = labels.load[reaching]
+    total_slots = labels.total_slots[reaching]
+
+    # `lexsort` sorts by its last key, and breaks ties by the first.
+    by_load = reaching[np.lexsort((total_slots, load))]
+    by_total_slots = reaching[np.lexsort((load, total_slots))]
+
+    selected = [
+        *_front(labels, by_load)[:LABELS_PER_RANKING],
+        *by_load[:LABELS_PER_RANKING].tolist(),
+        *by_total_slots[:LABELS_BY_TOTAL_SLOTS].tolist(),
+    ]
+    return list(dict.fromkeys(selected))
 
 
-def _front(labels: Labels, order: IntArray) -> list[int]:
-    """Return the Pareto front of load and generation time, given an `order` by load."""
+def _front(labels: Labels, by_load: IntArray) -> list[int]:
+    """Return the Pareto front of load and total slots, given indices that are sorted by load."""
     front: list[int] = []
-    least = 1 << 60
-    for index in order.tolist():
-        if labels.total[index] < least:
+    fewest_slots = 1 << 60  # More than any label has.
+    for index in by_load.tolist():
+        if labels.total_slots[index] < fewest_slots:
             front.append(index)
-            least = int(labels.total[index])
+            fewest_slots = int(labels.total_slots[index])
     return front
 
 

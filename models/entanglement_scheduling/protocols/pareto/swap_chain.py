@@ -1,9 +1,14 @@
 """The minimum-latency swap-only protocol of a chain, by bisection and dynamic programming.
 
+The protocol generates an entangled pair on each link of a repeater chain, and swaps them into one.
+Each link has several settings, which trade fidelity F against duration. The swaps multiply the
+Werner parameters (4 F - 1) / 3 of the links. The task is to choose settings that reach a fidelity
+in the shortest window, which is the number of slots before the swaps.
+
 A node with one communication qubit generates its two links in sequence, so links of durations d_i
-need a window of max(d_i + d_{i+1}) slots before the swap. This bound is attained by generating odd
-and even links in turn, and then running all swaps at once. A node with two communication qubits
-needs only max(d_i, d_{i+1}).
+need a window of max(d_i + d_{i+1}) slots. This bound is attained by generating odd and even links
+in turn, and then running all swaps at once. A node with two communication qubits needs only
+max(d_i, d_{i+1}).
 
 Bisection finds the shortest window that reaches the fidelity. For each window, a dynamic program
 along the chain chooses the link settings with the largest product of Werner parameters.
@@ -18,46 +23,58 @@ from planner.models.entanglement_scheduling.protocols.physics import fidelity, p
 
 @dataclass(frozen=True, slots=True)
 class SwapChain:
-    """Settings of the links of a chain, and the slots of its protocol."""
+    """A swap-only protocol, before its operations are placed."""
 
     settings: tuple[int, ...]
+    """The index of each link's setting."""
     slots: int
+    """The window plus the swaps."""
 
 
 def swap_chain(chain: Chain, min_fidelity: float) -> SwapChain | None:
     """Return the shortest protocol without distillation; total generation time breaks ties.
 
-    `None` where no settings reach the fidelity, or a node cannot keep two halves.
+    The result is `None` if no settings reach the fidelity, or a repeater has only one qubit.
     """
     if not _can_swap(chain):
         return None
     window = _shortest_window(chain, min_fidelity)
     if window is None:
         return None
-    swap = chain.physics.swap_slots if chain.hops > 1 else 0
-    return SwapChain(_cheapest_settings(chain, min_fidelity, window), window + swap)
+    return SwapChain(_cheapest_settings(chain, min_fidelity, window), window + _swap_slots(chain))
 
 
 def place_swap_chain(chain: Chain, solution: SwapChain) -> ProtocolBuilder:
-    """Return the operations of a swap-only protocol on its slots, links first."""
-    slots = [chain.settings[link][setting].slots for link, setting in enumerate(solution.settings)]
-    swap = solution.slots - (chain.physics.swap_slots if chain.hops > 1 else 0)
-    starts = min((_starts(chain, slots, swap, parity) for parity in (0, 1)), key=lambda s: -sum(s))
-    shift = min(starts)
+    """Return the timed operations of a swap-only protocol: its generations, then its swaps."""
+    durations = [
+        chain.settings[link][setting].slots for link, setting in enumerate(solution.settings)
+    ]
+    window = solution.slots - _swap_slots(chain)
+
+    # Either the even or the odd links run first. With later starts, the pairs wait less.
+    even_first, odd_first = (_starts(chain, durations, window, parity) for parity in (0, 1))
+    starts = max(even_first, odd_first, key=sum)
+    earliest = min(starts)
+
     builder = ProtocolBuilder(chain)
     for link, (start, setting) in enumerate(zip(starts, solution.settings, strict=True)):
-        stored = (_stored(chain, starts, link, link), _stored(chain, starts, link, link + 1))
-        builder.link(link, setting, start - shift, stored)
-    left = 0
+        stored = (_is_stored(chain, starts, link, link), _is_stored(chain, starts, link, link + 1))
+        builder.link(link, setting, start - earliest, stored)
+
+    left_pair = 0
     for link in range(1, chain.hops):
-        left = builder.swap(left, link, swap - shift)
+        left_pair = builder.swap(left_pair, link, window - earliest)
     return builder
 
 
+def _swap_slots(chain: Chain) -> int:
+    return chain.physics.swap_slots if chain.hops > 1 else 0
+
+
 def _can_swap(chain: Chain) -> bool:
-    """Whether every interior node can keep two halves of pairs made one after another."""
-    inside = range(1, chain.hops)
-    return all(chain.communication[v] + chain.storage[v] >= 2 for v in inside)
+    """Return whether every repeater has a qubit for each of its two links."""
+    repeaters = range(1, chain.hops)
+    return all(chain.communication[node] + chain.storage[node] >= 2 for node in repeaters)
 
 
 def _node_time(chain: Chain, node: int, before: int, after: int) -> int:
@@ -67,6 +84,7 @@ def _node_time(chain: Chain, node: int, before: int, after: int) -> int:
 
 def _shortest_window(chain: Chain, min_fidelity: float) -> int | None:
     """Return the fewest slots before the swaps in which some settings reach the fidelity."""
+    # The shortest window equals the time that some repeater needs for some two settings.
     slots = [[setting.slots for setting in settings] for settings in chain.settings]
     if chain.hops == 1:
         windows = set(slots[0])
@@ -77,9 +95,12 @@ def _shortest_window(chain: Chain, min_fidelity: float) -> int | None:
             for before in slots[node - 1]
             for after in slots[node]
         }
+
     ordered = sorted(windows)
     if not reaches(fidelity(_best_product(chain, ordered[-1])), min_fidelity):
         return None
+
+    # The window at `high` reaches the fidelity, and the one at `low` does not.
     low, high = -1, len(ordered) - 1
     while high - low > 1:
         middle = (low + high) // 2
@@ -91,81 +112,97 @@ def _shortest_window(chain: Chain, min_fidelity: float) -> int | None:
 
 
 def _best_product(chain: Chain, window: int) -> float:
-    """Return the largest product of Werner parameters that fits a window, -1/3 if none does."""
-    best = {i: parameter(s.fidelity) for i, s in _usable_settings(chain, 0, window)}
+    """Return the largest product of Werner parameters that fits a window.
+
+    If no settings fit, the result is -1/3, which stands for the fidelity 0.
+    """
+    # Setting of the latest link -> the best product over the links so far.
+    best = {
+        index: parameter(setting.fidelity) for index, setting in _usable_settings(chain, 0, window)
+    }
     for link in range(1, chain.hops):
-        best = {
-            i: max(reached) * parameter(s.fidelity)
-            for i, s in _usable_settings(chain, link, window)
-            if (
-                reached := [
-                    value
-                    for before, value in best.items()
-                    if _pair_fits(chain, link, before, i, window)
-                ]
-            )
-        }
+        extended = {}
+        for index, setting in _usable_settings(chain, link, window):
+            compatible = [
+                product
+                for previous, product in best.items()
+                if _pair_fits(chain, link, previous, index, window)
+            ]
+            if compatible:
+                extended[index] = max(compatible) * parameter(setting.fidelity)
+        best = extended
     return max(best.values(), default=-1 / 3)
 
 
 def _usable_settings(chain: Chain, link: int, window: int) -> list[tuple[int, LinkSetting]]:
-    """Return the settings of a link that last no longer than a window and entangle at all."""
+    """Return the settings of a link that fit a window, with their indices.
+
+    Where there are swaps, settings of fidelity 1/4 (pure noise) are left out.
+    """
     return [
-        (i, setting)
-        for i, setting in enumerate(chain.settings[link])
+        (index, setting)
+        for index, setting in enumerate(chain.settings[link])
         if setting.slots <= window and (setting.fidelity > 0.25 or chain.hops == 1)
     ]
 
 
 def _pair_fits(chain: Chain, node: int, before: int, after: int, window: int) -> bool:
+    """Return whether a node's two links, in the settings `before` and `after`, fit a window."""
     first = chain.settings[node - 1][before].slots
     second = chain.settings[node][after].slots
     return _node_time(chain, node, first, second) <= window
 
 
 def _cheapest_settings(chain: Chain, min_fidelity: float, window: int) -> tuple[int, ...]:
-    """Return the settings within a window that reach the fidelity with least link time in all."""
-    # Best product by setting of the last link and link time so far, and the settings behind it.
-    best: dict[tuple[int, int], tuple[float, tuple[int, ...]]] = {
-        (i, s.slots): (parameter(s.fidelity), (i,)) for i, s in _usable_settings(chain, 0, window)
-    }
+    """Return the settings that fit a window and reach the fidelity in the fewest total slots."""
+    # (Setting of the latest link, total slots so far) -> (best product, the settings that give it).
+    best: dict[tuple[int, int], tuple[float, tuple[int, ...]]] = {}
+    for index, setting in _usable_settings(chain, 0, window):
+        best[index, setting.slots] = (parameter(setting.fidelity), (index,))
+
     for link in range(1, chain.hops):
-        grown: dict[tuple[int, int], tuple[float, tuple[int, ...]]] = {}
-        for (before, time), (product, settings) in best.items():
-            for i, setting in _usable_settings(chain, link, window):
-                if not _pair_fits(chain, link, before, i, window):
+        extended: dict[tuple[int, int], tuple[float, tuple[int, ...]]] = {}
+        for (previous, total_slots), (product, settings) in best.items():
+            for index, setting in _usable_settings(chain, link, window):
+                if not _pair_fits(chain, link, previous, index, window):
                     continue
-                key = (i, time + setting.slots)
-                value = product * parameter(setting.fidelity)
-                if key not in grown or value > grown[key][0]:
-                    grown[key] = (value, (*settings, i))
-        best = grown
-    enough = [
-        (time, -product, settings)
-        for (_, time), (product, settings) in best.items()
+                key = (index, total_slots + setting.slots)
+                new_product = product * parameter(setting.fidelity)
+                if key not in extended or new_product > extended[key][0]:
+                    extended[key] = (new_product, (*settings, index))
+        best = extended
+
+    # The higher fidelity breaks a tie in total slots.
+    sufficient = [
+        (total_slots, -product, settings)
+        for (_, total_slots), (product, settings) in best.items()
         if reaches(fidelity(product), min_fidelity)
     ]
-    _, _, settings = min(enough)
+    _, _, settings = min(sufficient)
     return settings
 
 
-def _starts(chain: Chain, slots: list[int], swap: int, parity: int) -> list[int]:
-    """Return starts where links of one parity end at `swap`, the others as late as these allow."""
-    starts = [swap - duration for duration in slots]
-    for link in range(parity, chain.hops, 2):
-        ends = [swap]
+def _starts(chain: Chain, durations: list[int], window: int, early_parity: int) -> list[int]:
+    """Return the latest start of each link, if those of `early_parity` run before the others."""
+    starts = [window - duration for duration in durations]
+
+    # An early link must end before a neighbour with which it shares a single communication qubit.
+    for link in range(early_parity, chain.hops, 2):
+        deadlines = [window]
         if link > 0 and chain.communication[link] == 1:
-            ends.append(starts[link - 1])
+            deadlines.append(starts[link - 1])
         if link + 1 < chain.hops and chain.communication[link + 1] == 1:
-            ends.append(starts[link + 1])
-        starts[link] = min(ends) - slots[link]
+            deadlines.append(starts[link + 1])
+        starts[link] = min(deadlines) - durations[link]
     return starts
 
 
-def _stored(chain: Chain, starts: list[int], link: int, node: int) -> bool:
-    """Whether the half of a link moves to storage: the one made first at a node has precedence."""
-    other = node - 1 if link == node else node
-    if other < 0 or other >= chain.hops:
+def _is_stored(chain: Chain, starts: list[int], link: int, node: int) -> bool:
+    """Return whether a link's qubit at `node` moves to storage; the earlier link has precedence."""
+    other_link = node - 1 if link == node else node
+    is_end_node = other_link < 0 or other_link >= chain.hops
+    if is_end_node:
         return chain.storage[node] >= 1
-    is_first = (starts[link], link) < (starts[other], other)
+
+    is_first = (starts[link], link) < (starts[other_link], other_link)
     return chain.storage[node] >= (1 if is_first else 2)

@@ -1,7 +1,13 @@
 """List scheduling of a protocol tree on qubits and slots: an ASAP pass, then an ALAP pass.
 
-This follows Skrzypczyk and Wehner (arXiv 2111.13124) and their code,
-github.com/mdskrzypczyk/LinkScheduling. A half is one of the two qubits of an entangled pair.
+The tasks of a tree are generations of entangled pairs on the links of a chain (its leaves), swaps
+and distillations. A half is one of the two qubits of a pair. A generation uses a communication
+qubit at both nodes. Each half then moves to a storage qubit if one is free, and otherwise blocks
+its communication qubit until a swap or distillation measures it.
+
+`map_tree` assigns qubits and start times, and `protocol_of` turns the result into a protocol. This
+follows Skrzypczyk and Wehner (arXiv 2111.13124) and their code,
+github.com/mdskrzypczyk/LinkScheduling.
 """
 
 from dataclasses import dataclass, field
@@ -20,7 +26,7 @@ class ScheduledTask:
     start: int
     duration: int
     qubits: tuple["Qubit", ...]
-    """All that it occupies while it runs."""
+    """The qubits that it occupies while it runs."""
     stored: tuple[bool, bool] = (True, True)
     """Of a link: whether the halves at its first and second node move to storage."""
     swapped_inputs: bool = False
@@ -38,8 +44,11 @@ class Qubit:
 
     is_storage: bool
     free_from: int = 0
+    """The slot at which its latest operation ends."""
     holds_pair: bool = False
+    """Whether it holds a half that no operation has measured yet."""
     users: list[ScheduledTask] = field(default_factory=list)
+    """The operations that use it, in order."""
 
 
 Ends = tuple[Qubit, Qubit]
@@ -51,21 +60,19 @@ class Unmappable(Exception):
 
 
 def map_tree(chain: Chain, tree: ProtocolTree) -> list[ScheduledTask]:
-    """Return the operations of a tree with starts and qubits, inputs before what uses them.
+    """Return the operations of a tree with their starts and qubits, in post-order.
 
-    Generations are placed as soon as possible, the longest chain of operations first; then moved
-    as late as the next use of their qubits allows, which shortens waiting; swaps and distillations
-    run as soon as the halves they act on are ready.
+    All operations are first placed as soon as possible, the subtree with the longer critical path
+    first. Generations are then delayed until just before the next use of their qubits, so that
+    pairs wait less.
 
     Raises
     ------
     Unmappable
-        If a generation finds all communication qubits of a node keeping halves.
+        If all communication qubits of a node hold halves when a generation needs one.
 
     """
-    tasks = flatten(tree)
-    mapper = _ListScheduler(chain, tasks)
-    placed = mapper.as_soon_as_possible()
+    placed = _ListScheduler(chain, flatten(tree)).as_soon_as_possible()
     _delay_generations(placed)
     return placed
 
@@ -86,8 +93,8 @@ def protocol_of(chain: Chain, placed: list[ScheduledTask]) -> Protocol:
             case "swap":
                 builder.swap(task.inputs[0], task.inputs[1], item.start)
             case "distil":
-                kept, spent = task.inputs[::-1] if item.swapped_inputs else task.inputs
-                builder.distil(kept, spent, item.start, task.scheme)
+                surviving, measured = task.inputs[::-1] if item.swapped_inputs else task.inputs
+                builder.distil(surviving, measured, item.start, task.scheme)
     return builder.protocol
 
 
@@ -97,16 +104,24 @@ class _ListScheduler:
     def __init__(self, chain: Chain, tasks: list[Task]) -> None:
         self.chain = chain
         self.tasks = tasks
-        # A tree never uses more qubits of a kind at a node than it has generations.
+
+        # The qubits of each node. A tree never uses more of one kind than it has generations.
         generations = sum(task.kind == "link" for task in tasks)
         self.communication = [
-            [Qubit(False) for _ in range(min(n, generations))] for n in chain.communication
+            [Qubit(is_storage=False) for _ in range(min(count, generations))]
+            for count in chain.communication
         ]
-        self.storage = [[Qubit(True) for _ in range(min(n, generations))] for n in chain.storage]
+        self.storage = [
+            [Qubit(is_storage=True) for _ in range(min(count, generations))]
+            for count in chain.storage
+        ]
+
         self.placed: list[ScheduledTask | None] = [None] * len(tasks)
         self.ends: list[Ends | None] = [None] * len(tasks)
+        """For each placed task, the qubits that hold its output pair."""
 
     def as_soon_as_possible(self) -> list[ScheduledTask]:
+        """Place all tasks, and return them in the order of `tasks`."""
         for index in self.order():
             match self.tasks[index].kind:
                 case "link":
@@ -122,49 +137,58 @@ class _ListScheduler:
         order: list[int] = []
         stack = [(len(self.tasks) - 1, False)]
         while stack:
-            index, expanded = stack.pop()
+            index, is_expanded = stack.pop()
             task = self.tasks[index]
-            if expanded or not task.inputs:
+            if is_expanded or not task.inputs:
                 order.append(index)
                 continue
+
+            # The input with the longer critical path is pushed last, so it is popped first.
             stack.append((index, True))
-            key = [(self.tasks[i].path_time, self.tasks[i].name, i) for i in task.inputs]
-            stack += [(i, False) for _, _, i in sorted(key)]
+            inputs = [(self.tasks[i].path_time, self.tasks[i].name, i) for i in task.inputs]
+            stack += [(i, False) for _, _, i in sorted(inputs)]
         return order
 
     def place_link(self, index: int) -> None:
         """Schedule a generation on the two communication qubits that allow the earliest start."""
         task = self.tasks[index]
         duration = self.chain.settings[task.begin][task.setting].slots
-        best: tuple[int, Ends] | None = None
+
+        start = 0
+        generating: Ends | None = None
         for first in _distinct_free_qubits(self.communication[task.begin]):
             for second in _distinct_free_qubits(self.communication[task.end]):
-                start = self.link_start(task, first, second)
-                if best is None or start < best[0]:
-                    best = (start, (first, second))
-        if best is None:
+                possible_start = self.link_start(task, first, second)
+                if generating is None or possible_start < start:
+                    start = possible_start
+                    generating = (first, second)
+        if generating is None:
             raise Unmappable
-        start, channel = best
-        memories = [self.free_storage(task.begin), self.free_storage(task.end)]
-        held = [
-            memory if memory is not None and memory.free_from <= start else qubit
-            for memory, qubit in zip(memories, channel, strict=True)
-        ]
-        qubits = tuple(dict.fromkeys((*channel, *held)))
-        stored = (held[0].is_storage, held[1].is_storage)
+
+        # Each half moves to storage if a storage qubit is free from the start of the generation.
+        left, right = generating
+        left_storage = self.free_storage(task.begin)
+        if left_storage is not None and left_storage.free_from <= start:
+            left = left_storage
+        right_storage = self.free_storage(task.end)
+        if right_storage is not None and right_storage.free_from <= start:
+            right = right_storage
+
+        qubits = tuple(dict.fromkeys((*generating, left, right)))
+        stored = (left.is_storage, right.is_storage)
         self.occupy(index, ScheduledTask(task, start, duration, qubits, stored))
-        for qubit in held:
-            qubit.holds_pair = True
-        self.ends[index] = (held[0], held[1])
+        left.holds_pair = right.holds_pair = True
+        self.ends[index] = (left, right)
 
     def link_start(self, task: Task, first: Qubit, second: Qubit) -> int:
-        """Return the first slot in which two communication qubits can make a pair.
+        """Return the first slot in which two communication qubits can generate a pair.
 
-        On fresh communication qubits it starts at once, stored or not; otherwise it waits for
-        storage as well.
+        If neither has been used, that is slot 0. Otherwise the generation waits for both, and for
+        the next free storage qubit of each node that has one.
         """
         if not first.users and not second.users:
             return 0
+
         memories = (self.free_storage(task.begin), self.free_storage(task.end))
         return max(
             first.free_from,
@@ -181,32 +205,39 @@ class _ListScheduler:
         )
 
     def place_swap(self, index: int) -> None:
+        """Schedule a swap, which measures the two inner halves and so frees their qubits."""
         task = self.tasks[index]
-        (left, inner), (facing, right) = _swap_inputs(self, task)
-        start = max(inner.free_from, facing.free_from)
-        self.occupy(
-            index, ScheduledTask(task, start, self.chain.physics.swap_slots, (inner, facing))
-        )
-        inner.holds_pair = facing.holds_pair = False
-        self.ends[index] = (left, right)
+        left_input, right_input = task.inputs
+        if self.tasks[left_input].begin != task.begin:
+            left_input, right_input = right_input, left_input
+        left_outer, left_inner = self.pair(left_input)
+        right_inner, right_outer = self.pair(right_input)
+
+        start = max(left_inner.free_from, right_inner.free_from)
+        duration = self.chain.physics.swap_slots
+        self.occupy(index, ScheduledTask(task, start, duration, (left_inner, right_inner)))
+        left_inner.holds_pair = right_inner.holds_pair = False
+        self.ends[index] = (left_outer, right_outer)
 
     def place_distil(self, index: int) -> None:
+        """Schedule a distillation, which measures one of its pairs and so frees its qubits."""
         task = self.tasks[index]
         first, second = (self.pair(i) for i in task.inputs)
         qubits = (*first, *second)
         start = max(qubit.free_from for qubit in qubits)
-        # The better pair stays where more of it is in storage.
+        duration = self.chain.physics.distil_slots
+
+        # The pair with more halves in storage survives, which frees communication qubits.
         swapped = sum(q.is_storage for q in second) > sum(q.is_storage for q in first)
-        item = ScheduledTask(
-            task, start, self.chain.physics.distil_slots, qubits, swapped_inputs=swapped
-        )
-        self.occupy(index, item)
-        kept, spent = (second, first) if swapped else (first, second)
-        for qubit in spent:
+        surviving, measured = (second, first) if swapped else (first, second)
+
+        self.occupy(index, ScheduledTask(task, start, duration, qubits, swapped_inputs=swapped))
+        for qubit in measured:
             qubit.holds_pair = False
-        self.ends[index] = kept
+        self.ends[index] = surviving
 
     def pair(self, index: int) -> Ends:
+        """Return the qubits that hold the output of a placed task."""
         ends = self.ends[index]
         if ends is None:
             raise ValueError("a task is placed before its inputs")
@@ -228,24 +259,20 @@ def _distinct_free_qubits(qubits: list[Qubit]) -> list[Qubit]:
     return list(distinct.values())
 
 
-def _swap_inputs(mapper: _ListScheduler, task: Task) -> tuple[Ends, Ends]:
-    """Return the pairs that a swap joins, the one nearer to the first node first."""
-    first, second = task.inputs
-    if mapper.tasks[first].begin != task.begin:
-        first, second = second, first
-    return mapper.pair(first), mapper.pair(second)
-
-
 def _delay_generations(placed: list[ScheduledTask]) -> None:
     """Shift all operations as late as possible, then swaps and distillations early again."""
     before, after = _neighbours(placed)
+
+    # From the last operation to the first, end each just as its first successor starts.
     for item in sorted(placed, key=lambda item: -item.start):
-        following = [later.start for later in after[id(item)]]
-        if following:
-            item.start = max(item.start, min(following) - item.duration)
-    first = min(item.start for item in placed)
+        next_starts = [later.start for later in after[id(item)]]
+        if next_starts:
+            item.start = max(item.start, min(next_starts) - item.duration)
+
+    # Let the schedule begin in slot 0, and start each gate as soon as its qubits are ready.
+    earliest = min(item.start for item in placed)
     for item in sorted(placed, key=lambda item: item.start):
-        item.start -= first
+        item.start -= earliest
         if item.task.kind != "link":
             item.start = max(other.finish for other in before[id(item)])
 
@@ -255,10 +282,11 @@ _Neighbours = dict[int, list[ScheduledTask]]
 
 
 def _neighbours(placed: list[ScheduledTask]) -> tuple[_Neighbours, _Neighbours]:
-    """Return what uses the qubits of each operation right before it, and right after it."""
+    """Return each operation's direct predecessors on its qubits, and its direct successors."""
     before: _Neighbours = {id(item): [] for item in placed}
     after: _Neighbours = {id(item): [] for item in placed}
-    for qubit in {id(qubit): qubit for item in placed for qubit in item.qubits}.values():
+    used_qubits = {id(qubit): qubit for item in placed for qubit in item.qubits}
+    for qubit in used_qubits.values():
         for earlier, later in pairwise(qubit.users):
             after[id(earlier)].append(later)
             before[id(later)].append(earlier)

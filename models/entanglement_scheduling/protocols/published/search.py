@@ -1,14 +1,23 @@
 """Entanglement swap scheme search (ESSS): divide and conquer over a repeater chain.
 
-The chain is split at a pivot, and both sides get the same fidelity target, for each number of
-pumping rounds after the swap. The pivot moves towards equal rates of both sides. Single links use
-entanglement pumping or nested distillation. This follows Skrzypczyk and Wehner (arXiv 2111.13124)
-and their code, github.com/mdskrzypczyk/LinkScheduling.
+The search finds a tree of generations, swaps and distillations that makes an entangled pair of a
+given fidelity between the ends of the chain, at as high a rate as it can. It follows Skrzypczyk and
+Wehner (arXiv 2111.13124) and their code, github.com/mdskrzypczyk/LinkScheduling.
+
+- One link uses a raw pair if some setting has the fidelity. Otherwise it uses pumping, which
+  distils a pair with one fresh pair after another, or nesting, which distils pairs of equal level.
+- A longer chain is split at a pivot node, where the pairs of both sides are swapped. The result may
+  be pumped with copies of itself. Each number of pumping rounds implies one fidelity target for
+  both sides, which are searched recursively. The pivot moves towards equal rates of the two sides.
+
+The rate of a new tree is an estimate. Mapping the tree, which schedules it on the qubits, gives its
+true rate of one pair per schedule length. That is slower, so only the best trees are mapped.
 """
 
 import math
 from dataclasses import replace
 from functools import lru_cache
+from typing import NamedTuple
 
 from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.compiled.network import Physics
@@ -78,14 +87,26 @@ _FreeStorage = tuple[int, ...]
 """Storage qubits that the search may still use, per node of the whole chain."""
 
 
+class _Split(NamedTuple):
+    """A tree that swaps at a pivot, with the rates of the subtrees on either side."""
+
+    tree: ProtocolTree
+    left_rate: float
+    right_rate: float
+
+
 class _SwapSchemeSearch:
-    """The memoised recursion; subchains with equal hardware share their results."""
+    """The memoised recursion; subchains with equal hardware share their results.
+
+    A subproblem is the links from node `begin` to node `end`, with the free `storage`, and the
+    `fidelity` and `rate` to reach. Its result is `None` if no tree was found.
+    """
 
     def __init__(self, chain: Chain) -> None:
         self.chain = chain
-        kinds = {settings: index for index, settings in enumerate(chain.settings)}
-        self.kind = tuple(kinds[settings] for settings in chain.settings)
-        """Per link, a number that equal links share."""
+        type_of = {settings: index for index, settings in enumerate(chain.settings)}
+        self.link_type = tuple(type_of[settings] for settings in chain.settings)
+        """Per link, a number that links with equal settings share."""
         self.cache: dict[tuple[object, ...], ProtocolTree | None] = {}
 
     def find(
@@ -94,7 +115,8 @@ class _SwapSchemeSearch:
         """Return the fastest tree found for the links from node `begin` to node `end`."""
         nodes = slice(begin, end + 1)
         qubits = self.chain.communication[nodes], self.chain.storage[nodes]
-        key = (self.kind[begin:end], qubits, storage[nodes], fidelity, rate)
+        key = (self.link_type[begin:end], qubits, storage[nodes], fidelity, rate)
+
         if key not in self.cache:
             raise_if_stopped()
             if len(self.cache) >= MAX_SUBPROBLEMS:
@@ -108,74 +130,87 @@ class _SwapSchemeSearch:
         self, begin: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
     ) -> ProtocolTree | None:
         """Move the pivot towards equal rates of both sides, and return the fastest tree seen."""
-        low, high = 1, end - begin
         candidates: list[ProtocolTree] = []
+
+        # The pivot lies midway between `low` and `high`, which count links from `begin`.
+        low, high = 1, end - begin
         while low < high:
             pivot = begin + (high + low + 1) // 2 - 1
-            tree, left, right = self.split(begin, pivot, end, storage, fidelity, rate)
-            if tree is not None and tree.fidelity >= fidelity and tree.rate >= rate:
-                candidates.append(tree)
-            if left == right:
+            split = self.best_split(begin, pivot, end, storage, fidelity, rate)
+            if split is None:
                 break
-            if left < right:
+            if split.tree.fidelity >= fidelity and split.tree.rate >= rate:
+                candidates.append(split.tree)
+
+            # Shorten the slower side.
+            if split.left_rate == split.right_rate:
+                break
+            if split.left_rate < split.right_rate:
                 high -= 1
             else:
                 low += 1
-        best = _last_fastest(candidates)
-        # Over two links, `split` has mapped its candidates already.
-        return best if best is None or end - begin == 2 else self.with_scheduled_rate(begin, best)
 
-    def split(
+        best = _last_fastest(candidates)
+        if best is None or end - begin == 2:  # Over two links, `best_split` has mapped the tree.
+            return best
+        return self.with_scheduled_rate(begin, best)
+
+    def best_split(
         self, begin: int, pivot: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
-    ) -> tuple[ProtocolTree | None, float, float]:
-        """Return the fastest tree that swaps at `pivot`, and the rates of its two sides."""
-        at_pivot = _reserve_storage(storage, pivot)
-        candidates: list[tuple[ProtocolTree, float, float]] = []
+    ) -> _Split | None:
+        """Return the fastest tree that swaps at `pivot`, over all numbers of pumping rounds."""
+        # The pivot stores the pair of one side while the other side generates.
+        storage_for_swap = _reserve_storage(storage, pivot)
+
+        candidates: list[_Split] = []
         rounds = 0
-        while (target := target_before(rounds, fidelity)) is not None:
-            side_storage = at_pivot
+        while (swapped_fidelity := target_before(rounds, fidelity)) is not None:
+            side_storage = storage_for_swap
             side_rate = rate
             if rounds:
+                # Pumping takes rounds + 1 swapped pairs, and both ends store the pumped pair.
                 side_rate = rate * (rounds + 1) / self.chain.communication[pivot] / 2
-                side_storage = _reserve_storage(_reserve_storage(at_pivot, begin), end)
+                side_storage = _reserve_storage(_reserve_storage(storage_for_swap, begin), end)
             if min(side_storage[begin], side_storage[end]) < 0:
-                return None, 0.0, 0.0
+                return None
             if end - begin > 2 and self.is_slower(begin, pivot, end, rounds, candidates):
                 break
-            side_target = fidelity_before_swap(target)
-            left = self.find(begin, pivot, side_storage, side_target, side_rate)
-            right = self.find(pivot, end, side_storage, side_target, side_rate)
+
+            side_fidelity = fidelity_before_swap(swapped_fidelity)
+            left = self.find(begin, pivot, side_storage, side_fidelity, side_rate)
+            right = self.find(pivot, end, side_storage, side_fidelity, side_rate)
             if left is not None and right is not None:
                 tree = _swap_and_pump(self.chain.physics, left, right, rounds)
-                candidates.append((tree, left.rate, right.rate))
+                candidates.append(_Split(tree, left.rate, right.rate))
             rounds += 1
-        if end - begin == 2:
-            candidates.sort(key=lambda item: _rate_then_fidelity(item[0]))
-            candidates = [
-                (self.with_scheduled_rate(begin, tree), left, right)
-                for tree, left, right in candidates[-MAPPED_CANDIDATES:]
-            ]
+
         if not candidates:
-            return None, 0.0, 0.0
-        return sorted(candidates, key=lambda item: _rate_then_fidelity(item[0]))[-1]
+            return None
+
+        # Over two links, the trees with the best estimates are compared by their true rates.
+        if end - begin == 2:
+            candidates.sort(key=lambda split: _rate_then_fidelity(split.tree))
+            candidates = [
+                _Split(self.with_scheduled_rate(begin, tree), left_rate, right_rate)
+                for tree, left_rate, right_rate in candidates[-MAPPED_CANDIDATES:]
+            ]
+        return sorted(candidates, key=lambda split: _rate_then_fidelity(split.tree))[-1]
 
     def is_slower(
-        self,
-        begin: int,
-        pivot: int,
-        end: int,
-        rounds: int,
-        candidates: list[tuple[ProtocolTree, float, float]],
+        self, begin: int, pivot: int, end: int, rounds: int, candidates: list[_Split]
     ) -> bool:
-        """Whether no tree of this many rounds or more can be as fast as one that was found."""
-        best = max((tree.rate for tree, _, _ in candidates), default=0.0)
-        return min(self.rate_bound(begin, pivot), self.rate_bound(pivot, end)) / (rounds + 1) < best
+        """Return whether every tree with at least `rounds` is slower than the best candidate."""
+        best_rate = max((split.tree.rate for split in candidates), default=0.0)
+        swap_rate_bound = min(self.rate_bound(begin, pivot), self.rate_bound(pivot, end))
+        return swap_rate_bound / (rounds + 1) < best_rate
 
     def rate_bound(self, begin: int, end: int) -> float:
         """Return an upper bound on the rate of any tree over these links."""
         links = self.chain.settings[begin:end]
         if len(links) == 1:
             return max(setting.rate for setting in links[0])
+
+        # A schedule lasts at least as long as the slowest link and one swap.
         slots = max(min(setting.slots for setting in settings) for settings in links)
         return 1.0 / ((slots + self.chain.physics.swap_slots) * self.chain.physics.slot)
 
@@ -187,37 +222,56 @@ class _SwapSchemeSearch:
         self, begin: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
     ) -> ProtocolTree | None:
         """Return the fastest tree on one link: a raw pair, pumping or nested distillation."""
-        settings = self.chain.settings[begin]
         communication = self.chain.communication
         qubits = min(communication[begin] + storage[begin], communication[end] + storage[end])
         parallel = min(communication[begin], communication[end])
         if qubits < 1:
             return None
-        usable = [(i, setting) for i, setting in enumerate(settings) if setting.rate >= rate]
-        plain = [_raw_link(i, setting) for i, setting in usable if setting.fidelity >= fidelity]
-        if plain:
-            return _last_fastest(plain)
+
+        settings = enumerate(self.chain.settings[begin])
+        usable = [(index, setting) for index, setting in settings if setting.rate >= rate]
+        raw = [
+            _raw_link(index, setting) for index, setting in usable if setting.fidelity >= fidelity
+        ]
+        if raw:
+            return _last_fastest(raw)
+
+        # Pumping holds two pairs at a time.
         if qubits < 2:
             return None
-        pumped = [self.pump_link(i, s, parallel, fidelity) for i, s in usable]
-        best = self.best_of(begin, pumped, fidelity, rate)
-        if qubits > 2:
-            nested = [self.nest_link(i, s, parallel, qubits, fidelity) for i, s in usable]
-            other = self.best_of(begin, nested, fidelity, rate)
-            if other is not None and (best is None or other.rate > best.rate):
-                return other
-        return best
+        pumped = [self.pump_link(index, setting, parallel, fidelity) for index, setting in usable]
+        best_pumped = self.best_of(begin, pumped, fidelity, rate)
+        if qubits == 2:
+            return best_pumped
+
+        # Nesting holds one more pair for each further level.
+        nested = [
+            self.nest_link(index, setting, parallel, qubits, fidelity) for index, setting in usable
+        ]
+        best_nested = self.best_of(begin, nested, fidelity, rate)
+        if best_nested is not None and (best_pumped is None or best_nested.rate > best_pumped.rate):
+            return best_nested
+        return best_pumped
 
     def best_of(
         self, begin: int, trees: list[ProtocolTree | None], fidelity: float, rate: float
     ) -> ProtocolTree | None:
-        reach = [t for t in trees if t is not None and t.fidelity > fidelity and t.rate >= rate]
-        best = _last_fastest(reach)
+        """Return the tree with the best estimate among those that meet both targets, mapped."""
+        sufficient = [
+            tree
+            for tree in trees
+            if tree is not None and tree.fidelity > fidelity and tree.rate >= rate
+        ]
+        best = _last_fastest(sufficient)
         return None if best is None else self.with_scheduled_rate(begin, best)
 
     def pump_link(
         self, index: int, setting: LinkSetting, parallel: int, fidelity: float
     ) -> ProtocolTree | None:
+        """Return the tree that pumps pairs of setting `index` up to a fidelity, if that can work.
+
+        `parallel` is the number of pairs that the link can generate at once.
+        """
         rounds = pump_rounds(setting.fidelity, fidelity)
         if rounds is None:
             return None
@@ -226,6 +280,7 @@ class _SwapSchemeSearch:
     def nest_link(
         self, index: int, setting: LinkSetting, parallel: int, qubits: int, fidelity: float
     ) -> ProtocolTree | None:
+        """Return the tree that reaches a fidelity by nesting, if `qubits` per node suffice."""
         levels = nest_levels(setting.fidelity, fidelity, min(qubits - 1, MAX_NESTING_LEVELS))
         if levels is None:
             return None
@@ -242,19 +297,20 @@ def _last_fastest(trees: list[ProtocolTree]) -> ProtocolTree | None:
 
 
 def _reserve_storage(storage: _FreeStorage, node: int) -> _FreeStorage:
+    """Return the free storage with one qubit fewer at a node; the count may become negative."""
     return (*storage[:node], storage[node] - 1, *storage[node + 1 :])
 
 
-# Other targets, and other chains with equal parts, come to the same trees again and again. Trees
-# are compared by identity, so each is built once: then it is also mapped only once.
+# Searches for other targets, or on chains with equal subchains, build the same trees. Trees are
+# compared by identity, so the caches below build each tree once, and it is then mapped only once.
 
 
 @lru_cache(maxsize=TREE_CACHE_SIZE)
-def _with_scheduled_rate(part: Chain, tree: ProtocolTree) -> ProtocolTree:
+def _with_scheduled_rate(subchain: Chain, tree: ProtocolTree) -> ProtocolTree:
     """Return a tree with the rate of its schedule on a subchain; 0 if it does not fit."""
     raise_if_stopped()
     try:
-        rate = 1.0 / (latency(map_tree(part, tree)) * part.physics.slot)
+        rate = 1.0 / (latency(map_tree(subchain, tree)) * subchain.physics.slot)
     except Unmappable:
         rate = 0.0
     return replace(tree, rate=rate)
@@ -274,9 +330,10 @@ def _pumped_link(
     """Return the tree that distils a fresh pair with `rounds` more, one by one."""
     generation_time = math.ceil(rounds / parallel) / setting.rate
     rate = 1.0 / (generation_time + rounds * hardware.distil_slots * hardware.slot)
-    pair = tree = _raw_link(index, setting)
+
+    fresh = tree = _raw_link(index, setting)
     for _ in range(rounds):
-        tree = _distilled(hardware, tree, pair, rate)
+        tree = _distilled(hardware, tree, fresh, rate)
     return tree
 
 
@@ -308,12 +365,12 @@ def _swapped(hardware: Physics, left: ProtocolTree, right: ProtocolTree) -> Prot
     inputs = sorted(((left, 0), (right, left.hops)), key=lambda item: item[0].rate)
     time = hardware.swap_slots * hardware.slot
     return ProtocolTree(
-        "swap",
-        left.hops + right.hops,
-        fidelity_after_swap(left.fidelity, right.fidelity),
-        min(left.rate, right.rate),
-        max(left.path_time, right.path_time) + time,
-        tuple(inputs),
+        kind="swap",
+        hops=left.hops + right.hops,
+        fidelity=fidelity_after_swap(left.fidelity, right.fidelity),
+        rate=min(left.rate, right.rate),
+        path_time=max(left.path_time, right.path_time) + time,
+        inputs=tuple(inputs),
     )
 
 
@@ -325,10 +382,10 @@ def _distilled(
     state, _ = physics.bbpssw(physics.werner(first.fidelity), physics.werner(second.fidelity))
     time = hardware.distil_slots * hardware.slot
     return ProtocolTree(
-        "distil",
-        first.hops,
-        state[0],
-        rate,
-        max(first.path_time, second.path_time) + time,
-        tuple(inputs),
+        kind="distil",
+        hops=first.hops,
+        fidelity=state[0],
+        rate=rate,
+        path_time=max(first.path_time, second.path_time) + time,
+        inputs=tuple(inputs),
     )

@@ -1,6 +1,11 @@
 """Fidelity targets for swapping, entanglement pumping and nested BBPSSW distillation.
 
-All states are Werner states. The formulas follow arXiv 2111.13124 and its code.
+Pumping distils a pair with one fresh pair after another; each distillation is a round. Nesting
+distils two equal pairs, then two such results, and so on; each doubling is a level. Neither helps
+pairs of fidelity 1/2 or less.
+
+All states are Werner states, so the fidelity determines them. The formulas follow arXiv 2111.13124
+and its code.
 """
 
 import math
@@ -14,19 +19,18 @@ TARGET_PRECISION = 1e-5
 
 @lru_cache(maxsize=65536)
 def pump_rounds(fidelity: float, target: float) -> int | None:
-    """Return how often a pair must be distilled with fresh ones of its kind to reach a target.
-
-    `None` where no number suffices.
-    """
+    """Return the rounds of pumping that take pairs of a fidelity to a target; `None` if none do."""
     if fidelity <= 0.5:
         return None
-    fresh = reached = physics.werner(fidelity)
+
+    fresh = pumped = physics.werner(fidelity)
+    reached = fidelity
     rounds = 0
-    while reached[0] < target:
-        better, _ = physics.bbpssw(reached, fresh)
-        if better[0] <= reached[0]:
+    while reached < target:
+        pumped, _ = physics.bbpssw(pumped, fresh)
+        if pumped[0] <= reached:  # Pumping has reached its fixed point, below the target.
             return None
-        reached = better
+        reached = pumped[0]
         rounds += 1
     return rounds
 
@@ -36,7 +40,9 @@ def target_before(rounds: int, target: float) -> float | None:
     """Return a fidelity from which exactly `rounds` pumpings reach the target, `None` if none."""
     if rounds == 0:
         return target
-    high, low = target, _pumped_from(target)
+
+    # Bisection: a higher fidelity needs fewer rounds.
+    low, high = _pumped_from(target), target
     while abs(high - low) > TARGET_PRECISION:
         middle = (high + low) / 2
         needed = pump_rounds(middle, target)
@@ -53,11 +59,12 @@ def nest_levels(fidelity: float, target: float, max_levels: int) -> int | None:
     """Return the levels of nested distillation that reach a target; `None` above the limit."""
     if fidelity <= 0.5:
         return None
-    reached = physics.werner(fidelity)
+
+    state = physics.werner(fidelity)
     for levels in range(max_levels + 1):
-        if reached[0] >= target:
+        if state[0] >= target:
             return levels
-        reached, _ = physics.bbpssw(reached, reached)
+        state, _ = physics.bbpssw(state, state)
     return None
 
 
@@ -84,10 +91,11 @@ def fidelity_after_swap(first: float, second: float) -> float:
 
 def fidelity_before_swap(target: float) -> float:
     """Return the fidelity that two equal pairs need to give `target` when swapped."""
+    # The larger root of a F^2 + b F + c = 0, which is `fidelity_after_swap(F, F) = target`.
     a, b, c = 4 / 3, -2 / 3, (1 / 3) - target
     return (-b + math.sqrt(max(0.0, b**2 - 4 * a * c))) / (2 * a)
 
 
 def _pumped_from(target: float) -> float:
-    """Return the fidelity that distilling with a pair of `target` would bring to `target`."""
+    """Return the fidelity of fresh pairs for which `target` is the fixed point of pumping."""
     return (2 * target * target - 6 * target + 1) / (8 * target * target - 12 * target + 1)

@@ -13,7 +13,7 @@ def test_giving_up_early_loses_no_placing(network, monkeypatch, communication, s
     links = [(0, 1), (1, 2)]
     line = network(links, [[(0.9, 50.0)]] * 2, communication=communication, storage=storage)
     chain = chain_of(line, [0, 1], 0)
-    trees = chain_labels(chain, ("bbpssw",)).tree[:12]
+    trees = chain_labels(chain, ("bbpssw",)).trees[:12]
 
     def protocols():
         return [[each.protocol for each in backward.place_backward(chain, tree)] for tree in trees]
