@@ -1,9 +1,15 @@
 """Collision-vector automaton, whose paths are the conflict-free sequences of protocol starts.
 
-The construction comes from pipeline scheduling (Davidson 1971), with a protocol's shape as its
-reservation table. A state is a bit vector that says which kind of protocol may not start how many
-slots from now. Only pairwise collisions count, so the automaton is a relaxation: every schedule is
-a path, but not every path is a schedule.
+The construction comes from pipeline scheduling (Davidson 1971). Its reservation tables are the
+shapes of protocols, which say in which time slots a protocol holds qubits of which pool. Two starts
+collide if together they need more qubits of a pool than it has.
+
+Shapes that behave alike are merged into one of K kinds. A state is a collision vector: an integer
+whose bit d K + b is set if kind b may not start d slots from now. Starting a kind ORs its own
+vector into the state, and the passing of a slot shifts the state right by K bits.
+
+Only pairwise collisions count, so the automaton is a relaxation: every schedule is a path, but not
+every path is a schedule. The longest path therefore bounds what any schedule can gain.
 """
 
 from collections.abc import Sequence
@@ -19,132 +25,168 @@ Flags = NDArray[np.bool_]
 
 
 def collisions(shapes: Sequence[Shape], capacity: IntArray) -> Flags:
-    """Return whether b cannot start d slots after a, at [a, b, L + d]; (n, n, 2L + 1).
+    """Return the start offsets at which each two of n shapes collide, (n, n, 2L + 1).
 
-    L is the length of the longest shape.
+    Entry [a, b, L + d] says that b cannot start d slots after a, where L is the length of the
+    longest shape. `capacity` is the number of qubits in each pool.
     """
-    reach = max(shape.length for shape in shapes)
-    held: dict[tuple[int, int], list[tuple[int, int, int]]] = {}
+    longest = max(shape.length for shape in shapes)
+
+    # (pool, q) -> each (shape, begin, end) in which a shape holds at least q qubits of the pool.
+    holding: dict[tuple[int, int], list[tuple[int, int, int]]] = {}
     for index, shape in enumerate(shapes):
         for pool, levels in levels_of(shape).items():
             for qubits, spans in enumerate(levels, 1):
-                held.setdefault((pool, qubits), []).extend((index, b, e) for b, e in spans.tolist())
-    change = np.zeros((len(shapes), len(shapes), 2 * reach + 1), np.int32)
-    for (pool, qubits), holders in held.items():
-        too_many = held.get((pool, int(capacity[pool]) + 1 - qubits))
-        if too_many:
-            second, start, stop = np.array(too_many).T
-            for first, begin, end in holders:
-                np.add.at(change[first], (second, reach + begin - stop + 1), 1)
-                np.add.at(change[first], (second, reach + end - start), -1)
+                intervals = holding.setdefault((pool, qubits), [])
+                intervals.extend((index, begin, end) for begin, end in spans.tolist())
+
+    # An interval with q qubits must not overlap one with capacity + 1 - q. They overlap if
+    # begin - other_end < d < end - other_begin. Mark both ends of that range, and sum over d.
+    change = np.zeros((len(shapes), len(shapes), 2 * longest + 1), np.int32)
+    for (pool, qubits), intervals in holding.items():
+        incompatible = holding.get((pool, int(capacity[pool]) + 1 - qubits))
+        if not incompatible:
+            continue
+        other, other_begin, other_end = np.array(incompatible).T
+        for index, begin, end in intervals:
+            np.add.at(change[index], (other, longest + begin - other_end + 1), 1)
+            np.add.at(change[index], (other, longest + end - other_begin), -1)
     return np.cumsum(change, axis=2, dtype=np.int32) > 0
 
 
 @dataclass(frozen=True, slots=True)
 class Automaton:
-    """K kinds of shapes and E edges; an edge starts some kinds and waits until one may start."""
+    """An automaton over K kinds of shapes, with E edges.
+
+    An edge makes a move, which starts a set of kinds (possibly none) in the current slot. It then
+    waits until the next slot in which some kind may start.
+    """
 
     kind: IntArray
     """Kind of each shape; -1 if the automaton ignores it."""
     forbids: tuple[int, ...]
     """Per kind, its collision vector: bit d K + b says that b may not start d slots later."""
     states: dict[int, int]
-    """Collision vector -> its number; the empty one is 0."""
+    """Collision vector -> number of the state. The initial state 0 forbids nothing."""
     source: IntArray
-    """(E,): ascending."""
+    """(E,): the state that each edge leaves, ascending."""
     target: IntArray
+    """(E,): the state that it enters."""
     slots: IntArray
-    """(E,): duration, at least 1."""
+    """(E,): its duration, at least 1."""
     move: IntArray
-    """(E,): row of `moves`."""
+    """(E,): its row of `moves`."""
     moves: FloatArray
     """(moves, K): 1 for the kinds that start together."""
 
     def longest_path(self, gain: FloatArray) -> float:
         """Return the largest total gain of a path, given gains (K, H) per kind and start slot."""
-        count = len(self.states)
-        best = np.full((gain.shape[1] + int(self.slots.max())) * count, -np.inf)
+        states = len(self.states)
+        _, horizon = gain.shape
+
+        # Dynamic program: entry slot * states + state is the best gain on arriving there.
+        best = np.full((horizon + int(self.slots.max())) * states, -np.inf)
         best[0] = 0.0
-        ahead = self.slots * count + self.target
-        for slot, gains in enumerate(gain.T @ self.moves.T):
-            rest = best[slot * count :]
-            np.maximum.at(rest, ahead, rest[self.source] + gains[self.move])
+        arrival = self.slots * states + self.target  # Relative to the slot of departure.
+        for slot, move_gain in enumerate(gain.T @ self.moves.T):
+            from_now = best[slot * states :]
+            np.maximum.at(from_now, arrival, from_now[self.source] + move_gain[self.move])
         return float(best.max())
 
 
 def build_automaton(
     shapes: Sequence[Shape], collide: Flags, pools: Sequence[int], max_edges: int
 ) -> Automaton | None:
-    """Return the automaton of the shapes that use `pools`; `None` if it exceeds `max_edges`.
+    """Return the automaton of the shapes that use `pools`; `collide` is their `collisions`.
 
     Shapes that use these pools identically form one kind. Two kinds collide if all their shapes do,
-    on any pool. A kind that can start twice in one slot is ignored; `None` if all are.
+    on any pool. A kind that can start twice in one slot is ignored. The result is `None` if no kind
+    remains, or if there are more than `max_edges` edges.
     """
-    kind, table = _kinds(shapes, collide, pools)
-    count = len(table)
-    if not count:
+    kind, kind_collisions = _kinds(shapes, collide, pools)
+    kinds = len(kind_collisions)
+    if not kinds:
         return None
-    later = table[:, :, table.shape[2] // 2 :]
-    forbids = tuple(bits_of(row.T.ravel()) for row in later)
-    vectors, states = [0], {0: 0}
-    moves: dict[int, int] = {}
-    edges: list[tuple[int, int, int, int]] = []
+
+    # A start constrains only the present and the future, which are the offsets d >= 0.
+    zero_offset = kind_collisions.shape[2] // 2
+    forbids = tuple(bits_of(row.T.ravel()) for row in kind_collisions[:, :, zero_offset:])
+
     # Breadth-first search: `vectors` grows while it is traversed.
-    for source, vector in enumerate(vectors):
+    vectors = [0]
+    states = {0: 0}
+    move_numbers: dict[int, int] = {}  # The started kinds as a bit mask -> row of `moves`.
+    edges: list[tuple[int, int, int, int]] = []
+    for state, vector in enumerate(vectors):
+        # List each set of kinds that may start together now, with the vector that results.
         options = [(0, vector)]
-        for free_kind in set_bits(~vector & ((1 << count) - 1)):
+        for free_kind in set_bits(~vector & ((1 << kinds) - 1)):
             bit = 1 << free_kind
             options += [
-                (on | bit, now | forbids[free_kind]) for on, now in options if not now & bit
+                (started | bit, forbidden | forbids[free_kind])
+                for started, forbidden in options
+                if not forbidden & bit
             ]
             if len(edges) + len(options) > max_edges:
                 return None
-        for started, now in options:
-            after, waited = skip_blocked_slots(now >> count, count)
-            if after not in states:
-                states[after] = len(vectors)
-                vectors.append(after)
-            edges.append((source, states[after], waited + 1, moves.setdefault(started, len(moves))))
-    starts = np.zeros((len(moves), count))
-    for started, row in moves.items():
-        starts[row, set_bits(started)] = 1.0
-    origin, target, slots, move = np.array(edges, np.int64).T.copy()
-    return Automaton(kind, forbids, states, origin, target, slots, move, starts)
+
+        for started, forbidden in options:
+            next_vector, waited = skip_blocked_slots(forbidden >> kinds, kinds)
+            if next_vector not in states:
+                states[next_vector] = len(vectors)
+                vectors.append(next_vector)
+            move_number = move_numbers.setdefault(started, len(move_numbers))
+            edges.append((state, states[next_vector], waited + 1, move_number))
+
+    moves = np.zeros((len(move_numbers), kinds))
+    for started, move_number in move_numbers.items():
+        moves[move_number, set_bits(started)] = 1.0
+    source, target, slots, move = np.array(edges, np.int64).T.copy()
+    return Automaton(kind, forbids, states, source, target, slots, move, moves)
 
 
 def _kinds(shapes: Sequence[Shape], collide: Flags, pools: Sequence[int]) -> tuple[IntArray, Flags]:
-    """Return the kind of each shape, and the collisions of kinds."""
-    by_usage: dict[object, list[int]] = {}
+    """Return the kind of each shape (-1 if ignored), and the collisions of the kinds."""
+    # Group the shapes by their use of the given pools.
     watched = set(pools)
+    by_usage: dict[object, list[int]] = {}
     for index, shape in enumerate(shapes):
-        if held := tuple(segment for segment in segments(shape) if segment[0] in watched):
-            by_usage.setdefault(held, []).append(index)
-    at_once = collide[:, :, collide.shape[2] // 2]
-    sets = [group for group in by_usage.values() if at_once[np.ix_(group, group)].all()]
+        usage = tuple((pool, begin, end) for pool, begin, end in segments(shape) if pool in watched)
+        if usage:
+            by_usage.setdefault(usage, []).append(index)
+
+    # A move starts each kind at most once, so keep only groups that cannot start twice in a slot.
+    collide_at_once = collide[:, :, collide.shape[2] // 2]
+    groups = [group for group in by_usage.values() if collide_at_once[np.ix_(group, group)].all()]
     kind = np.full(len(shapes), -1, np.int64)
-    if not sets:
+    if not groups:
         return kind, collide[:0, :0]
-    rows = np.stack([collide[group].all(axis=0) for group in sets])
-    table = np.stack([rows[:, group].all(axis=1) for group in sets], axis=1)
-    # Merge groups that have identical collisions.
+
+    # Two groups collide at an offset if every shape of one collides with every shape of the other.
+    group_with_shape = np.stack([collide[group].all(axis=0) for group in groups])
+    by_group = np.stack([group_with_shape[:, group].all(axis=1) for group in groups], axis=1)
+
+    # Groups with identical collisions form one kind.
     numbers: dict[bytes, int] = {}
-    merged = [numbers.setdefault(row.tobytes(), len(numbers)) for row in table]
-    for group, number in zip(sets, merged, strict=True):
+    kind_of_group = [numbers.setdefault(row.tobytes(), len(numbers)) for row in by_group]
+    for group, number in zip(groups, kind_of_group, strict=True):
         kind[group] = number
-    kept = np.unique(merged, return_index=True)[1]
-    return kind, table[kept][:, kept]
+    _, first_group = np.unique(kind_of_group, return_index=True)
+    return kind, by_group[first_group][:, first_group]
 
 
 def segments(shape: Shape) -> tuple[tuple[int, int, int], ...]:
-    """Return (pool, begin, end) of what a shape holds, ascending."""
+    """Return the sorted (pool, begin, end) of the intervals in which a shape holds a qubit."""
     columns = shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist()
     return tuple(sorted(zip(*columns, strict=True)))
 
 
 def skip_blocked_slots(vector: int, kinds: int) -> tuple[int, int]:
     """Advance a collision vector until some kind may start; return it and the slots skipped."""
-    slots = ((vector ^ (vector + 1)).bit_length() - 1) // kinds
-    return vector >> slots * kinds, slots
+    # Adding 1 flips the trailing ones and the zero above them. Each `kinds` ones block one slot.
+    trailing_ones = (vector ^ (vector + 1)).bit_length() - 1
+    slots = trailing_ones // kinds
+    return vector >> (slots * kinds), slots
 
 
 def bits_of(flags: Flags) -> int:
@@ -156,6 +198,7 @@ def set_bits(bits: int) -> list[int]:
     """Return which bits of a number are set, ascending."""
     indices = []
     while bits:
-        indices.append((bits & -bits).bit_length() - 1)
-        bits &= bits - 1
+        lowest = bits & -bits
+        indices.append(lowest.bit_length() - 1)
+        bits ^= lowest
     return indices

@@ -1,4 +1,10 @@
-"""Verification of a branch-and-bound tree over admissions: its leaves' bounds and completeness."""
+"""Verification of a branch-and-bound tree over admissions: its leaves' bounds and completeness.
+
+Each inner node of the tree branches on whether one demand is admitted. A certificate stores only
+the leaves: for each, the demands that it admits, those that it leaves out, and dual variables. If
+the leaves cover all sets of admitted demands, the largest of their upper bounds holds for every
+schedule.
+"""
 
 from collections.abc import Sequence
 
@@ -16,18 +22,20 @@ Fixings = dict[int, bool]
 
 def tree_bound(view: View, certificate: BranchingCertificate) -> float:
     """Return the weakest LP dual bound among the leaves of a well-formed certificate."""
-    table = alternatives_of(view)
-    # A table without columns may have lost its number of rows in serialisation.
+    alternatives = alternatives_of(view)
+
+    # An array without columns may have lost its number of rows in serialisation.
     leaves = len(certificate.admitted)
     clique_duals = certificate.clique_price.reshape(leaves, -1)
     conflict_duals = certificate.crowd_price.reshape(leaves, -1)
+
     return max(
         dual_bound(
             view,
             certificate.price[leaf],
             certificate.cliques,
             clique_duals[leaf],
-            table,
+            alternatives,
             conflict_sets=certificate.crowds,
             conflict_duals=conflict_duals[leaf],
             admitted=certificate.admitted[leaf],
@@ -58,22 +66,26 @@ def covers_all_admissions(leaves: Sequence[Fixings]) -> bool:
     stack = [list(leaves)]
     while stack:
         group = stack.pop()
-        if any(not fixings for fixings in group):
-            continue
-        common = set.intersection(*(set(fixings) for fixings in group)) if group else set()
-        if not common:
+        if not group:  # No leaf lies in this branch.
             return False
-        demand = min(common)
-        for side in (True, False):
-            stack.append(
-                [
-                    {
-                        other: is_admitted
-                        for other, is_admitted in fixings.items()
-                        if other != demand
-                    }
-                    for fixings in group
-                    if fixings[demand] is side
-                ]
-            )
+        if any(not fixings for fixings in group):  # A leaf with no further decisions covers it.
+            continue
+
+        fixed_by_all = set.intersection(*(set(fixings) for fixings in group))
+        if not fixed_by_all:
+            return False
+        demand = min(fixed_by_all)
+        stack.append(_branch(group, demand, is_admitted=True))
+        stack.append(_branch(group, demand, is_admitted=False))
     return True
+
+
+def _branch(leaves: list[Fixings], demand: int, *, is_admitted: bool) -> list[Fixings]:
+    """Return the leaves on one side of the decision about a demand, without that decision."""
+    branch = []
+    for fixings in leaves:
+        if fixings[demand] is is_admitted:
+            remaining = dict(fixings)
+            del remaining[demand]
+            branch.append(remaining)
+    return branch

@@ -1,7 +1,11 @@
 """Certificates of bounds and of infeasibility, which `check` verifies without a solver.
 
-Demands, pools and nodes are numbered as in the view. `value` is the proven bound of the objective:
-an upper bound where it is maximised, a lower bound of `latency`.
+A demand asks for entangled pairs between two nodes. If it is admitted, it runs one of its candidate
+protocols once in each period; these periods are its windows. A pool is the communication qubits or
+the storage qubits of one node. Demands, the P pools and the n nodes are numbered as in the view.
+
+`value` is the proven bound of the objective: an upper bound where it is maximised, and a lower
+bound of `latency`. Fields named `price` hold dual variables, and `crowds` are conflict sets.
 """
 
 from typing import Literal

@@ -1,4 +1,15 @@
-"""Verification of certificates: checks that they are well formed, and recomputes their bounds."""
+"""Verification of certificates: checks that they are well formed, and recomputes their bounds.
+
+A certificate comes from a solver or a result file, and is not trusted. It claims either a bound on
+the objective, or that the mandatory demands cannot all be admitted. `check_certificate` validates
+its indices, dual variables and conflicts, and then recomputes the claim with the module of its
+kind. Each validation returns a refusal, which is a `CheckedBound` with a violation, or `None` if it
+passes.
+
+A pool is the communication or storage qubits of one node. A clique is a set of demands of which at
+most one can be admitted, and a conflict set (`crowds`) is one whose demands cannot all be admitted.
+Fields named `price` hold dual variables.
+"""
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import CheckedBound
@@ -80,18 +91,22 @@ def check_certificate(
     """
     if instance.mode == "reservations":
         return refused("certificate-kind", "the instance asks for reservations")
+
     view = instance.view
     refusal = _check_well_formed(view, certificate)
     if refusal is not None:
         return refusal
+
     if isinstance(certificate, Infeasible):
         return _check_infeasible(view, certificate)
     if isinstance(certificate, EnumerationCertificate):
         return _check_enumeration(instance, certificate)
+
     value = _recompute(view, certificate)
     if value is None:
         where = f"`{certificate.kind}` proves nothing about `{instance.objective}` here"
         return refused("certificate-kind", where)
+
     violations = tuple(compare_values(instance.objective, certificate.value, value))
     uses_enumeration = isinstance(certificate, BranchingCertificate) and certificate.crowds
     return CheckedBound(
@@ -118,6 +133,8 @@ def _recompute(
         return shortest_bound(view) if is_latency else None
     if isinstance(certificate, ChainCertificate):
         return chain_bound(view) if is_latency else None
+
+    # All other certificates bound an objective that is maximised.
     if is_latency:
         return None
     if isinstance(certificate, NodeUseCertificate):
@@ -133,7 +150,6 @@ def _recompute(
 
 def _check_well_formed(view: View, certificate: EntanglementCertificate) -> CheckedBound | None:
     """Return a refusal for invalid indices, dual variables or conflicts, if there are any."""
-    demands = len(view.demands)
     if isinstance(certificate, UtilisationCertificate):
         return (
             _check_dual_vector(certificate.price, len(view.pools), "pools")
@@ -154,19 +170,27 @@ def _check_well_formed(view: View, certificate: EntanglementCertificate) -> Chec
         return _check_dual_vector(certificate.price, len(view.network.names), "nodes")
     if isinstance(certificate, KnapsackCertificate) and certificate.pool >= len(view.pools):
         return refused("certificate-shape", f"there is no pool {certificate.pool}")
-    named: tuple[int, ...] = ()
+
+    for demand in _named_demands(certificate):
+        if demand >= len(view.demands):
+            return refused("certificate-shape", f"there is no demand {demand}")
+    return None
+
+
+def _named_demands(certificate: EntanglementCertificate) -> tuple[int, ...]:
+    """Return the demands that a certificate of infeasibility names as its cause, if any."""
     if isinstance(certificate, UnservedCertificate):
-        named = (certificate.demand,)
-    elif isinstance(certificate, ConflictCertificate):
-        named = (certificate.first, certificate.second)
-    absent = [demand for demand in named if demand >= demands]
-    return refused("certificate-shape", f"there is no demand {absent[0]}") if absent else None
+        return (certificate.demand,)
+    if isinstance(certificate, ConflictCertificate):
+        return (certificate.first, certificate.second)
+    return ()
 
 
 def _check_tree(
     view: View, certificate: BranchingCertificate | SequencesCertificate
 ) -> CheckedBound | None:
-    leaves = len(certificate.admitted)
+    """Check the dual variables of a branch-and-bound tree, and that its leaves cover all cases."""
+    # Pair each table of dual variables with the number of columns that it must have.
     if isinstance(certificate, SequencesCertificate):
         if any(pool >= len(view.pools) for group in certificate.groups for pool in group):
             return refused("certificate-shape", "a group names a pool that does not exist")
@@ -178,9 +202,12 @@ def _check_tree(
             (certificate.clique_price, len(certificate.cliques)),
             (certificate.crowd_price, len(certificate.crowds)),
         ]
+
+    leaves = len(certificate.admitted)
     if not leaves or len(certificate.left_out) != leaves:
         return refused("certificate-shape", "there is not one case per leaf")
     for table, columns in tables:
+        # A table without columns may have lost its number of rows in serialisation.
         if table.size != leaves * columns or (columns and len(table) != leaves):
             return refused(
                 "certificate-shape", "there is not one dual variable per leaf and constraint"
@@ -188,10 +215,10 @@ def _check_tree(
         refusal = _check_dual_range(table, "a leaf")
         if refusal is not None:
             return refusal
+
     fixings = leaf_fixings(certificate)
-    if fixings is None or max((j for leaf in fixings for j in leaf), default=0) >= len(
-        view.demands
-    ):
+    highest_demand = max((demand for leaf in fixings or () for demand in leaf), default=0)
+    if fixings is None or highest_demand >= len(view.demands):
         return refused("certificate-shape", "a leaf contradicts itself, or names no demand")
     if not covers_all_admissions(fixings):
         return refused("certificate-cases", "the leaves do not cover all branches of a tree")
@@ -201,9 +228,10 @@ def _check_tree(
 def _check_conflict_sets(
     view: View, conflict_sets: tuple[tuple[int, ...], ...]
 ) -> CheckedBound | None:
+    """Check by backtracking that the demands of each set cannot all be admitted."""
     oracle = ConflictSetOracle(view)
     for members in conflict_sets:
-        if len(set(members)) < len(members) or max(members, default=0) >= len(view.demands):
+        if not _are_distinct_demands(view, members):
             return refused("certificate-shape", "a conflict set is empty or names a demand twice")
         if not members or not oracle.conflict(members):
             names = ", ".join(view.demands[j].name for j in members)
@@ -211,13 +239,19 @@ def _check_conflict_sets(
     return None
 
 
+def _are_distinct_demands(view: View, members: tuple[int, ...]) -> bool:
+    return len(set(members)) == len(members) and max(members, default=0) < len(view.demands)
+
+
 def _check_dual_vector(duals: FloatArray, count: int, what: str) -> CheckedBound | None:
+    """Check that there are `count` valid dual variables; `what` names their constraints."""
     if len(duals) != count:
         return refused("certificate-shape", f"{len(duals)} dual variables for {count} {what}")
     return _check_dual_range(duals, what)
 
 
 def _check_dual_range(duals: FloatArray, what: str) -> CheckedBound | None:
+    """Check that dual variables are not negative, and cannot overflow or underflow in products."""
     if (duals < 0).any():
         return refused("certificate-price", f"a dual variable of {what} is negative")
     if not keeps_digits(duals):
@@ -227,10 +261,12 @@ def _check_dual_range(duals: FloatArray, what: str) -> CheckedBound | None:
 
 
 def _check_cliques(view: View, cliques: tuple[tuple[int, ...], ...]) -> CheckedBound | None:
+    """Check that every two demands of each clique exclude each other."""
     oracle = ConflictOracle(view)
     for members in cliques:
-        if len(set(members)) < len(members) or max(members, default=0) >= len(view.demands):
+        if not _are_distinct_demands(view, members):
             return refused("certificate-shape", "a clique is empty or names a demand twice")
+
         for index, first in enumerate(members):
             for second in members[:index]:
                 if not oracle.conflict(first, second):
@@ -240,24 +276,25 @@ def _check_cliques(view: View, cliques: tuple[tuple[int, ...], ...]) -> CheckedB
 
 
 def _check_infeasible(view: View, certificate: Infeasible) -> CheckedBound:
-    """Check that mandatory demands cannot all be admitted."""
+    """Check that mandatory demands cannot all be admitted, and give the user the reasons."""
     oracle = ConflictOracle(view)
-    named: list[int] = []
     if isinstance(certificate, UnservedCertificate):
-        named, holds = [certificate.demand], not oracle.usable(certificate.demand)
-        holds = holds and certificate.period in (None, view.demands[certificate.demand].period)
+        is_same_period = certificate.period in (None, view.demands[certificate.demand].period)
+        is_proved = not oracle.usable(certificate.demand) and is_same_period
         reasons = unserved_reasons(view, certificate)
     elif isinstance(certificate, ConflictCertificate):
-        named = [certificate.first, certificate.second]
-        holds = certificate.first != certificate.second and oracle.conflict(*named)
-        reasons = conflict_reasons(view, *named)
+        first, second = certificate.first, certificate.second
+        is_proved = first != second and oracle.conflict(first, second)
+        reasons = conflict_reasons(view, first, second)
     else:
-        surplus = overload(view, certificate.price)
-        holds = surplus is not None
+        is_proved = overload(view, certificate.price) is not None
         reasons = overload_reasons(view, certificate.price)
-    if not holds or not all(view.demands[demand].mandatory for demand in named):
+
+    are_mandatory = all(view.demands[demand].mandatory for demand in _named_demands(certificate))
+    if not is_proved or not are_mandatory:
         where = f"`{certificate.kind}` does not show that there is no schedule"
         return refused("certificate-kind", where)
+
     reasons = with_reservation_reasons(view, reasons)
     return CheckedBound(
         bounds={}, infeasible=True, reasons=reasons, scope=scope_of_bound(view, certificate)
@@ -267,15 +304,23 @@ def _check_infeasible(view: View, certificate: Infeasible) -> CheckedBound:
 def _check_enumeration(
     instance: EntanglementScheduling, certificate: EnumerationCertificate
 ) -> CheckedBound:
+    """Repeat the enumeration, and compare its optimum or infeasibility with the claim."""
     optimum = enumerate_all(instance)
     if optimum is None:
         return refused("certificate-kind", "the instance is too large to enumerate")
+
     if optimum.value is None:
         if certificate.value is not None:
             return refused("certificate-value", f"{certificate.value!r} claimed, there is no plan")
         reasons = with_reservation_reasons(instance.view, exhausted_reasons(instance.view))
-        return CheckedBound(bounds={}, source="enumeration", infeasible=True,
-                            scope=search_scope(instance.view), reasons=reasons)  # fmt: skip
+        return CheckedBound(
+            bounds={},
+            source="enumeration",
+            infeasible=True,
+            scope=search_scope(instance.view),
+            reasons=reasons,
+        )
+
     if certificate.value is None:
         return refused("certificate-kind", "there is a feasible schedule")
     return CheckedBound(

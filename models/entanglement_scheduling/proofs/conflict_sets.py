@@ -1,5 +1,10 @@
 """Conflict sets: proof by memoised backtracking that some demands cannot all be admitted.
 
+An admitted demand runs one of its alternatives (candidate protocols) once in each of its windows,
+which are consecutive intervals of one period. The shape of an alternative says when it holds qubits
+of which pool. A set of demands conflicts if every choice of alternatives and starts overloads a
+pool.
+
 With harmonic periods (each divides the next) and non-cyclic time, windows nest. Once the demands
 with longer periods are placed, the windows of a shorter period are independent subproblems. The
 search therefore places the longest periods first, and solves windows with equal usage only once.
@@ -30,13 +35,14 @@ class ConflictSetOracle:
     """
 
     def __init__(self, view: View, steps: int = MAX_STEPS) -> None:
-        self.view, self.steps = view, steps
+        self.view = view
+        self.steps = steps
         self.spent = 0
         self.pairs = ConflictOracle(view)
         self._cache: dict[tuple[int, ...], bool] = {}
 
     def conflict(self, members: Sequence[int]) -> bool:
-        """Return whether it is proved that no schedule admits all of them.
+        """Return whether it is proved that no schedule admits all the demands in `members`.
 
         The answer is `False` in cyclic time, for non-harmonic periods and at the step limit, unless
         two of the demands conflict. The search relaxes jitter limits.
@@ -44,36 +50,42 @@ class ConflictSetOracle:
         key = tuple(sorted(set(members)))
         if key not in self._cache:
             pairs = itertools.combinations(key, 2)
-            self._cache[key] = any(
-                self.pairs.conflict(*pair) for pair in pairs
-            ) or self._is_infeasible(key)
+            has_conflicting_pair = any(self.pairs.conflict(*pair) for pair in pairs)
+            self._cache[key] = has_conflicting_pair or self._is_infeasible(key)
         return self._cache[key]
 
     def _is_infeasible(self, members: tuple[int, ...]) -> bool:
+        """Return whether the backtracking refutes every combination of alternatives."""
         view = self.view
-        periods = sorted({int(view.period[j]) for j in members}, reverse=True)
+        periods = sorted({int(view.period[demand]) for demand in members}, reverse=True)
         is_harmonic = all(longer % shorter == 0 for longer, shorter in itertools.pairwise(periods))
-        alternatives = [self.pairs.usable(j) for j in members]
-        count = np.prod([float(len(usable)) for usable in alternatives])
-        if view.wraps or not is_harmonic or count > MAX_COMBINATIONS:
+        alternatives = [self.pairs.usable(demand) for demand in members]
+        combinations = np.prod([float(len(usable)) for usable in alternatives])
+        if view.wraps or not is_harmonic or combinations > MAX_COMBINATIONS:
             return False
+
         steps = 0
         for choice in itertools.product(*alternatives):
             shapes = [view.shapes[j][a] for j, a in zip(members, choice, strict=True)]
             search = _NestedWindowSearch(view, members, shapes, periods, self.steps - steps)
             try:
-                is_possible = search.fits()
-            except SpentError:
-                is_possible = True
+                may_fit = search.fits()
+            except SpentError:  # The step limit was reached, so nothing is proved.
+                may_fit = True
+
             steps += search.steps
             self.spent += search.steps
-            if is_possible:
+            if may_fit:
                 return False
         return True
 
 
 class _NestedWindowSearch:
-    """Backtracking over the starts of one shape per demand; level l has the l-th longest period."""
+    """Backtracking over the starts of one shape per demand.
+
+    `periods` is descending, and level l consists of the demands with the period `periods[l]`. A
+    `usage` is the qubits that are taken within one window, (pools, slots).
+    """
 
     def __init__(
         self,
@@ -83,58 +95,63 @@ class _NestedWindowSearch:
         periods: list[int],
         max_steps: int,
     ) -> None:
-        self.periods, self.steps, self.max_steps = periods, 0, max_steps
-        used = np.unique(np.concatenate([shape.pool for shape in shapes]))
-        self.capacity = view.capacity[used, None]
-        self.profiles = [
-            [
-                shape.profile(used, shape.length)
-                for j, shape in zip(members, shapes, strict=True)
-                if view.period[j] == period
-            ]
-            for period in periods
-        ]
+        self.periods = periods
+        self.steps = 0
+        self.max_steps = max_steps
         self.cache: dict[tuple[int, bytes], bool] = {}
+
+        used_pools = np.unique(np.concatenate([shape.pool for shape in shapes]))
+        self.capacity = view.capacity[used_pools, None]
+        self.profiles: list[list[IntArray]] = [[] for _ in periods]
+        """Per level, the qubits that each of its demands holds, (pools, slots of its shape)."""
+        for demand, shape in zip(members, shapes, strict=True):
+            level = periods.index(int(view.period[demand]))
+            self.profiles[level].append(shape.profile(used_pools, shape.length))
 
     def fits(self) -> bool:
         """Return whether all demands find starts within one longest period."""
-        held = np.zeros((len(self.capacity), self.periods[0]), dtype=np.int64)
-        return self.fits_window(0, held)
+        idle = np.zeros((len(self.capacity), self.periods[0]), dtype=np.int64)
+        return self.fits_window(0, idle)
 
-    def fits_window(self, level: int, held: IntArray) -> bool:
-        """Return whether this level and all below it fit into a window with the usage `held`."""
-        key = level, held.tobytes()
-        if key not in self.cache:
-            self.cache[key] = any(
-                all(
-                    self.fits_window(level + 1, subwindow)
-                    for subwindow in self.subwindows(level, total)
-                )
-                for total in self.placements(level, 0, held)
-            )
-        return self.cache[key]
+    def fits_window(self, level: int, usage: IntArray) -> bool:
+        """Return whether this level and all later ones fit into a window that has some usage."""
+        key = level, usage.tobytes()
+        if key in self.cache:
+            return self.cache[key]
 
-    def subwindows(self, level: int, held: IntArray) -> list[IntArray]:
-        """Return the windows of the next shorter period, none after the shortest."""
+        fits = False
+        for placed in self.placements(level, 0, usage):
+            subwindows = self.subwindows(level, placed)
+            if all(self.fits_window(level + 1, subwindow) for subwindow in subwindows):
+                fits = True
+                break
+        self.cache[key] = fits
+        return fits
+
+    def subwindows(self, level: int, usage: IntArray) -> list[IntArray]:
+        """Cut a window's usage into windows of the next shorter period; none after the shortest."""
         if level + 1 == len(self.periods):
             return []
         shorter = self.periods[level + 1]
-        count = held.shape[1] // shorter
-        return [held[:, k * shorter : (k + 1) * shorter].copy() for k in range(count)]
+        count = usage.shape[1] // shorter
+        return [usage[:, k * shorter : (k + 1) * shorter].copy() for k in range(count)]
 
-    def placements(self, level: int, number: int, held: IntArray) -> Iterator[IntArray]:
-        """Yield the usage after each feasible placement of a level's demands from `number` on."""
-        if number == len(self.profiles[level]):
-            yield held
+    def placements(self, level: int, position: int, usage: IntArray) -> Iterator[IntArray]:
+        """Yield the usage after each feasible placement of a level's demands from `position` on."""
+        if position == len(self.profiles[level]):
+            yield usage
             return
-        profile = self.profiles[level][number]
+
+        # Test all starts at once; `by_start` is (pools, starts, length).
+        profile = self.profiles[level][position]
         length = profile.shape[1]
-        views = np.lib.stride_tricks.sliding_window_view(held, length, axis=1)
-        free = (views + profile[:, None, :] <= self.capacity[:, :, None]).all(axis=(0, 2))
-        for start in np.flatnonzero(free).tolist():
+        by_start = np.lib.stride_tricks.sliding_window_view(usage, length, axis=1)
+        is_feasible = (by_start + profile[:, None, :] <= self.capacity[:, :, None]).all(axis=(0, 2))
+
+        for start in np.flatnonzero(is_feasible).tolist():
             self.steps += 1
             if self.steps > self.max_steps:
                 raise SpentError
-            total = held.copy()
-            total[:, start : start + length] += profile
-            yield from self.placements(level, number + 1, total)
+            placed = usage.copy()
+            placed[:, start : start + length] += profile
+            yield from self.placements(level, position + 1, placed)

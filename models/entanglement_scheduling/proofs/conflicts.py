@@ -1,10 +1,15 @@
 """The conflict graph: pairs of periodic demands that no schedule can admit together.
 
-Whether two shapes (qubit reservation tables) overload a pool depends only on the difference d of
-their starts. Strictly periodic demands meet at exactly the d of one residue class modulo the gcd of
-their periods (Korst, Aarts, Lenstra and Wessels 1991), so their test is exact. With jitter the test
-is only sufficient: two demands conflict if some repetition of one, wherever it starts, forbids
-every start in some window of the other.
+An admitted demand runs one of its alternatives (candidate protocols) once in each of its windows,
+which are consecutive intervals of one period. Each run is a repetition. The shape of an alternative
+says when it holds qubits of which pool. Its slack is the period minus its length: the latest start
+within a window. In cyclic time (`view.wraps`), a demand's windows may begin in any slot.
+
+Whether two shapes overload a pool depends only on the difference d of their starts. Strictly
+periodic demands meet at exactly the d of one residue class modulo the gcd of their periods (Korst,
+Aarts, Lenstra and Wessels 1991), so their test is exact. With jitter the test is only sufficient:
+two demands conflict if some repetition of one, wherever it starts, forbids every start in some
+window of the other.
 """
 
 import itertools
@@ -13,56 +18,60 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.entanglement_scheduling.compiled.shape import Levels, Shape, levels_of, peak_use
 from planner.models.entanglement_scheduling.view import View
 
 MAX_DEMANDS = 3_000
-"""Most demands for which the conflict graph is built."""
+"""Most demands for which the conflict graph is built; its matrices are quadratic in them."""
 
 
 class ForbiddenOffsets(NamedTuple):
     """Differences of two starts at which two shapes hold too many qubits together."""
 
     least: int
-    """Difference of the first entry."""
+    """The difference to which the first entry of `mask` belongs."""
     mask: np.ndarray[tuple[int], np.dtype[np.bool_]]
     """(differences,): whether each is forbidden; all others are allowed."""
 
 
 def forbidden_offsets(
-    first: Shape, held: Levels, second: Shape, other: Levels, capacity: IntArray
+    first: Shape, first_levels: Levels, second: Shape, second_levels: Levels, capacity: IntArray
 ) -> ForbiddenOffsets:
-    """Return the start differences, first minus second, at which two shapes overload a pool."""
+    """Return the start differences, first minus second, at which two shapes overload a pool.
+
+    `first_levels[pool][l]` lists the intervals in which the first shape holds more than l qubits.
+    """
     least = 1 - first.length
     change = np.zeros(first.length + second.length, dtype=np.int64)
-    for pool in held.keys() & other.keys():
+    for pool in first_levels.keys() & second_levels.keys():
         size = int(capacity[pool])
-        for level, spans in enumerate(held[pool]):
+        for level, spans in enumerate(first_levels[pool]):
             # If the first holds more than `level` qubits, the second may hold at most `rest`.
             rest = size - level - 1
-            if not 0 <= rest < len(other[pool]):
+            if not 0 <= rest < len(second_levels[pool]):
                 continue
-            theirs = other[pool][rest]
-            lower = theirs[None, :, 0] - spans[:, None, 1] + 1
-            upper = theirs[None, :, 1] - spans[:, None, 0]
-            np.add.at(change, lower.ravel() - least, 1)
-            np.add.at(change, upper.ravel() - least, -1)
+
+            # Two intervals overlap if other_begin - end < d < other_end - begin. Mark both ends of
+            # that range for every two intervals; the sum over d then counts the overlaps.
+            begin, end = spans.T
+            other_begin, other_end = second_levels[pool][rest].T
+            range_begin = other_begin - end[:, None] + 1
+            range_end = other_end - begin[:, None]
+            np.add.at(change, range_begin.ravel() - least, 1)
+            np.add.at(change, range_end.ravel() - least, -1)
     return ForbiddenOffsets(least, np.cumsum(change)[:-1] > 0)
 
 
-def free_phases(differences: ForbiddenOffsets, modulus: int) -> np.ndarray:
-    """Return which residues of the difference of two strictly periodic starts are allowed, (g,).
+def free_phases(offsets: ForbiddenOffsets, modulus: int) -> BoolArray:
+    """Return which residues of the difference of two strictly periodic starts are allowed.
 
-    Parameters
-    ----------
-    modulus
-        Greatest common divisor g of the two periods.
-
+    `modulus` is the greatest common divisor of the two periods, and the length of the result.
     """
-    free = np.ones(modulus, dtype=bool)
-    free[(differences.least + np.flatnonzero(differences.mask)) % modulus] = False
-    return free
+    forbidden = offsets.least + np.flatnonzero(offsets.mask)
+    is_allowed = np.ones(modulus, dtype=bool)
+    is_allowed[forbidden % modulus] = False
+    return is_allowed
 
 
 class ConflictOracle:
@@ -116,51 +125,68 @@ class ConflictOracle:
         )
         if not offsets.mask.any():
             return False
-        slack = int(view.period[i]) - first.length, int(view.period[j]) - second.length
-        if view.demands[i].jitter == 0 and view.demands[j].jitter == 0:
-            return not self._feasible_phases(i, j, offsets, slack).any()
-        mirrored = ForbiddenOffsets(1 - second.length, offsets.mask[::-1])
-        return self._blocks_window(i, j, offsets, slack) or self._blocks_window(
-            j, i, mirrored, slack[::-1]
-        )
 
-    def _feasible_phases(
-        self, i: int, j: int, offsets: ForbiddenOffsets, slack: tuple[int, int]
-    ) -> np.ndarray:
-        """Return, for each reachable phase difference, whether it is free of collisions."""
+        slack_i = int(view.period[i]) - first.length
+        slack_j = int(view.period[j]) - second.length
+        if view.demands[i].jitter == 0 and view.demands[j].jitter == 0:
+            return not self._has_feasible_phase(i, j, offsets, slack_i, slack_j)
+
+        if self._blocks_window(i, j, offsets, slack_i, slack_j):
+            return True
+        mirrored = ForbiddenOffsets(1 - second.length, offsets.mask[::-1])
+        return self._blocks_window(j, i, mirrored, slack_j, slack_i)
+
+    def _has_feasible_phase(
+        self, i: int, j: int, offsets: ForbiddenOffsets, slack_i: int, slack_j: int
+    ) -> bool:
+        """Return whether two strictly periodic demands have first starts that never collide."""
         period = self.view.period
         modulus = math.gcd(int(period[i]), int(period[j]))
-        free = free_phases(offsets, modulus)
-        if self.view.wraps or sum(slack) + 1 >= modulus:
-            return free
-        return free[np.arange(-slack[1], slack[0] + 1) % modulus]
+        is_allowed = free_phases(offsets, modulus)
+        if self.view.wraps or slack_i + slack_j + 1 >= modulus:  # Every residue can be reached.
+            return bool(is_allowed.any())
+
+        reachable = np.arange(-slack_j, slack_i + 1) % modulus
+        return bool(is_allowed[reachable].any())
 
     def _blocks_window(
-        self, victim: int, blocker: int, offsets: ForbiddenOffsets, slack: tuple[int, int]
+        self,
+        victim: int,
+        blocker: int,
+        offsets: ForbiddenOffsets,
+        victim_slack: int,
+        blocker_slack: int,
     ) -> bool:
         """Return whether a repetition of `blocker` always blocks an entire window of `victim`.
 
-        `offsets` are starts of `victim` minus starts of `blocker`; `slack` is in the same order.
+        `offsets` are starts of `victim` minus starts of `blocker`.
         """
-        period = int(self.view.period[victim])
-        victim_slack, blocker_slack = slack
-        if victim_slack >= len(offsets.mask):
+        # A window offers victim_slack + 1 consecutive starts. A moving sum finds the offsets from
+        # the blocker's start at which a window opens whose starts are all forbidden.
+        starts_per_window = victim_slack + 1
+        if starts_per_window > len(offsets.mask):
             return False
         forbidden_starts = np.convolve(
-            offsets.mask, np.ones(victim_slack + 1, dtype=np.int64), mode="valid"
+            offsets.mask, np.ones(starts_per_window, dtype=np.int64), mode="valid"
         )
-        if not (forbidden_starts > victim_slack).any():
+        blocked_openings = offsets.least + np.flatnonzero(forbidden_starts == starts_per_window)
+        if not blocked_openings.size:
             return False
-        # Windows that open at these offsets from the blocker's start are blocked entirely.
-        opens = offsets.least + np.flatnonzero(forbidden_starts > victim_slack)
-        blocked = np.zeros(period, dtype=bool)
-        blocked[-opens % period] = True
-        if self.view.wraps or blocker_slack + 1 >= period:
-            return bool(blocked.all())
-        other = int(self.view.period[blocker])
-        first = np.arange(period // math.gcd(period, other)) * other % period
-        starts = (first[:, None] + np.arange(blocker_slack + 1)) % period
-        return bool(blocked[starts].all(axis=1).any())
+
+        # The victim's windows open at multiples of its period, so only the blocker's start modulo
+        # that period matters.
+        period = int(self.view.period[victim])
+        is_blocking = np.zeros(period, dtype=bool)
+        is_blocking[-blocked_openings % period] = True
+        if self.view.wraps or blocker_slack + 1 >= period:  # The blocker can choose any residue.
+            return bool(is_blocking.all())
+
+        # Look for a window of the blocker in which every start is blocking.
+        blocker_period = int(self.view.period[blocker])
+        distinct_windows = period // math.gcd(period, blocker_period)
+        openings = np.arange(distinct_windows) * blocker_period % period
+        starts = (openings[:, None] + np.arange(blocker_slack + 1)) % period
+        return bool(is_blocking[starts].all(axis=1).any())
 
 
 def find_conflicts(view: View) -> list[tuple[int, int]]:
@@ -170,25 +196,39 @@ def find_conflicts(view: View) -> list[tuple[int, int]]:
     """
     if len(view.demands) > MAX_DEMANDS:
         return []
+
+    # A conflict must hold for all alternatives, so the first one of each demand serves as a filter.
     oracle = ConflictOracle(view)
-    served = [demand for demand in range(len(view.demands)) if oracle.usable(demand)]
-    shapes = [view.shapes[demand][oracle.usable(demand)[0]] for demand in served]
-    uses = np.zeros((len(served), len(view.capacity)), dtype=np.float32)
+    servable = [demand for demand in range(len(view.demands)) if oracle.usable(demand)]
+    shapes = [view.shapes[demand][oracle.usable(demand)[0]] for demand in servable]
+    rows, columns = np.nonzero(np.triu(_may_conflict(view, servable, shapes), 1))
+
+    conflicts = []
+    for row, column in zip(rows.tolist(), columns.tolist(), strict=True):
+        if oracle.conflict(servable[row], servable[column]):
+            conflicts.append((servable[row], servable[column]))
+    return conflicts
+
+
+def _may_conflict(view: View, demands: list[int], shapes: list[Shape]) -> BoolArray:
+    """Return a cheap necessary condition for a conflict, for n demands with one shape each; (n, n).
+
+    The shapes must share a pool, and be long enough to forbid all the starts that a demand has.
+    """
+    uses_pool = np.zeros((len(demands), len(view.capacity)), dtype=np.float32)
     for row, shape in enumerate(shapes):
-        uses[row, shape.pool] = 1
+        uses_pool[row, shape.pool] = 1
+    share_a_pool = uses_pool @ uses_pool.T > 0
+
+    # A conflict must forbid more than `freedom` differences of the starts.
+    period = view.period[demands]
     length = np.array([shape.length for shape in shapes], dtype=np.int64)
-    slack = view.period[served] - length
-    # Filter cheaply: shapes of lengths a and b forbid at most a + b - 1 differences.
+    slack = period - length
     freedom = np.minimum(slack[:, None], slack[None, :])
     if any(spec.jitter == 0 for spec in view.demands):
-        period = view.period[served]
-        both = np.minimum(np.gcd.outer(period, period) - 1, slack[:, None] + slack[None, :])
-        freedom = np.minimum(freedom, both)
-    may_conflict = (uses @ uses.T > 0) & (length[:, None] + length[None, :] - 1 > freedom)
-    return [
-        (served[i], served[j])
-        for i, j in zip(
-            *(axis.tolist() for axis in np.nonzero(np.triu(may_conflict, 1))), strict=True
-        )
-        if oracle.conflict(served[i], served[j])
-    ]
+        if_periodic = np.minimum(np.gcd.outer(period, period) - 1, slack[:, None] + slack[None, :])
+        freedom = np.minimum(freedom, if_periodic)
+
+    # Shapes of lengths a and b forbid at most a + b - 1 differences.
+    max_forbidden = length[:, None] + length[None, :] - 1
+    return np.asarray(share_a_pool & (max_forbidden > freedom))

@@ -1,7 +1,11 @@
 """Brute-force optimum of a tiny instance.
 
-All choices of admitted demands and their protocols are sorted by objective value. The first one for
-which backtracking finds feasible start times is optimal.
+An admitted demand runs one of its alternatives (candidate protocols) once in each period p. The
+schedule repeats after the hyperperiod of H slots, so the demand has H / p repetitions. Together,
+the running protocols must never hold more qubits than any of the P pools has.
+
+All choices of admitted demands and their alternatives are sorted by objective value. The first one
+for which backtracking finds feasible start times is optimal.
 """
 
 import itertools
@@ -27,11 +31,14 @@ SCOPES = (OFFERED, SHORTENED, UNINTERRUPTED)
 MAX_CHOICES = 20_000
 """Most combinations of admitted demands and protocols."""
 MAX_HYPERPERIOD = 64
-"""In slots."""
+"""Longest hyperperiod that is enumerated, in slots."""
 MAX_STEPS = 60_000
-"""Most repetitions that are placed altogether; a few seconds."""
-Choice = tuple[tuple[int, int], ...]
-"""Pairs of an admitted demand and its alternative, demands ascending."""
+"""Most starts that are tried altogether, which takes a few seconds."""
+
+Mode = tuple[int, int]
+"""An admitted demand, and the index of its alternative."""
+Choice = tuple[Mode, ...]
+"""One mode for each admitted demand, demands ascending."""
 
 
 class EnumeratedOptimum(NamedTuple):
@@ -41,7 +48,7 @@ class EnumeratedOptimum(NamedTuple):
     """The optimum; `None` if the instance is infeasible."""
     choice: Choice = ()
     starts: tuple[IntArray, ...] = ()
-    """Per admitted demand, (H/p,)."""
+    """Per admitted demand, the start slot of each repetition, (H/p,)."""
 
 
 def optimum(instance: EntanglementScheduling) -> float | None:
@@ -58,132 +65,160 @@ def enumerate_all(instance: EntanglementScheduling) -> EnumeratedOptimum | None:
     view = instance.view
     if view.hyperperiod > MAX_HYPERPERIOD or not _has_few_choices(view):
         return None
+
+    # Try the best choices first. Only latency is minimised.
+    sign = 1.0 if instance.objective == "latency" else -1.0
     search = _StartTimeSearch(view)
     try:
-        sign = 1.0 if instance.objective == "latency" else -1.0
-        for value, choice in sorted(
-            _choices(view), key=lambda scored: (sign * scored[0], scored[1])
-        ):
+        ranked = sorted((sign * value, choice, value) for value, choice in _choices(view))
+        for _, choice, value in ranked:
             starts = search.place(choice)
             if starts is not None:
                 return EnumeratedOptimum(value, choice, starts)
-    except SpentError:
+    except SpentError:  # The search has reached `MAX_STEPS`.
         return None
     return EnumeratedOptimum(None)
 
 
 def _has_few_choices(view: View) -> bool:
-    if view.is_rigid:
-        return 1 << len(view.demands) <= MAX_CHOICES
-    # Under a budget, the candidates of two allocations are combined.
-    most = view.instance.protocols.most * (2 if view.instance.topology.qubit_budget else 1)
-    options = (most if demand.mandatory else most + 1 for demand in view.demands)
+    """Return whether the choices are within `MAX_CHOICES`, without searching for the protocols."""
+    if view.is_rigid:  # A task has only one alternative.
+        return 2 ** len(view.demands) <= MAX_CHOICES
+
+    alternatives = view.instance.protocols.most
+    if view.instance.topology.qubit_budget:
+        # Under a budget, the candidates of two allocations are combined.
+        alternatives *= 2
+    options = (alternatives if demand.mandatory else alternatives + 1 for demand in view.demands)
     return math.prod(options) <= MAX_CHOICES
 
 
 def _choices(view: View) -> Iterator[tuple[float, Choice]]:
-    """Yield every set of demands with all mandatory ones, each with each of its alternatives."""
+    """Yield every choice that admits all mandatory demands, with its objective value."""
     value = alternative_values(view)
-    options = []
+
+    # List the alternatives that fit into each demand's period; `None` rejects the demand.
+    options_by_demand = []
     for j, demand in enumerate(view.demands):
-        modes: list[int | None] = [] if demand.mandatory else [None]
-        modes += [a for a, shape in enumerate(view.shapes[j]) if shape.length <= demand.period]
-        options.append(modes)
-    for taken in itertools.product(*options):
+        options: list[int | None] = [] if demand.mandatory else [None]
+        options += [a for a, shape in enumerate(view.shapes[j]) if shape.length <= demand.period]
+        options_by_demand.append(options)
+
+    for taken in itertools.product(*options_by_demand):
         choice = tuple((j, a) for j, a in enumerate(taken) if a is not None)
         yield float(sum(value[j][a] for j, a in choice)), choice
 
 
 class _StartTimeSearch:
-    """Backtracking over the start of each repetition; a mode is a pair (demand, alternative)."""
+    """Backtracking over the start of each repetition, one demand after another.
+
+    A `usage` is the number of qubits that are taken in each pool and slot, (P, H).
+    """
 
     def __init__(self, view: View) -> None:
         self.view = view
         self.steps = 0
-        self.clash: dict[Choice, bool] = {}
-        self.masks: dict[tuple[int, int], IntArray] = {}
+        self._conflicts: dict[Choice, bool] = {}
+        self._usages: dict[Mode, IntArray] = {}
 
     def place(self, choice: Choice) -> tuple[IntArray, ...] | None:
         """Return starts of all repetitions of a choice, or `None` where there are none."""
+        # Many choices share a pair of modes, so the cached test of pairs comes first.
         if any(self.conflict(pair) for pair in itertools.combinations(choice, 2)):
             return None
         return self._place(choice)
 
     def conflict(self, pair: Choice) -> bool:
         """Return whether two modes are infeasible together."""
-        if pair not in self.clash:
-            self.clash[pair] = self._place(pair) is None
-        return self.clash[pair]
+        if pair not in self._conflicts:
+            self._conflicts[pair] = self._place(pair) is None
+        return self._conflicts[pair]
 
     def _place(self, choice: Choice) -> tuple[IntArray, ...] | None:
-        held = np.zeros_like(self.mask(choice[0])[0]) if choice else np.zeros(0, np.int64)
-        solution = self._place_from(choice, 0, [], held)
-        return (
-            None if solution is None else tuple(np.array(starts, np.int64) for starts in solution)
-        )
+        idle = np.zeros((len(self.view.pools), self.view.hyperperiod), np.int64)
+        solution = self._place_from(choice, 0, [], idle)
+        if solution is None:
+            return None
+        return tuple(np.array(starts, np.int64) for starts in solution)
 
-    def mask(self, mode: tuple[int, int]) -> IntArray:
-        """Return what an alternative holds if it starts in each slot, (H, P, H)."""
-        if mode not in self.masks:
-            pools, slots = np.arange(len(self.view.pools)), self.view.hyperperiod
+    def _usage_by_start(self, mode: Mode) -> IntArray:
+        """Return the usage of one repetition of a mode for each start slot, (H, P, H)."""
+        if mode not in self._usages:
             demand, alternative = mode
-            held = self.view.shapes[demand][alternative].profile(pools, slots)
-            self.masks[mode] = np.stack([np.roll(held, start, axis=1) for start in range(slots)])
-        return self.masks[mode]
+            pools = np.arange(len(self.view.pools))
+            slots = self.view.hyperperiod
+            profile = self.view.shapes[demand][alternative].profile(pools, slots)
+            shifted = [np.roll(profile, start, axis=1) for start in range(slots)]
+            self._usages[mode] = np.stack(shifted)
+        return self._usages[mode]
 
     def _place_from(
-        self, choice: Choice, row: int, done: list[list[int]], held: IntArray
+        self, choice: Choice, position: int, earlier_starts: list[list[int]], usage: IntArray
     ) -> list[list[int]] | None:
-        if row == len(choice):
-            return done
-        for starts, total in self._placements(choice[row], row == 0, [], held):
-            solution = self._place_from(choice, row + 1, [*done, starts], total)
+        """Place the modes from `position` on; return the starts of all modes, or `None`."""
+        if position == len(choice):
+            return earlier_starts
+
+        for starts, new_usage in self._placements(choice[position], position == 0, [], usage):
+            solution = self._place_from(choice, position + 1, [*earlier_starts, starts], new_usage)
             if solution is not None:
                 return solution
         return None
 
     def _placements(
-        self, mode: tuple[int, int], is_first: bool, starts: list[int], held: IntArray
+        self, mode: Mode, is_first: bool, starts: list[int], usage: IntArray
     ) -> Iterator[tuple[list[int], IntArray]]:
-        """Yield all feasible starts of one demand's repetitions, with the resulting usage."""
-        view, j = self.view, mode[0]
-        period = view.demands[j].period
-        if len(starts) == view.hyperperiod // period:
-            if self._closes_within_jitter(j, starts):
-                yield starts, held
+        """Yield each feasible completion of one demand's `starts`, with the resulting usage."""
+        view = self.view
+        demand, _ = mode
+        if len(starts) == view.hyperperiod // view.demands[demand].period:
+            if self._closes_within_jitter(demand, starts):
+                yield starts, usage
             return
+
         for start in self._start_range(mode, is_first, starts):
             self.steps += 1
             if self.steps > MAX_STEPS:
                 raise SpentError
-            total = held + self.mask(mode)[start % view.hyperperiod]
-            peak = total.max(axis=1)
+
+            new_usage = usage + self._usage_by_start(mode)[start % view.hyperperiod]
+            peak = new_usage.max(axis=1)
+            # A qubit budget must cover the communication qubits, which are the even pools.
             is_affordable = not view.network.spare or view.network.affords(peak[::2])
             if is_affordable and (peak <= view.capacity).all():
-                yield from self._placements(mode, is_first, [*starts, start], total)
+                yield from self._placements(mode, is_first, [*starts, start], new_usage)
 
-    def _start_range(self, mode: tuple[int, int], is_first: bool, starts: list[int]) -> range:
-        """Return where the next repetition may start, given those before it.
+    def _start_range(self, mode: Mode, is_first: bool, starts: list[int]) -> range:
+        """Return the slots in which the next repetition may start, given the earlier `starts`.
 
-        A cyclic schedule can be rotated, so its very first repetition is fixed to slot 0.
+        The delay of repetition k is its start minus k periods. `is_first` marks the first demand.
         """
         view = self.view
         demand, alternative = mode
-        spec, shape = view.demands[demand], view.shapes[demand][alternative]
-        slack, offset = spec.period - shape.length, len(starts) * spec.period
-        offsets = [start - k * spec.period for k, start in enumerate(starts)]
+        spec = view.demands[demand]
+        slack = spec.period - view.shapes[demand][alternative].length
+        delays = [start - k * spec.period for k, start in enumerate(starts)]
+
         if not view.wraps:
             low, high = 0, slack
-        elif not offsets:
-            low, high = 0, 0 if is_first else spec.period - 1 + slack
+        elif delays:
+            # In cyclic time the periods may begin in any slot, so only the spread is limited.
+            low, high = max(delays) - slack, min(delays) + slack
+        elif is_first:
+            # A cyclic schedule can be rotated, so its very first repetition is fixed to slot 0.
+            low, high = 0, 0
         else:
-            low, high = max(offsets) - slack, min(offsets) + slack
-        if offsets and spec.jitter is not None:
-            low, high = max(low, offsets[-1] - spec.jitter), min(high, offsets[-1] + spec.jitter)
-        return range(offset + low, offset + high + 1)
+            low, high = 0, spec.period - 1 + slack
 
-    def _closes_within_jitter(self, j: int, starts: list[int]) -> bool:
-        """Return whether the last and the first repetition are close enough to a period apart."""
-        demand = self.view.demands[j]
-        last = starts[-1] - (len(starts) - 1) * demand.period
-        return demand.jitter is None or abs(starts[0] - last) <= demand.jitter
+        if delays and spec.jitter is not None:
+            low = max(low, delays[-1] - spec.jitter)
+            high = min(high, delays[-1] + spec.jitter)
+
+        undelayed = len(starts) * spec.period
+        return range(undelayed + low, undelayed + high + 1)
+
+    def _closes_within_jitter(self, demand: int, starts: list[int]) -> bool:
+        """Return whether the jitter limit holds from the last repetition to the next first one."""
+        spec = self.view.demands[demand]
+        last_delay = starts[-1] - (len(starts) - 1) * spec.period
+        return spec.jitter is None or abs(starts[0] - last_delay) <= spec.jitter

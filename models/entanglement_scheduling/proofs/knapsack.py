@@ -1,4 +1,11 @@
-"""Multiple-choice knapsack bound on the qubit-slots of one pool, by dynamic programming."""
+"""Multiple-choice knapsack bound on the qubit-slots of one pool, by dynamic programming.
+
+A pool is the communication or storage qubits of one node. Within the hyperperiod, after which the
+schedule repeats, it offers its number of qubits times that many time slots. The items of the
+knapsack are the alternatives (candidate protocols) of the demands. An item's weight is the
+qubit-slots that all its repetitions take of the pool, and its value is its objective coefficient.
+Start times and all other pools are ignored, so the optimum is an upper bound.
+"""
 
 from fractions import Fraction
 
@@ -14,35 +21,43 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
 from planner.models.entanglement_scheduling.view import View
 
 MAX_TABLE_CELLS = 300_000_000
-"""Largest product of capacity and items."""
+"""Largest product of capacity and items, which bounds the time of the dynamic program."""
 
 
 def knapsack_bound(view: View, pool: int) -> float | None:
     """Return an upper bound on the objective from the capacity of one pool alone.
 
-    Each demand takes one of its alternatives or, unless it is mandatory, none. The capacity is the
-    pool's qubits times the hyperperiod. `None` if the mandatory demands do not fit, or the table is
-    too large.
+    Each demand takes one of its alternatives or, unless it is mandatory, none. The result is `None`
+    if the mandatory demands do not fit, or the knapsack is too large.
     """
-    table = alternatives_of(view)
-    in_pool = table.pools == pool
-    share = np.bincount(table.owner[in_pool], table.share[in_pool], minlength=len(table.demand))
-    # Periods divide the hyperperiod, so these are integers up to rounding error.
-    slots = np.rint(share * view.hyperperiod).astype(np.int64)
+    items = alternatives_of(view)
+
+    # Sum each item's mean use of the pool over its segments. Periods divide the hyperperiod, so
+    # the qubit-slots are integers up to rounding error.
+    in_pool = items.pools == pool
+    mean_use = np.bincount(items.owner[in_pool], items.share[in_pool], minlength=len(items.demand))
+    slots = np.rint(mean_use * view.hyperperiod).astype(np.int64)
+
+    # Dividing by the gcd of the weights shrinks the table.
     unit = int(np.gcd.reduce(slots)) or 1
+    weight = slots // unit
     capacity = int(view.capacity[pool]) * view.hyperperiod // unit
-    if (capacity + 1) * len(slots) > MAX_TABLE_CELLS:
+    if (capacity + 1) * len(weight) > MAX_TABLE_CELLS:
         return None
-    integers = _integer_values(table.value)
-    best = _solve_knapsack(
-        view, table.demand, slots // unit, table.value if integers is None else integers, capacity
-    )
+
+    integer_value = _integer_values(items.value)
+    value = items.value if integer_value is None else integer_value
+    best = _solve_knapsack(view, items.demand, weight, value, capacity)
     if best is None:
         return None
-    if integers is None:
-        return round_down(upper(best, len(slots) + 2), table.value)
-    grid = value_grid(table.value)
-    return 0.0 if grid is None else round_down(upper(float(int(best) * grid), 2), table.value)
+
+    # `upper` allows for the rounding errors of that many operations; integer sums have none.
+    if integer_value is None:
+        return round_down(upper(best, len(weight) + 2), items.value)
+    grid = value_grid(items.value)
+    if grid is None:  # All values are zero.
+        return 0.0
+    return round_down(upper(float(int(best) * grid), 2), items.value)
 
 
 def _integer_values(value: FloatArray) -> FloatArray | None:
@@ -57,16 +72,20 @@ def _integer_values(value: FloatArray) -> FloatArray | None:
 
 
 def _solve_knapsack(
-    view: View, demand: IntArray, slots: IntArray, value: FloatArray, capacity: int
+    view: View, demand: IntArray, weight: IntArray, value: FloatArray, capacity: int
 ) -> float | None:
-    """Return the largest value within `capacity`, or `None` if mandatory demands do not fit."""
+    """Return the largest value within `capacity`, or `None` if mandatory demands do not fit.
+
+    `demand`, `weight` and `value` have one entry per item.
+    """
+    # best[c] is the largest value of the demands so far with a total weight of at most c.
     best = np.zeros(capacity + 1)
-    for j, spec in enumerate(view.demands):
-        items = np.flatnonzero(demand == j).tolist()
-        filled = np.full(capacity + 1, -np.inf) if spec.mandatory else best.copy()
-        for item in items:
-            use = int(slots[item])
-            if use <= capacity:
-                np.maximum(filled[use:], best[: capacity + 1 - use] + value[item], out=filled[use:])
-        best = filled
+    for index, spec in enumerate(view.demands):
+        extended = np.full(capacity + 1, -np.inf) if spec.mandatory else best.copy()
+        for item in np.flatnonzero(demand == index).tolist():
+            size = int(weight[item])
+            if size <= capacity:
+                with_item = best[: capacity + 1 - size] + value[item]
+                np.maximum(extended[size:], with_item, out=extended[size:])
+        best = extended
     return float(best[-1]) if np.isfinite(best[-1]) else None

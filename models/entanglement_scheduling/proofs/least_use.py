@@ -1,62 +1,81 @@
 """Lower bound on the communication-qubit time of any protocol at end nodes and cut vertices.
 
-A dynamic program computes the best fidelity that a node can reach with a given number of slots.
+A protocol makes an entangled pair between a source and a target by generations on links, swaps and
+distillations. A generation occupies a communication qubit at both its nodes for some time slots,
+and a higher fidelity takes slower settings or more pairs. Whatever its route, a protocol needs the
+source, the target, and each cut vertex: a node whose removal separates them. For each such node v,
+a dynamic program computes the best quality that u slots of its communication qubits can give. The
+bound is the least u that reaches the required fidelity.
 
-The height of a pair is the largest of its four Bell probabilities: no less than its fidelity, and
-equal to it for fresh pairs, which are Werner states of fidelity 1/4 or more. Let B(u) be the
-greatest height of a pair with one end at node v whose making took v at most u slots of its
-communication qubits. Such a pair is made in one of four ways:
+Quality is measured by the height of a pair, the largest of its four Bell probabilities. The height
+is at least the fidelity, and equals it for fresh pairs, which are Werner states.
 
-- by a generation over a link at v, which takes v the slots of its setting (a link operation may
-  not last less);
-- by a swap at another node, of a pair with an end at v and one without: it takes v no less than
-  the former took. Every probability of the result is an average of those of either input, so that
-  its height is at most the lower of their heights;
-- by a distillation of two pairs with an end at v, which took v u1 and u2 slots: it took u1 + u2;
-- by waiting, which mixes in the average of all four and lowers the height.
+End nodes
+---------
+Let B(u) be the greatest height of a pair with one end at v that took at most u slots of v. Such a
+pair results from one of four steps:
 
-Hence B is the closure of the generations under distillation, and a pair of fidelity f needs the
-least u with B(u) >= f. What distillation makes of heights M1, M2 is bounded as follows.
+- A generation on a link at v takes at least the slots of its setting.
+- A swap at another node saves v no slots. Each probability of the result is an average of those of
+  either input, so the height does not rise.
+- Waiting mixes the four probabilities, and lowers the height.
+- A distillation of two pairs that took u1 and u2 slots takes u1 + u2, and may raise the height.
 
-- BBPSSW, if it is the only scheme allowed: its formula. All states are then Werner states, and it
-  grows with both fidelities above 1/2.
-- DEJMPS: odds o = M / (1 - M) at most multiply if both are 1/2 or more. With p, q the two
-  probabilities of one parity, every probability of the result is at most
-  (p1 p2 + q1 q2) / ((p1 + q1)(p2 + q2) + (1 - p1 - q1)(1 - p2 - q2)), a quotient of functions that
-  are linear in each of q1, q2, thus largest where each is 0 or all that p leaves. There it is
-  p1 p2 / (p1 p2 + (1 - p1)(1 - p2)), p1, p2 or p1 p2 + (1 - p1)(1 - p2): the first is the largest.
-- EPL: its formula on two fresh single-click pairs, for the sum of their slots; waiting before it
-  lowers what it makes.
+Hence B is the closure of the generations under distillation.
+
+Cut vertices
+------------
+Let X(u) be the greatest height of a pair that joins the two sides of v and took at most u slots of
+v. As above, only two steps matter: a swap at v of one pair from each side, and a distillation of
+two joining pairs. So X is the closure under distillation of the swaps of B(u1) on one side and
+B(u2) on the other, with u = u1 + u2. A swap of Werner states multiplies their Werner parameters. Of
+other states with the heights M1 and M2, it gives at most M1 M2 + (1 - M1)(1 - M2).
+
+Bounds on a distillation
+------------------------
+- If BBPSSW is the only scheme, all states are Werner states, and its own formula is used. It grows
+  with both fidelities above 1/2.
+- DEJMPS gives at most M1 M2 / (M1 M2 + (1 - M1)(1 - M2)) for heights of 1/2 or more. To see this,
+  let p and q be the two probabilities of one parity. Each probability of the result is at most
+  (p1 p2 + q1 q2) / ((p1 + q1)(p2 + q2) + (1 - p1 - q1)(1 - p2 - q2)). Numerator and denominator are
+  linear in each q, so the maximum has q = 0 or q = 1 - p. The four cases give
+  p1 p2 / (p1 p2 + (1 - p1)(1 - p2)), p1, p2 and p1 p2 + (1 - p1)(1 - p2); the first is the largest.
+- EPL takes two fresh single-click pairs, and waiting only lowers its result. It thus counts as one
+  generation with the slots of both.
 
 By the same quotient, a pair of height 1/2 or less improves no other pair, and two of them give no
-height above 1/2, so they are useless for a target above 1/2. For a target up to 1/2, the bound is
-one generation of the shortest setting.
-
-A node v whose removal separates source and target is crossed: a pair between the two sides is made
-by a swap at v of a pair from each side, by a swap elsewhere (of no lower height, with no more
-slots), or by distilling two that cross. With X(u) the greatest height of a crossing pair, X is the
-closure under distillation of what a swap makes of B(u1) of one side and B(u2) of the other,
-u = u1 + u2: of Werner states the product of their parameters, of other Bell-diagonal states at most
-M1 M2 + (1 - M1)(1 - M2).
+height above 1/2. They are therefore ignored for a target above 1/2. For a target up to 1/2, the
+bound is one generation of the shortest setting on each side.
 """
 
 from functools import lru_cache
+from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.protocols import physics
+from planner.models.entanglement_scheduling.protocols.chain import nodes_on
 from planner.models.entanglement_scheduling.protocols.physics import ROUNDING
 from planner.models.entanglement_scheduling.protocols.routes import neighbours, shortest_paths
 
 MAX_SLOTS = 4096
 """Size of the dynamic program; larger requirements are truncated, which keeps the bound valid."""
 FIRST_SIZE = 64
-"""Slots with which the program of a cut vertex begins; its time is quadratic in them."""
+"""Size with which the program of a cut vertex begins, since its time is quadratic in the size."""
+
 FreshPairs = tuple[tuple[int, float], ...]
 """(slots, fidelity) of the elementary pairs on one side of a node."""
+
+
+class Sides(NamedTuple):
+    """The links at a cut vertex."""
+
+    towards_source: tuple[int, ...]
+    towards_target: tuple[int, ...]
+    """All links that do not lead to the source's side."""
 
 
 def least_use(
@@ -78,114 +97,139 @@ def least_use(
     Returns
     -------
     dict
-        Slots by node: of both ends, and of every node that separates them. Empty where the nodes
-        are not connected. The slots are `MAX_SLOTS` where it takes more, or no protocol does it.
+        Slots by node, for both ends and every cut vertex; empty if the ends are not connected. An
+        entry is `MAX_SLOTS` if the fidelity takes more slots than that, or cannot be reached.
 
     """
     target_fidelity = min_fidelity - ROUNDING
-    kinds = tuple(sorted(schemes))
-    uses: dict[int, int] = {}
+    schemes = tuple(sorted(schemes))  # They are part of the caches' keys.
+
+    slots: dict[int, int] = {}
     for node, links in end_links(network, source, target).items():
-        options = _fresh_pairs(network, links, kinds)
-        uses[node] = _slots_at_end(options, kinds, target_fidelity)
-    for node, (before, after) in cut_sides(network, source, target).items():
-        sides = (_fresh_pairs(network, before, kinds), _fresh_pairs(network, after, kinds))
-        uses[node] = _slots_at_cut(sides[0], sides[1], kinds, target_fidelity, FIRST_SIZE)
-    return uses
+        pairs = _fresh_pairs(network, links, schemes)
+        slots[node] = _slots_at_end(pairs, schemes, target_fidelity)
+
+    for node, sides in cut_sides(network, source, target).items():
+        left = _fresh_pairs(network, sides.towards_source, schemes)
+        right = _fresh_pairs(network, sides.towards_target, schemes)
+        slots[node] = _slots_at_cut(left, right, schemes, target_fidelity, FIRST_SIZE)
+    return slots
 
 
-def _fresh_pairs(network: Network, links: tuple[int, ...], kinds: tuple[str, ...]) -> FreshPairs:
+def _fresh_pairs(network: Network, links: tuple[int, ...], schemes: tuple[str, ...]) -> FreshPairs:
     """Return the pairs that some links generate, and the EPL distillations of two such pairs."""
-    pairs = {
-        (setting.slots, setting.fidelity) for link in links for setting in network.settings[link]
-    }
-    if "epl" in kinds:
-        settings = {setting for link in links for setting in network.settings[link]}
-        bright = [setting for setting in settings if setting.bright is not None]
-        pairs |= {_epl(first, second) for first in bright for second in bright}
+    settings = [setting for link in links for setting in network.settings[link]]
+    pairs = {(setting.slots, setting.fidelity) for setting in settings}
+    if "epl" in schemes:
+        single_click = {setting for setting in settings if setting.bright is not None}
+        pairs |= {_epl(first, second) for first in single_click for second in single_click}
     return tuple(sorted(pairs))
 
 
 def _epl(first: LinkSetting, second: LinkSetting) -> tuple[int, float]:
-    pairs = [
-        physics.bright_pair(setting.fidelity, setting.bright or 0.0) for setting in (first, second)
-    ]
-    state, _ = physics.epl(pairs[0], pairs[1])
+    """Return the slots and the fidelity of an EPL distillation of two fresh pairs."""
+    state, _ = physics.epl(
+        physics.bright_pair(first.fidelity, first.bright or 0.0),
+        physics.bright_pair(second.fidelity, second.bright or 0.0),
+    )
     return first.slots + second.slots, state[0]
 
 
 @lru_cache(maxsize=4096)
-def _slots_at_end(options: FreshPairs, kinds: tuple[str, ...], target: float) -> int:
+def _slots_at_end(pairs: FreshPairs, schemes: tuple[str, ...], target: float) -> int:
     """Return the least u with B(u) >= target."""
     if target <= 0.5:
-        return min((slots for slots, _ in options), default=MAX_SLOTS)
-    return _first_reach(_closure(options, kinds, target, MAX_SLOTS), target)
+        return min((slots for slots, _ in pairs), default=MAX_SLOTS)
+    return _first_reach(_end_heights(pairs, schemes, target, MAX_SLOTS), target)
 
 
 @lru_cache(maxsize=4096)
 def _slots_at_cut(
-    before: FreshPairs, after: FreshPairs, kinds: tuple[str, ...], target: float, size: int
+    left: FreshPairs, right: FreshPairs, schemes: tuple[str, ...], target: float, size: int
 ) -> int:
     """Return the least u with X(u) >= target, enlarging the table of `size` slots as needed."""
     if target <= 0.5:
-        return _slots_at_end(before, kinds, target) + _slots_at_end(after, kinds, target)
-    sides = [_closure(options, kinds, 1.0, size) for options in (before, after)]
-    joined = np.zeros(size + 1)
-    # Only pairs above 1/2 are of use, and only the fewest slots for each height.
-    steps = [np.flatnonzero((np.diff(side, prepend=0.0) > 0) & (side > 0.5)) for side in sides]
-    for slots in steps[0].tolist():
-        fits = steps[1][steps[1] + slots <= size]
-        values = _swapped(float(sides[0][slots]), sides[1][fits], kinds)
-        np.maximum.at(joined, fits + slots, values)
-    least = _first_reach(_close_under_distillation(joined, kinds, target), target)
-    return least if least <= size else _slots_at_cut(before, after, kinds, target, 4 * size)
+        return _slots_at_end(left, schemes, target) + _slots_at_end(right, schemes, target)
+
+    left_height = _end_heights(left, schemes, 1.0, size)
+    right_height = _end_heights(right, schemes, 1.0, size)
+    useful_right = _useful_slots(right_height)
+
+    # swapped[u] is the greatest height of one swap at the node, of pairs that take u slots in all.
+    swapped = np.zeros(size + 1)
+    for left_slots in _useful_slots(left_height).tolist():
+        right_slots = useful_right[useful_right + left_slots <= size]
+        heights = _swap_bound(float(left_height[left_slots]), right_height[right_slots], schemes)
+        np.maximum.at(swapped, right_slots + left_slots, heights)
+
+    slots = _first_reach(_close_under_distillation(swapped, schemes, target), target)
+    if slots <= size:
+        return slots
+    return _slots_at_cut(left, right, schemes, target, 4 * size)
 
 
-def _first_reach(best: FloatArray, target: float) -> int:
-    """Return the fewest slots whose best fidelity reaches a target, or `MAX_SLOTS`."""
-    reached = np.flatnonzero(best >= target)
+def _useful_slots(height: FloatArray) -> IntArray:
+    """Return the u at which a table of heights rises to a value above 1/2."""
+    return np.flatnonzero((np.diff(height, prepend=0.0) > 0) & (height > 0.5))
+
+
+def _first_reach(height: FloatArray, target: float) -> int:
+    """Return the least u with height[u] >= target, or `MAX_SLOTS` if there is none."""
+    reached = np.flatnonzero(height >= target)
     return int(reached[0]) if reached.size else MAX_SLOTS
 
 
 @lru_cache(maxsize=4096)
-def _closure(options: FreshPairs, kinds: tuple[str, ...], target: float, size: int) -> FloatArray:
+def _end_heights(
+    pairs: FreshPairs, schemes: tuple[str, ...], target: float, size: int
+) -> FloatArray:
     """Return B(u) for u up to `size`; it is exact until it reaches `target`."""
-    best = np.zeros(size + 1)
-    for slots, fidelity in options:
+    fresh = np.zeros(size + 1)
+    for slots, fidelity in pairs:
         if slots <= size:
-            best[slots] = max(best[slots], fidelity)
-    grown = _close_under_distillation(best, kinds, target)
-    grown.setflags(write=False)
-    return grown
+            fresh[slots] = max(fresh[slots], fidelity)
+
+    height = _close_under_distillation(fresh, schemes, target)
+    height.setflags(write=False)  # The cache shares it between callers.
+    return height
 
 
 def _close_under_distillation(
-    fresh: FloatArray, kinds: tuple[str, ...], target: float
+    undistilled: FloatArray, schemes: tuple[str, ...], target: float
 ) -> FloatArray:
-    """Return fidelities by slots closed under distillation and under using more slots."""
-    best = np.maximum.accumulate(fresh)
-    distil = _dejmps_bound if "dejmps" in kinds or "epl" in kinds else _bbpssw
-    useful = np.flatnonzero(best > 0.5)
-    if not useful.size:
-        return best
-    first = int(useful[0])
-    # Beyond twice the slots of the last improvement, all useful combinations have been tried.
-    stalled = 2 * int(np.flatnonzero(np.diff(best, prepend=0.0)).max())
-    for slots in range(2 * first, len(best)):
-        best[slots] = max(best[slots], best[slots - 1])
-        one = best[first : slots // 2 + 1]
-        other = best[slots - first : slots - slots // 2 - 1 : -1]
-        better = float(distil(one, other).max())
-        if better > best[slots] + ROUNDING:
-            best[slots] = better
-            stalled = 2 * slots
-        if best[slots] >= target or slots > stalled:
-            best[slots:] = np.maximum(best[slots:], best[slots])
+    """Return for each u the greatest height that distillation reaches within u slots.
+
+    `undistilled[u]` is the height of an input pair that takes u slots, or 0 if there is none. The
+    computation stops once it reaches `target`.
+    """
+    distil = _dejmps_bound if "dejmps" in schemes or "epl" in schemes else _bbpssw
+    height = np.maximum.accumulate(undistilled)
+    entangled = np.flatnonzero(height > 0.5)
+    if not entangled.size:
+        return height
+
+    cheapest = int(entangled[0])
+    last_rise = int(np.flatnonzero(np.diff(height, prepend=0.0)).max())
+    for slots in range(2 * cheapest, len(height)):
+        height[slots] = max(height[slots], height[slots - 1])
+
+        # Try every split slots = u1 + u2 with cheapest <= u1 <= u2.
+        smaller = height[cheapest : slots // 2 + 1]
+        larger = height[slots - cheapest : slots - slots // 2 - 1 : -1]
+        distilled = float(distil(smaller, larger).max())
+        if distilled > height[slots] + ROUNDING:
+            height[slots] = distilled
+            last_rise = slots
+
+        # Beyond twice the slots of the last rise, all useful combinations have been tried.
+        if height[slots] >= target or slots > 2 * last_rise:
+            height[slots:] = np.maximum(height[slots:], height[slots])
             break
-    return best
+    return height
 
 
 def _bbpssw(first: FloatArray, second: FloatArray) -> FloatArray:
+    """Return the fidelities after BBPSSW distillation of Werner states with these fidelities."""
     b, c = (1 - first) / 3, (1 - second) / 3
     return np.asarray(
         (first * second + b * c) / (first * second + first * c + second * b + 5 * b * c)
@@ -193,14 +237,18 @@ def _bbpssw(first: FloatArray, second: FloatArray) -> FloatArray:
 
 
 def _dejmps_bound(first: FloatArray, second: FloatArray) -> FloatArray:
+    """Return upper bounds on the heights after DEJMPS distillation of pairs with these heights."""
     both = first * second
     return np.asarray(both / (both + (1 - first) * (1 - second)))
 
 
-def _swapped(first: float, second: FloatArray, kinds: tuple[str, ...]) -> FloatArray:
-    """Return the best fidelity of a swap of pairs of these fidelities."""
-    wrong = (1 - first) * (1 - second)
-    return np.asarray(first * second + (wrong if set(kinds) - {"bbpssw"} else wrong / 3))
+def _swap_bound(first: float, second: FloatArray, schemes: tuple[str, ...]) -> FloatArray:
+    """Return upper bounds on the heights after swaps of pairs with these heights."""
+    # Two errors cancel if they are equal, which for Werner states has the probability 1/3.
+    both_wrong = (1 - first) * (1 - second)
+    are_werner_states = set(schemes) <= {"bbpssw"}
+    cancelling = both_wrong / 3 if are_werner_states else both_wrong
+    return np.asarray(first * second + cancelling)
 
 
 def end_links(network: Network, source: int, target: int) -> dict[int, tuple[int, ...]]:
@@ -208,39 +256,28 @@ def end_links(network: Network, source: int, target: int) -> dict[int, tuple[int
     if not shortest_paths(network, source, target, 1):
         return {}
     return {
-        node: _links_into(network, node, _reachable(network, other, node))
+        node: _links_into(network, node, _reachable(network, other, without=node))
         for node, other in ((source, target), (target, source))
     }
 
 
-def cut_sides(
-    network: Network, source: int, target: int
-) -> dict[int, tuple[tuple[int, ...], tuple[int, ...]]]:
-    """Return the nodes that separate source and target, with their links towards each of them.
-
-    The links of the second tuple are all that do not lead to the source's side.
-    """
+def cut_sides(network: Network, source: int, target: int) -> dict[int, Sides]:
+    """Return the nodes that separate source and target, with their links towards each of them."""
     paths = shortest_paths(network, source, target, 1)
     if not paths:
         return {}
+
+    # A cut vertex lies on every path, so it suffices to test the inner nodes of one.
     sides = {}
-    for node in _inner_nodes(network, paths[0], source):
-        side = _reachable(network, source, node)
-        if target not in side:
+    for node in nodes_on(network, list(paths[0]), source)[1:-1]:
+        source_side = _reachable(network, source, without=node)
+        if target not in source_side:
             adjacency = neighbours(network)[node]
-            before = tuple(link for other, link in adjacency if other in side)
-            after = tuple(link for other, link in adjacency if other not in side)
-            sides[node] = (before, after)
+            sides[node] = Sides(
+                towards_source=_links_into(network, node, source_side),
+                towards_target=tuple(link for other, link in adjacency if other not in source_side),
+            )
     return sides
-
-
-def _inner_nodes(network: Network, path: tuple[int, ...], source: int) -> list[int]:
-    """Return the nodes between the ends of a path; every separating node is among them."""
-    nodes, node = [], source
-    for link in path[:-1]:
-        node = sum(network.ends[link].tolist()) - node
-        nodes.append(node)
-    return nodes
 
 
 def _links_into(network: Network, node: int, others: set[int]) -> tuple[int, ...]:
@@ -250,10 +287,11 @@ def _links_into(network: Network, node: int, others: set[int]) -> tuple[int, ...
 def _reachable(network: Network, start: int, without: int) -> set[int]:
     """Return the nodes that are connected to `start` when one node is removed."""
     adjacency = neighbours(network)
-    reached, queue = {start}, [start]
-    while queue:
-        for other, _ in adjacency[queue.pop()]:
+    reached = {start}
+    stack = [start]
+    while stack:
+        for other, _ in adjacency[stack.pop()]:
             if other != without and other not in reached:
                 reached.add(other)
-                queue.append(other)
+                stack.append(other)
     return reached

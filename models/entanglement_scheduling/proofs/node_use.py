@@ -1,20 +1,23 @@
 """Lagrangian and latency bounds that hold for any protocol on any route, by shortest paths.
 
-The links of a protocol contain a route between the ends of its demand. A pair of fidelity F is
-either one generation of a setting that has F, or two pairs were spent on it: swapping never raises
-the largest weight of a Bell-diagonal state, and a distillation takes two pairs between the same
-nodes. By induction over the operations the communication of a protocol costs at least that of the
-cheapest route whose links each count min(d_F, 2 d), with d_F the least slots of a setting that has
-the fidelity and d those of any setting. Ends and nodes that separate them have a bound of their
-own, see `least_use`; the higher of the two counts.
+A protocol makes an entangled pair between the ends of a demand by generations on links, swaps and
+distillations. Its links always contain a route between those ends, and each generation occupies a
+communication qubit at both nodes of its link. `node_use_bound` prices that qubit time with one dual
+variable per node. `chain_bound` bounds the sum of the protocols' lengths.
+
+Swaps never raise the largest probability of a Bell-diagonal state, and a distillation takes two
+pairs between the same nodes. By induction over the operations, a pair of fidelity F therefore costs
+at least as much as the cheapest route whose links each count min(d_F, 2 d) time slots. Here d_F is
+the duration of the link's shortest setting with the fidelity F, and d that of its shortest setting
+of all. `least_use` gives a second bound from the ends and cut vertices; the higher one counts.
 """
 
 import heapq
 import math
-from collections.abc import Iterator
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import lower, upper
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.costs.values import demand_values
@@ -22,10 +25,8 @@ from planner.models.entanglement_scheduling.input.link_settings import LinkSetti
 from planner.models.entanglement_scheduling.proofs.least_use import least_use
 from planner.models.entanglement_scheduling.proofs.utilisation import round_down
 from planner.models.entanglement_scheduling.protocols.physics import reaches
+from planner.models.entanglement_scheduling.protocols.routes import neighbours
 from planner.models.entanglement_scheduling.view import View
-
-Adjacency = list[list[tuple[int, int]]]
-"""Per node: neighbour and link."""
 
 
 def node_use_bound(view: View, duals: FloatArray) -> float | None:
@@ -44,57 +45,75 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
     """
     if view.is_rigid:
         return None
+
     values = demand_values(view)
     needs = [
         max(_cheapest_route_cost(view, j, duals), _cut_vertex_cost(view, j, duals))
         for j in range(len(view.demands))
     ]
+
+    # A qubit budget's spare qubits are worth most at the node with the largest dual.
     terms = [*(duals * view.network.minimum).tolist(), view.network.spare * float(duals.max())]
+
+    # `lower` and `upper` round to the safe side, by the error of that many operations.
     for demand, value, need in zip(view.demands, values.tolist(), needs, strict=True):
-        if math.isfinite(need):
-            # The bound has no scope, so it must also hold for unshortened periods.
-            period: float = max(demand.period, demand.longest_period)
-            if view.counts_pairs:  # Every pair takes an attempt, whatever the periods and lanes.
-                period = upper((1 + float(RATE_SLACK)) / (demand.rate * view.slot), 8)
-            gain = value - lower(need, len(duals) + 4) / period
-            terms.append(gain if demand.mandatory else max(0.0, gain))
+        if not math.isfinite(need):  # No route joins its ends.
+            continue
+        gain = value - lower(need, len(duals) + 4) / _slots_per_attempt(view, demand)
+        terms.append(gain if demand.mandatory else max(0.0, gain))
+
     total = math.fsum(terms)
     magnitude = math.fsum(abs(term) for term in terms) + float(values.sum())
     return round_down(total + upper(magnitude, len(terms) + 16) - magnitude, values)
 
 
 def chain_bound(view: View) -> float | None:
-    """Return the least sum of protocol lengths in slots; `None` for rigid tasks or without routes.
+    """Return a lower bound on the sum of the protocols' lengths, in slots.
 
-    At an interior node of a route both links are generated before they are swapped, one after the
-    other where it has one communication qubit.
+    A repeater generates both its links before it swaps them, one after the other if it has only one
+    communication qubit. The result is `None` for rigid tasks, or if a demand has no route.
     """
     if view.is_rigid:
         return None
+
     total = 0
     for demand in view.demands:
-        least = _min_latency(view.network, *demand.ends_and_fidelity[:2])
-        if least is None:
+        source, target, _ = demand.ends_and_fidelity
+        latency = _min_latency(view.network, source, target)
+        if latency is None:
             return None
-        total += least
+        total += latency
     return float(total)
+
+
+def _slots_per_attempt(view: View, demand: DemandSpec) -> float:
+    """Return p_j: the longest mean time between two runs of a protocol that meets a demand."""
+    if view.counts_pairs:
+        # Every delivered pair takes a run, whatever the period and the number of parallel copies.
+        return upper((1 + float(RATE_SLACK)) / (demand.rate * view.slot), 8)
+
+    # The bound is for all plans, so it must also hold if the period had not been shortened.
+    return max(demand.period, demand.longest_period)
 
 
 def _cheapest_route_cost(view: View, demand: int, duals: FloatArray) -> float:
     """Return the least dual-weighted qubit time of a route, by Dijkstra's algorithm."""
-    network, (source, target, fidelity) = view.network, view.demands[demand].ends_and_fidelity
+    network = view.network
+    source, target, fidelity = view.demands[demand].ends_and_fidelity
     slots = [_min_link_slots(settings, fidelity) for settings in network.settings]
     link_dual = [float(duals[a] + duals[b]) for a, b in network.ends.tolist()]
-    adjacency = _adjacency(network)
-    best, queue = {source: 0.0}, [(0.0, source)]
+    adjacency = neighbours(network)
+
+    best = {source: 0.0}
+    queue = [(0.0, source)]
     while queue:
-        length, node = heapq.heappop(queue)
+        cost, node = heapq.heappop(queue)
         if node == target:
-            return length
-        if length > best[node]:
+            return cost
+        if cost > best[node]:
             continue
         for other, link in adjacency[node]:
-            reached = length + slots[link] * link_dual[link]
+            reached = cost + slots[link] * link_dual[link]
             if other not in best or reached < best[other]:
                 best[other] = reached
                 heapq.heappush(queue, (reached, other))
@@ -102,56 +121,49 @@ def _cheapest_route_cost(view: View, demand: int, duals: FloatArray) -> float:
 
 
 def _cut_vertex_cost(view: View, demand: int, duals: FloatArray) -> float:
-    """Return what the ends of a demand and the nodes that separate them cost at least."""
-    spec, kinds = view.demands[demand], view.instance.protocols.distillation
-    slots = least_use(view.network, *spec.ends_and_fidelity, ("bbpssw", *kinds))
+    """Return the least dual-weighted qubit time at a demand's ends and the cut vertices between."""
+    source, target, fidelity = view.demands[demand].ends_and_fidelity
+    schemes = ("bbpssw", *view.instance.protocols.distillation)
+    slots = least_use(view.network, source, target, fidelity, schemes)
     return math.fsum(float(duals[node]) * count for node, count in slots.items())
 
 
 def _min_link_slots(settings: LinkSettings, fidelity: float) -> int:
-    """Return the least slots of generation that a link on a route takes."""
-    least = min(setting.slots for setting in settings)
-    good = [setting.slots for setting in settings if reaches(setting.fidelity, fidelity)]
-    return min([*good, 2 * least])
+    """Return min(d_F, 2 d): one generation that has the fidelity, or two of any setting."""
+    shortest = min(setting.slots for setting in settings)
+    sufficient = [setting.slots for setting in settings if reaches(setting.fidelity, fidelity)]
+    return min([*sufficient, 2 * shortest])
 
 
 def _min_latency(network: Network, source: int, target: int) -> int | None:
     """Return the least latency of any route: the time of its busiest node, plus one swap.
 
-    This is a bottleneck shortest path over the states (node, incoming link).
+    This is a bottleneck shortest path over the states (node, incoming link). The result is `None`
+    if there is no route.
     """
     slots = [min(setting.slots for setting in settings) for settings in network.settings]
-    adjacency = _adjacency(network)
-    swap = network.physics.swap_slots
+    adjacency = neighbours(network)
+
+    # A direct link needs no swap.
     direct = [slots[link] for other, link in adjacency[source] if other == target]
+
     queue = [(slots[link], other, link) for other, link in adjacency[source]]
     heapq.heapify(queue)
-    done: set[tuple[int, int]] = set()
+    settled: set[tuple[int, int]] = set()
     while queue:
-        bottleneck, node, link = heapq.heappop(queue)
+        bottleneck, node, incoming = heapq.heappop(queue)
         if node == target:
-            return min([bottleneck + swap, *direct])
-        if (node, link) in done:
+            return min([bottleneck + network.physics.swap_slots, *direct])
+        if (node, incoming) in settled:
             continue
-        done.add((node, link))
-        for node_slots, neighbour, next_link in _next_hops(network, slots, adjacency, node, link):
-            heapq.heappush(queue, (max(bottleneck, node_slots), neighbour, next_link))
+        settled.add((node, incoming))
+
+        for neighbour, outgoing in adjacency[node]:
+            if outgoing == incoming:
+                continue
+            if network.communication[node] == 1:
+                node_slots = slots[incoming] + slots[outgoing]
+            else:
+                node_slots = max(slots[incoming], slots[outgoing])
+            heapq.heappush(queue, (max(bottleneck, node_slots), neighbour, outgoing))
     return min(direct, default=None)
-
-
-def _next_hops(
-    network: Network, slots: list[int], adjacency: Adjacency, node: int, link: int
-) -> Iterator[tuple[int, int, int]]:
-    """Yield slots that two links take at a node, the next node, and the link to it."""
-    for other, following in adjacency[node]:
-        if following != link:
-            pair = slots[link], slots[following]
-            yield sum(pair) if network.communication[node] == 1 else max(pair), other, following
-
-
-def _adjacency(network: Network) -> Adjacency:
-    adjacency: Adjacency = [[] for _ in network.names]
-    for link, (first, second) in enumerate(network.ends.tolist()):
-        adjacency[first].append((second, link))
-        adjacency[second].append((first, link))
-    return adjacency

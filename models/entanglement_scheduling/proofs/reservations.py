@@ -1,4 +1,15 @@
-"""Lagrangian bounds of the multiple-choice, multidimensional knapsack over the candidates."""
+"""Lagrangian bounds for standing reservations, as a multiple-choice, multidimensional knapsack.
+
+With standing reservations, each admitted demand keeps its own memories (communication qubits) along
+its routes. Demand j chooses one candidate k, which has the value v_jk and holds h_jkn memories at
+node n. Node n has C_n memories, and a qubit budget may add S spare ones anywhere. For any dual
+variables y_n >= 0, no plan is worth more than
+
+    sum_n y_n C_n + S max_n y_n + sum_j max_k (v_jk - sum_n y_n h_jkn),
+
+where rejecting a demand counts as a candidate without memories. A certificate is a branch-and-bound
+tree with such dual variables at each leaf, and `check_memories` verifies it.
+"""
 
 import math
 
@@ -28,64 +39,94 @@ from planner.models.entanglement_scheduling.view import View
 
 
 class Knapsack:
-    """Every demand takes one column: column j rejects demand j, and the candidates follow."""
+    """The knapsack of an instance, in which every demand takes exactly one of its columns.
+
+    Column j rejects demand j, and the candidates of all demands follow. Branching decisions
+    (`Fixings`) map a column to whether it is taken.
+    """
 
     def __init__(self, view: View) -> None:
-        self.network, self.demand_value = view.network, demand_values(view)
+        self.network = view.network
+        self.demand_value = demand_values(view)
+
         demands = range(len(view.demands))
-        candidates = [each for demand in demands for each in candidates_of(view, demand)]
-        owners = [each.reservations[0].demand for each in candidates]
-        self.columns = [Candidate((), memories_held(view, ()))] * len(demands) + candidates
+        candidates: list[Candidate] = []
+        for demand in demands:
+            candidates += candidates_of(view, demand)
+        owners = [candidate.reservations[0].demand for candidate in candidates]
+
+        rejection = Candidate((), memories_held(view, ()))
+        self.columns = [rejection] * len(demands) + candidates
         self.demand = np.array([*demands, *owners])
-        self.held = np.array([each.held for each in self.columns])
-        """(columns, nodes): memories."""
-        self.penalty = 2 * float(self.demand_value.sum()) or 1.0
-        """Cost of rejecting a mandatory demand; a negative bound thus proves infeasibility."""
-        rejection = [-self.penalty * spec.mandatory for spec in view.demands]
-        self.value = np.concatenate([rejection, self.demand_value[owners]])
+        """(columns,): the demand of each column."""
+        self.held = np.array([column.held for column in self.columns])
+        """(columns, nodes): the memories that each column holds."""
+
+        total_value = float(self.demand_value.sum())
+        self.penalty = 2 * total_value if total_value else 1.0
+        """Cost of rejecting a mandatory demand. It exceeds the value of all demands, so a negative
+        bound proves infeasibility."""
+        rejection_cost = np.where([spec.mandatory for spec in view.demands], self.penalty, 0.0)
+        self.value = np.concatenate([-rejection_cost, self.demand_value[owners]])
+        """(columns,): the objective coefficient of each column."""
 
     def allowed(self, fixings: Fixings) -> BoolArray:
-        """Return the columns that branching decisions leave."""
+        """Return which columns may be taken under some branching decisions, (columns,)."""
+        # Taking a column excludes the other columns of its demand.
         taken = [column for column, is_taken in fixings.items() if is_taken]
         allowed = ~np.isin(self.demand, self.demand[taken])
         allowed[list(fixings)] = list(fixings.values())
         return allowed
 
     def bound(self, fixings: Fixings, duals: FloatArray) -> float:
-        """Return an upper bound for any non-negative duals (nodes,) of the memories."""
-        allowed, cost = self.allowed(fixings), self.held @ duals
+        """Return an upper bound for any non-negative duals (nodes,); negative if infeasible."""
+        # Each demand takes its allowed column of the highest reduced value.
+        allowed = self.allowed(fixings)
+        cost = self.held @ duals
         gain = np.full(len(self.demand_value), -np.inf)
         np.maximum.at(gain, self.demand[allowed], (self.value - cost)[allowed])
+
         # A budget's spare qubits are worth most at the node with the largest dual.
-        capacity = duals @ self.network.minimum + self.network.spare * duals.max()
-        magnitude = float(capacity + np.abs(self.value).sum() + cost.sum())
-        slack = upper(magnitude, len(gain) + len(duals) + 16) - magnitude
-        bound = float(capacity + gain.sum()) + slack
+        capacity_value = duals @ self.network.minimum + self.network.spare * duals.max()
+
+        # Allow for the rounding errors of the sums, and of 16 further operations.
+        magnitude = float(capacity_value + np.abs(self.value).sum() + cost.sum())
+        rounding_margin = upper(magnitude, len(gain) + len(duals) + 16) - magnitude
+        bound = float(capacity_value + gain.sum()) + rounding_margin
         if bound < 0:
             return -self.penalty
         return min(round_down(bound, self.demand_value), math.fsum(self.demand_value))
 
 
 def check_memories(instance: EntanglementScheduling, proof: MemoryCertificate) -> CheckedBound:
-    """Return the weakest bound among the leaves of a complete branch-and-bound tree."""
+    """Verify that a branch-and-bound tree is complete, and return its weakest leaf bound."""
     if not instance._allows_reservations:
         return refused("certificate-kind", "the instance asks for a timetable")
-    view, knapsack, count = instance.view, Knapsack(instance.view), len(proof.admitted)
-    fits = len(proof.left_out) == count and proof.price.shape == (count, len(view.network.names))
-    leaves = leaf_fixings(proof) if fits else None
+
+    view = instance.view
+    knapsack = Knapsack(view)
+    count = len(proof.admitted)
+    nodes = len(view.network.names)
+    has_one_row_per_leaf = len(proof.left_out) == count and proof.price.shape == (count, nodes)
+    leaves = leaf_fixings(proof) if has_one_row_per_leaf else None
     if not leaves or any(column >= len(knapsack.value) for leaf in leaves for column in leaf):
         return refused("certificate-shape", "the leaves do not match the candidates and nodes")
     if (proof.price < 0).any() or not keeps_digits(proof.price):
         return refused("certificate-price", "a dual variable is negative or out of range")
     if not covers_all_admissions(leaves):
         return refused("certificate-cases", "the leaves do not cover all branches of a tree")
-    value = max(map(knapsack.bound, leaves, proof.price))
-    # No plan of any mode serves more than all demands.
-    is_general = value >= lower(math.fsum(knapsack.demand_value), len(view.demands))
+
+    value = max(
+        knapsack.bound(fixings, duals) for fixings, duals in zip(leaves, proof.price, strict=True)
+    )
+    is_infeasible = value < 0
+
+    # The bound holds only for these candidates, unless it is the value of all demands.
+    holds_for_all_plans = value >= lower(math.fsum(knapsack.demand_value), len(view.demands))
     return CheckedBound(
-        bounds={} if value < 0 else {instance.objective: value},
-        scope=None if is_general else SCOPE,
-        infeasible=value < 0,
-        reasons=mandatory_reasons(view) if value < 0 else (),
+        bounds={} if is_infeasible else {instance.objective: value},
+        scope=None if holds_for_all_plans else SCOPE,
+        infeasible=is_infeasible,
+        reasons=mandatory_reasons(view) if is_infeasible else (),
         violations=tuple(compare_values(instance.objective, proof.value, value)),
     )

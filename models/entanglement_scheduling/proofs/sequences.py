@@ -1,9 +1,19 @@
 """Lagrangian bound that dualises the constraint "one start in each window".
 
-A window is one period of a demand. There is a multiplier per window and group of qubit pools. An
-admitted demand pays the multipliers of its windows to each group that it uses, and a group earns at
-most the longest path in its collision automaton. Unlike the utilisation LP, this counts the idle
-slots between protocols.
+An admitted demand runs one of its alternatives (candidate protocols) once in each of its windows,
+which are consecutive intervals of one period. The schedule repeats after the hyperperiod of H
+slots. The shape of an alternative says when it holds qubits of which pool.
+
+The pools are watched in groups, and there is one multiplier y >= 0 per group and window. The
+relaxation then falls into independent parts, whose optima add up to an upper bound:
+
+- A demand gains the value of its best alternative, but pays the multipliers of all its windows to
+  each group that this alternative uses. An optional demand may instead be rejected, and gain zero.
+- A group earns a window's multiplier for each start in that window. Its starts must not collide, so
+  it earns at most the longest path in its collision automaton (see `automaton`).
+
+Unlike the utilisation LP, this bound counts the idle slots between protocols. It is evaluated at
+each leaf of a branch-and-bound tree, whose `Fixings` say which demands are admitted or rejected.
 """
 
 import math
@@ -13,6 +23,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import upper
+from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.proofs.automaton import (
     Automaton,
     Flags,
@@ -22,11 +33,16 @@ from planner.models.entanglement_scheduling.proofs.automaton import (
 )
 from planner.models.entanglement_scheduling.proofs.branching import Fixings, leaf_fixings
 from planner.models.entanglement_scheduling.proofs.certificate import SequencesCertificate
-from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of, round_down
+from planner.models.entanglement_scheduling.proofs.utilisation import (
+    Alternatives,
+    alternatives_of,
+    round_down,
+)
 from planner.models.entanglement_scheduling.view import View
 
+# Tuning values that limit the time and memory of a verification.
 MAX_HYPERPERIOD = 4096
-"""Longest hyperperiod."""
+"""Longest hyperperiod, in slots."""
 MAX_ALTERNATIVES = 600
 """Most alternatives of all demands."""
 MAX_CELLS = 16_000_000
@@ -41,101 +57,158 @@ def supports_sequence_bound(view: View) -> bool:
         return False
     if sum(map(len, view.shapes)) > MAX_ALTERNATIVES:
         return False
-    table = alternatives_of(view)
-    usable = [view.shapes[j][a] for j, a in zip(table.demand, table.index, strict=True)]
-    distinct = {(shape.length, segments(shape)) for shape in usable}
-    return bool(distinct) and 2 * max(distinct)[0] * len(distinct) ** 2 <= MAX_CELLS
+
+    shapes = _shapes_of(view, alternatives_of(view))
+    if not shapes:
+        return False
+
+    # The table of collisions has an entry for every two distinct shapes and every offset.
+    distinct = {(shape.length, segments(shape)) for shape in shapes}
+    longest = max(shape.length for shape in shapes)
+    return 2 * longest * len(distinct) ** 2 <= MAX_CELLS
+
+
+def _shapes_of(view: View, table: Alternatives) -> list[Shape]:
+    return [view.shapes[j][a] for j, a in zip(table.demand, table.index, strict=True)]
 
 
 class WindowModel:
-    """The W windows of all demands, demand by demand, and when their A alternatives may start."""
+    """The W windows of all demands, and the slots in which their A alternatives may start.
+
+    Windows are numbered demand by demand, and then in order of time.
+
+    Attributes
+    ----------
+    table
+        The demand and the value of each alternative.
+    shapes
+        The distinct shapes of the alternatives.
+    shape
+        (A,): the index of each alternative's shape in `shapes`.
+    collide
+        (shapes, shapes, 2L + 1): entry [a, b, L + d] says that b cannot start d slots after a.
+    count, first
+        (demands,): the number of each demand's windows, and the index of its first one.
+    slack
+        (A,): period minus length, which is the latest start within a window.
+    window
+        (A, H): the window of the alternative's demand in which each slot lies.
+    max_edges
+        The largest automaton that verification builds.
+
+    """
 
     def __init__(self, view: View) -> None:
-        self.view, self.table = view, alternatives_of(view)
-        demand = self.table.demand
-        usable = [view.shapes[j][a] for j, a in zip(demand, self.table.index, strict=True)]
-        keys = [(shape.length, segments(shape)) for shape in usable]
-        distinct = dict(zip(keys, usable, strict=True))
-        number = {key: index for index, key in enumerate(distinct)}
+        self.view = view
+        self.table = alternatives_of(view)
+        self.max_edges = min(MAX_EDGES, MAX_CELLS // view.hyperperiod)
+
+        # Alternatives with equal shapes share their collisions.
+        all_shapes = _shapes_of(view, self.table)
+        keys = [(shape.length, segments(shape)) for shape in all_shapes]
+        distinct = dict(zip(keys, all_shapes, strict=True))
+        index_of = {key: index for index, key in enumerate(distinct)}
         self.shapes = list(distinct.values())
-        self.shape = np.array([number[key] for key in keys])
-        """(A,): index in `shapes`."""
+        self.shape = np.array([index_of[key] for key in keys])
         self.collide = collisions(self.shapes, view.capacity)
+
+        demand = self.table.demand
         self.count = view.hyperperiod // view.period
         self.first = np.cumsum(self.count) - self.count
-        """Per demand, its first window."""
-        self.slack = view.period[demand] - np.array([shape.length for shape in usable])
+        self.slack = view.period[demand] - np.array([shape.length for shape in all_shapes])
         repetition, offset = np.divmod(np.arange(view.hyperperiod), view.period[demand, None])
         self.window = self.first[demand, None] + repetition
-        """(A, H): the window that each slot lies in."""
-        self.max_edges = min(MAX_EDGES, MAX_CELLS // view.hyperperiod)
-        self._in_time: Flags = offset <= self.slack[:, None]
+        self._ends_in_window: Flags = offset <= self.slack[:, None]
 
     def required(self, fixings: Fixings) -> Flags:
         """Return which demands are mandatory or fixed as admitted."""
-        return np.array(
-            [
-                demand.mandatory or fixings.get(j, False)
-                for j, demand in enumerate(self.view.demands)
-            ]
-        )
+        demands = enumerate(self.view.demands)
+        return np.array([demand.mandatory or fixings.get(j, False) for j, demand in demands])
 
     def allowed(self, fixings: Fixings) -> Flags:
         """Return the starts (A, H) that end in time and block no window of a required demand."""
         demand = self.table.demand
-        starts = self._in_time.copy()
-        starts[np.isin(demand, [j for j, admitted in fixings.items() if not admitted])] = False
+        starts = self._ends_in_window.copy()
+
+        rejected = [j for j, is_admitted in fixings.items() if not is_admitted]
+        starts[np.isin(demand, rejected)] = False
+
         for required in np.flatnonzero(self.required(fixings)).tolist():
-            starts &= ~self._blocking(required)[self.shape] | (demand == required)[:, None]
+            is_blocking = self._blocking(required)[self.shape]
+            is_same_demand = (demand == required)[:, None]
+            starts &= ~is_blocking | is_same_demand
+
         # An alternative needs a start in every one of its windows.
-        for row, count in zip(starts, self.count[demand].tolist(), strict=True):
-            if not row.reshape(count, -1).any(axis=1).all():
-                row[:] = False
+        for by_slot, windows in zip(starts, self.count[demand].tolist(), strict=True):
+            if not by_slot.reshape(windows, -1).any(axis=1).all():
+                by_slot[:] = False
         return starts
 
     def _blocking(self, demand: int) -> Flags:
         """Return the starts (shapes, H) that collide with every start in a window of a demand."""
-        period, reach = int(self.view.period[demand]), self.collide.shape[2] // 2
-        always = np.ones((len(self.shapes), period), bool)
+        period = int(self.view.period[demand])
+        zero_offset = self.collide.shape[2] // 2
+
+        # The pattern repeats with the period. A start must block each alternative of the demand.
+        blocks_all = np.ones((len(self.shapes), period), bool)
         for alternative in np.flatnonzero(self.table.demand == demand).tolist():
+            # A window offers `width` consecutive starts. Prefix sums over the offsets find runs of
+            # that many collisions; `before` is the index just before such a run.
             width = int(self.slack[alternative]) + 1
-            total = np.cumsum(self.collide[:, self.shape[alternative]], axis=1)
-            shape, before = np.nonzero(total[:, width:] - total[:, :-width] == width)
-            blocked = np.zeros_like(always)
-            # Such a window opens before + 1 - reach slots after the start.
-            blocked[shape, (reach - before - 1) % period] = True
-            always &= blocked
-        return np.tile(always, int(self.count[demand]))
+            prefix = np.cumsum(self.collide[:, self.shape[alternative]], axis=1)
+            shape, before = np.nonzero(prefix[:, width:] - prefix[:, :-width] == width)
+
+            # The blocked window opens this long after the start, and at a multiple of the period.
+            opens_after = before + 1 - zero_offset
+            blocks = np.zeros_like(blocks_all)
+            blocks[shape, -opens_after % period] = True
+            blocks_all &= blocks
+        return np.tile(blocks_all, int(self.count[demand]))
 
     def bound(
         self, automata: Sequence[Automaton], fixings: Fixings, multipliers: FloatArray
     ) -> float:
-        """Return a node's upper bound for multipliers (groups, W); -inf if it is infeasible."""
-        table, allowed = self.table, self.allowed(fixings)
-        reduced_value, earned = table.value.copy(), 0.0
+        """Return the upper bound of a branch-and-bound node; -inf if the node is infeasible.
+
+        There is one automaton per group of pools, and `multipliers` is (groups, W).
+        """
+        table = self.table
+        allowed = self.allowed(fixings)
+
+        # The groups earn the multipliers, and the alternatives that use a group pay them.
+        earned = 0.0
+        reduced_value = table.value.copy()
         for automaton, group_multipliers in zip(automata, multipliers, strict=True):
-            kind = automaton.kind[self.shape]
-            gain = np.zeros((len(automaton.forbids), self.view.hyperperiod))
-            for alternative in np.flatnonzero(kind >= 0).tolist():
-                gain[kind[alternative]] = np.maximum(
-                    gain[kind[alternative]],
-                    group_multipliers[self.window[alternative]] * allowed[alternative],
-                )
-            earned += automaton.longest_path(gain)
-            reduced_value -= np.add.reduceat(group_multipliers, self.first)[table.demand] * (
-                kind >= 0
-            )
+            earned += self._earnings(automaton, group_multipliers, allowed)
+            payment_by_demand = np.add.reduceat(group_multipliers, self.first)
+            uses_group = automaton.kind[self.shape] >= 0
+            reduced_value -= np.where(uses_group, payment_by_demand[table.demand], 0.0)
+
+        # Each demand takes its best alternative that has starts; an optional one may take none.
         surplus = np.where(self.required(fixings), -np.inf, 0.0)
-        possible = allowed.any(axis=1)
-        np.maximum.at(surplus, table.demand[possible], reduced_value[possible])
+        has_starts = allowed.any(axis=1)
+        np.maximum.at(surplus, table.demand[has_starts], reduced_value[has_starts])
         if np.isinf(surplus).any():
             return -math.inf
+
+        # Allow for the rounding errors of all sums.
         magnitude = earned + float(multipliers.sum() + np.abs(table.value).sum())
-        slack = (
-            upper(magnitude, multipliers.size + self.view.hyperperiod + 2 * len(reduced_value) + 16)
-            - magnitude
-        )
-        return round_down(earned + float(surplus.sum()) + slack, table.value)
+        operations = multipliers.size + self.view.hyperperiod + 2 * len(reduced_value) + 16
+        rounding_margin = upper(magnitude, operations) - magnitude
+        return round_down(earned + float(surplus.sum()) + rounding_margin, table.value)
+
+    def _earnings(self, automaton: Automaton, multipliers: FloatArray, allowed: Flags) -> float:
+        """Return the most that one group can earn, for its multipliers (W,) and `allowed` starts.
+
+        The automaton merges similar shapes into kinds. A start of a kind earns the largest
+        multiplier among the alternatives of that kind that may start in the slot.
+        """
+        kind = automaton.kind[self.shape]  # -1 for the alternatives that the group ignores.
+        gain = np.zeros((len(automaton.forbids), self.view.hyperperiod))
+        for alternative in np.flatnonzero(kind >= 0).tolist():
+            by_slot = np.where(allowed[alternative], multipliers[self.window[alternative]], 0.0)
+            gain[kind[alternative]] = np.maximum(gain[kind[alternative]], by_slot)
+        return automaton.longest_path(gain)
 
 
 def sequences_bound(view: View, certificate: SequencesCertificate) -> float | None:
@@ -143,12 +216,18 @@ def sequences_bound(view: View, certificate: SequencesCertificate) -> float | No
     leaves = leaf_fixings(certificate)
     if leaves is None or not supports_sequence_bound(view):
         return None
-    windows, automata = WindowModel(view), []
+
+    windows = WindowModel(view)
+    automata = []
     for pools in certificate.groups:
         automaton = build_automaton(windows.shapes, windows.collide, pools, windows.max_edges)
         if automaton is None:
             return None
         automata.append(automaton)
-    multipliers = certificate.price.reshape(len(leaves), len(automata), int(windows.count.sum()))
-    bound = max(windows.bound(automata, *leaf) for leaf in zip(leaves, multipliers, strict=True))
+
+    by_leaf = certificate.price.reshape(len(leaves), len(automata), int(windows.count.sum()))
+    bound = max(
+        windows.bound(automata, fixings, multipliers)
+        for fixings, multipliers in zip(leaves, by_leaf, strict=True)
+    )
     return bound if math.isfinite(bound) else None

@@ -1,8 +1,16 @@
 """Bounds by weak duality from the utilisation LP, which limits only the mean use of each pool.
 
-Alternative a of demand j (one of its protocols) has the value v_ja, and holds pool q, of C_q
-qubits, for busy_jaq qubit-slots in each period p_j. Any non-negative duals give a valid bound, so
-verification needs no solver. All rounding is outward.
+A pool is the communication or the storage qubits of one node; there are P pools, and pool q has C_q
+qubits. An admitted demand j runs one of its alternatives (candidate protocols) once in each period
+of p_j slots. Alternative a has the value v_ja, and holds pool q for busy_jaq qubit-slots. The LP
+ignores start times:
+
+    maximise    sum_ja v_ja x_ja
+    subject to  sum_ja x_ja busy_jaq / p_j <= C_q   for each pool q, with the dual y_q,
+                sum_a x_ja <= 1                     for each demand j; = 1 if it is mandatory.
+
+Any non-negative duals give a valid bound, so verification needs no solver. `lower` and `upper`
+round to the safe side, by the floating-point error of a given number of operations.
 """
 
 import math
@@ -23,10 +31,15 @@ MIN_RELATIVE_GRID = 1e-7
 
 
 def value_grid(values: FloatArray) -> Fraction | None:
-    """Return the greatest common divisor of the values, read as the decimals they print as."""
-    exact = [Fraction(repr(value)) for value in {float(entry) for entry in values} if value]
+    """Return the greatest common divisor of the values, read as the decimals they print as.
+
+    Every sum of the values is a multiple of it. The result is `None` if all values are zero.
+    """
+    distinct = {float(value) for value in values}
+    exact = [Fraction(repr(value)) for value in distinct if value]
     if not exact:
         return None
+
     denominator = math.lcm(*(fraction.denominator for fraction in exact))
     numerator = math.gcd(*(int(fraction * denominator) for fraction in exact))
     return Fraction(numerator, denominator)
@@ -42,6 +55,7 @@ def round_down(bound: float, values: FloatArray) -> float:
         return max(bound, 0.0) if len(values) else 0.0
     if not math.isfinite(bound) or grid < MIN_RELATIVE_GRID * abs(bound):
         return bound
+
     exact = math.floor(Fraction(bound) / grid) * grid
     rounded = float(exact)
     return rounded if Fraction(rounded) >= exact else math.nextafter(rounded, math.inf)
@@ -49,10 +63,13 @@ def round_down(bound: float, values: FloatArray) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Alternatives:
-    """All usable alternatives of all demands in one table; a alternatives, s segments."""
+    """The a usable alternatives of all demands, and their s segments, as one table.
+
+    A segment is an interval in which an alternative holds one qubit of a pool.
+    """
 
     demand: IntArray
-    """(a,): ascending."""
+    """(a,): the demand of each alternative, ascending."""
     index: IntArray
     """(a,): index among the alternatives of the demand."""
     value: FloatArray
@@ -66,31 +83,38 @@ class Alternatives:
 
     def cost(self, duals: FloatArray) -> FloatArray:
         """Return the dual cost of each alternative's pool usage, (a,)."""
-        paid = self.share * duals[self.pools]
-        return np.bincount(self.owner, paid, minlength=len(self.demand)).astype(np.float64)
+        by_segment = self.share * duals[self.pools]
+        return np.bincount(self.owner, by_segment, minlength=len(self.demand)).astype(np.float64)
 
 
 def alternatives_of(view: View) -> Alternatives:
     """Return the alternatives that fit into their period and the pools."""
-    oracle, value = ConflictOracle(view), alternative_values(view)
-    rows = [(j, index) for j in range(len(view.demands)) for index in oracle.usable(j)]
-    shapes = [view.shapes[j][index] for j, index in rows]
+    oracle = ConflictOracle(view)
+    value = alternative_values(view)
+    usable = [(j, index) for j in range(len(view.demands)) for index in oracle.usable(j)]
+    shapes = [view.shapes[j][index] for j, index in usable]
+    demand = np.array([j for j, _ in usable], dtype=np.int64)
+
+    # List the segments of all shapes. `empty` lets the concatenation work without any shape.
     empty = np.zeros(0, dtype=np.int64)
-    owner = np.repeat(np.arange(len(rows)), [len(shape.pool) for shape in shapes])
-    demand = np.array([j for j, _ in rows], dtype=np.int64)
-    held = np.concatenate([empty, *(shape.end - shape.begin for shape in shapes)])
+    owner = np.repeat(np.arange(len(usable)), [len(shape.pool) for shape in shapes])
+    pools = np.concatenate([empty, *(shape.pool for shape in shapes)])
+    slots = np.concatenate([empty, *(shape.end - shape.begin for shape in shapes)])
+
     return Alternatives(
         demand=demand,
-        index=np.array([index for _, index in rows], dtype=np.int64),
-        value=np.array([value[j][index] for j, index in rows], dtype=np.float64),
-        pools=np.concatenate([empty, *(shape.pool for shape in shapes)]),
-        share=held / view.period[demand[owner]],
+        index=np.array([index for _, index in usable], dtype=np.int64),
+        value=np.array([value[j][index] for j, index in usable], dtype=np.float64),
+        pools=pools,
+        share=slots / view.period[demand[owner]],
         owner=owner,
     )
 
 
 def capacity_value(view: View, duals: FloatArray) -> FloatArray:
-    """Return dual times capacity, (P,); a budget's spare qubits go to the largest dual."""
+    """Return y_q C_q for each pool, (P,), under the best allocation of a qubit budget."""
+    # `view.capacity` counts the budget's spare qubits in every communication pool, which are the
+    # even ones. Leave them only in the pool with the largest dual.
     capacity = view.capacity.copy()
     capacity[::2] -= view.network.spare
     capacity[2 * np.argmax(duals[::2])] += view.network.spare
@@ -130,38 +154,49 @@ def dual_bound(
         Branching decisions; the bound is valid only for schedules that respect them.
 
     """
-    table = alternatives_of(view) if table is None else table
+    if table is None:
+        table = alternatives_of(view)
+    if clique_duals is None:
+        clique_duals = np.zeros(0)
+    if conflict_duals is None:
+        conflict_duals = np.zeros(0)
+
+    # The reduced value g_j; it stays -inf for a demand without alternatives.
+    cost = table.cost(duals)
     gain = np.full(len(view.demands), -np.inf)
-    np.maximum.at(gain, table.demand, table.value - table.cost(duals))
-    clique_duals = np.zeros(0) if clique_duals is None else clique_duals
+    np.maximum.at(gain, table.demand, table.value - cost)
     for members, dual in zip(cliques, clique_duals.tolist(), strict=True):
         gain[list(members)] -= dual
-    conflict_duals = np.zeros(0) if conflict_duals is None else conflict_duals
     for members, dual in zip(conflict_sets, conflict_duals.tolist(), strict=True):
         gain[list(members)] -= dual
-    allowed = np.array([len(members) - 1.0 for members in conflict_sets])
-    optional = np.array([not demand.mandatory for demand in view.demands])
-    optional[list(admitted)] = False
-    gain = np.where(optional | np.isinf(gain), np.maximum(gain, 0.0), gain)
+
+    # Rejecting a demand gains zero. A demand without alternatives counts as rejected.
+    is_optional = np.array([not demand.mandatory for demand in view.demands])
+    is_optional[list(admitted)] = False
+    gain = np.where(is_optional | np.isinf(gain), np.maximum(gain, 0.0), gain)
     gain[list(left_out)] = 0.0
+
+    max_admitted = np.array([len(members) - 1.0 for members in conflict_sets])
     terms = np.concatenate(
-        [capacity_value(view, duals), clique_duals, conflict_duals * allowed, gain]
+        [capacity_value(view, duals), clique_duals, conflict_duals * max_admitted, gain]
     )
-    # One outward margin covers the rounding errors of all terms.
-    magnitude = np.abs(terms).sum() + np.abs(table.value).sum() + table.cost(duals).sum()
-    slack = upper(float(magnitude), len(terms) + len(table.owner) + 16) - float(magnitude)
-    return round_down(float(terms.sum()) + slack, table.value)
+
+    # One margin covers the rounding errors of all terms.
+    magnitude = float(np.abs(terms).sum() + np.abs(table.value).sum() + cost.sum())
+    rounding_margin = upper(magnitude, len(terms) + len(table.owner) + 16) - magnitude
+    return round_down(float(terms.sum()) + rounding_margin, table.value)
 
 
 def shortest_bound(view: View) -> float | None:
-    """Return the sum of the least protocol lengths in slots, `None` where a demand has none."""
+    """Return the sum of each demand's shortest protocol, in slots; `None` if a demand has none."""
     oracle = ConflictOracle(view)
-    shortest = [
-        min((view.shapes[j][index].length for index in oracle.usable(j)), default=None)
-        for j in range(len(view.demands))
-    ]
-    lengths = [length for length in shortest if length is not None]
-    return float(sum(lengths)) if len(lengths) == len(shortest) else None
+    total = 0
+    for demand in range(len(view.demands)):
+        lengths = [view.shapes[demand][index].length for index in oracle.usable(demand)]
+        if not lengths:
+            return None
+        total += min(lengths)
+    return float(total)
 
 
 def overload(view: View, duals: FloatArray) -> float | None:
@@ -173,9 +208,10 @@ def overload(view: View, duals: FloatArray) -> float | None:
     table = alternatives_of(view)
     cheapest = np.full(len(view.demands), np.inf)
     np.minimum.at(cheapest, table.demand, table.cost(duals))
-    mandatory = np.array([demand.mandatory for demand in view.demands])
-    cost = cheapest[mandatory & np.isfinite(cheapest)]
+    is_mandatory = np.array([demand.mandatory for demand in view.demands])
+    needed = float(cheapest[is_mandatory & np.isfinite(cheapest)].sum())
     available = float(capacity_value(view, duals).sum())
+
     operations = len(table.owner) + len(duals) + 16
-    surplus = lower(float(cost.sum()), operations) - upper(available, operations)
-    return surplus if surplus > 0 else None
+    excess = lower(needed, operations) - upper(available, operations)
+    return excess if excess > 0 else None

@@ -1,5 +1,7 @@
 """Why a demand cannot be served: the reasons that a verified proof of infeasibility states.
 
-`infeasible` words each certificate. `unserved` and `reservations` diagnose one demand, by solving
-it `alone` under the `relaxations`. The explanation of a rejected demand uses them too.
+`infeasible` builds the message for each kind of certificate. `unserved` diagnoses one demand of a
+timetable, and `reservations` one demand of standing reservations. `alone` finds the rate and
+fidelity that a demand could get without competitors, and `relaxations` lists the changes to try.
+The explanation of a rejected demand uses these modules too.
 """

@@ -1,8 +1,17 @@
-"""What a demand can get without competitors: bisection on instances that have only this demand."""
+"""The rate and fidelity that a demand could get if it were the only demand in the network.
+
+A demand has two targets: a rate of entangled pairs, and a minimum fidelity. If it is rejected, the
+user wants to know what to change. `attainable` builds instances that contain only this demand, and
+bisects on its targets. It also tries other settings: the other mode (a timetable or standing
+reservations), DEJMPS distillation, and other periods, generation times or slots. Such a change is
+called an override, and is written as the argument of `--set`. `in_words` phrases the findings.
+
+An instance is fitted if the duration of each generation is adapted to its demand's period.
+"""
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import groupby, islice
+from itertools import groupby
 from typing import Any, NamedTuple
 
 from planner.models.base.quantities import DURATION
@@ -27,12 +36,22 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import 
 from planner.models.entanglement_scheduling.view import View, compile_view
 
 RATE_MARGIN = 1.01
-"""A stated target must also hold at this multiple of its rate, as other demands change the slot."""
+"""A suggested target must also hold at this multiple of its rate, because other demands may change
+the length of a slot. A tuning value."""
 SLOW_SHARE = 0.25
-"""Share of the highest rate at which a fidelity is stated if both targets must fall."""
+"""If both targets must fall, the fidelity is sought at this share of the highest rate that any
+entangled pairs reach. A tuning value."""
 WITH_DEJMPS = "protocols.distillation=[bbpssw, dejmps]"
 MAX_THOROUGH = 500
-"""Demands times links up to which what-if analyses search for detours and distillation."""
+"""Largest product of demands and links for which what-if analyses of a fitted instance also search
+for detours and distillation."""
+
+
+class _Targets(NamedTuple):
+    """A rate in pairs per second, and a minimum fidelity."""
+
+    rate: float
+    fidelity: float
 
 
 class Attainable(NamedTuple):
@@ -41,140 +60,203 @@ class Attainable(NamedTuple):
     rate: float
     fidelity: float
     override: str
+    """The argument of `--set`; empty if the settings can stay."""
 
 
 def is_thorough(view: View) -> bool:
-    """Return whether each rejection can be analysed in full; on a backbone that takes minutes."""
+    """Return whether to analyse each rejection in full, which on a large network takes minutes."""
     return not view.is_fitted or len(view.demands) * len(view.network.ends) <= MAX_THOROUGH
 
 
-def _is_served(
-    view: View, demand: DemandSpec, instance: Fields, rate: float, fidelity: float
-) -> bool:
-    """Return whether a variant of the view's instance serves a demand with other targets."""
-    source, target = (view.network.names[node] for node in demand.ends_and_fidelity[:2])
+def _requested(demand: DemandSpec) -> _Targets:
+    _, _, fidelity = demand.ends_and_fidelity
+    return _Targets(demand.requested_rate, fidelity)
+
+
+def _is_served(view: View, demand: DemandSpec, instance: Fields, targets: _Targets) -> bool:
+    """Return whether `instance`, a variant of the view's, serves a demand alone at some targets."""
+    source, target, _ = demand.ends_and_fidelity
     guarantee: dict[str, Any] = {
         "window": demand.request.window,
         "confidence": demand.request.confidence,
     }
     entry = Demand.model_construct(
-        source=source, target=target, rate=rate, min_fidelity=fidelity, **guarantee
+        source=view.network.names[source],
+        target=view.network.names[target],
+        rate=targets.rate,
+        min_fidelity=targets.fidelity,
+        **guarantee,
     )
     alone = instance._with_fields(
         workload=Demands.model_construct(kind="demands", demands=(entry,))
     )
+
+    # A fitted timetable without given periods chooses its own period, and perhaps its slot.
     if instance.mode != "reservations" and alone._is_fitted and not alone.limits.periods:
         fine_slot = instance.hardware.fine_slot
-        fine_slot = derived_slot(alone, FINE_RESOLUTION) if has_free_slot(instance) else fine_slot
-        return serves_alone(
-            alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot)
-        )
-    if rate * alone.hardware.slot * MAX_PERIOD < 1:  # The loader would refuse this rate.
+        if has_free_slot(instance):
+            fine_slot = derived_slot(alone, FINE_RESOLUTION)
+        fitted = alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot)
+        return serves_alone(fitted)
+
+    # The loader would refuse a rate whose period exceeds `MAX_PERIOD`.
+    if targets.rate * alone.hardware.slot * MAX_PERIOD < 1:
         return False
-    view = compile_view(alone)
+
+    alone_view = compile_view(alone)
     if instance.mode == "reservations":
-        return bool(candidates_of(view, 0))
-    if view.counts_pairs and not alone.limits.periods:
-        return reference_for(view, view.demands[0], alone.protocols) is not None
-    return bool(view.candidates_of(0))
+        return bool(candidates_of(alone_view, 0))
+    if alone_view.counts_pairs and not alone.limits.periods:
+        # The period is still open, so a protocol in any period will do.
+        return reference_for(alone_view, alone_view.demands[0], alone.protocols) is not None
+    return bool(alone_view.candidates_of(0))
 
 
-def _unprepared(view: View, demand: DemandSpec) -> Fields:
-    """Return the instance with the demand's period only if the user has given it."""
+def _without_chosen_periods(view: View, demand: DemandSpec) -> Fields:
+    """Return the view's instance, which keeps the demand's period only if the user has given it."""
     is_given = view.instance.limits.periods and view.instance._is_written("limits.periods")
     return view.instance._with_chosen("limits", periods=(demand.period,) if is_given else None)
 
 
 def is_served_under(view: View, demand: DemandSpec, rules: Protocols) -> bool:
-    """Return whether a demand is served alone under other rules for its protocols."""
-    instance = _unprepared(view, demand)._with_fields(protocols=rules)
-    return _is_served(view, demand, instance, demand.requested_rate, demand.ends_and_fidelity[2])
+    """Return whether a demand is served alone if `rules` replace the instance's `protocols`."""
+    instance = _without_chosen_periods(view, demand)._with_fields(protocols=rules)
+    return _is_served(view, demand, instance, _requested(demand))
 
 
-def _other_settings(instance: Fields) -> Iterator[tuple[str, Fields]]:
-    """Yield overrides of what restricts a timetable, each with the changed instance."""
+def _timing_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
+    """Yield overrides that free the periods, generation times or slot, each with its instance."""
     if instance.mode == "reservations" or not instance._allows_fitting:
         return
     if instance.limits.periods:
         yield "limits.periods=null", instance._with_chosen("limits", periods=None)
         return
+
     if not instance._is_fitted:
         fitted = instance._with_chosen("hardware", link_success="fitted")
         yield "hardware.link_success=fitted", fitted
+
     slot = derived_slot(instance, FINE_RESOLUTION)
     if slot < instance.hardware.slot and not instance.hardware.fine_slot:
         finer = instance._with_chosen("hardware", slot=slot)
         yield f"hardware.slot={readable(slot, DURATION)}", finer
 
 
-def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[tuple[float, float]]:
-    """Return the highest rate at its fidelity and the reverse, or else a lower pair of both."""
-    rate, wanted = demand.requested_rate, demand.ends_and_fidelity[2]
-    swaps = instance._with_chosen("protocols", distillation=()) if instance._is_fitted else instance
+def _variants(view: View, instance: Fields) -> dict[str, Fields]:
+    """Return the instance and its variants in the other mode or with DEJMPS, by override."""
+    variants = {"": instance}
+    if not instance._against_reservations():
+        other_mode = "timetable" if instance.mode == "reservations" else "reservations"
+        variants[f"mode={other_mode}"] = instance._with_fields(mode=other_mode)
+    if view.is_fitted and instance.protocols.distillation == ("bbpssw",):
+        schemes = ("bbpssw", "dejmps")
+        variants[WITH_DEJMPS] = instance._with_chosen("protocols", distillation=schemes)
+    return variants
 
-    def holds(own: Fields, rate: float, fidelity: float) -> bool:
-        return all(_is_served(view, demand, own, rate * by, fidelity) for by in (RATE_MARGIN, 1))
 
-    def rate_at(own: Fields, fidelity: float) -> float | None:
-        return highest_rate(demand, lambda slower: holds(own, slower.requested_rate, fidelity))
+def _lower_targets(view: View, demand: DemandSpec, instance: Fields) -> list[_Targets]:
+    """Return up to two targets at which `instance` serves a demand alone.
 
-    pairs = [(slower, wanted)] if (slower := rate_at(instance, wanted)) else []
-    if fidelity := highest_fidelity(partial(holds, swaps, rate), wanted):
-        # Each step with distillation is a search of its own, so there are fewer.
-        distilled = highest_fidelity(
-            partial(holds, instance, rate), wanted, above=fidelity, digits=2
+    These are the highest rate at the requested fidelity, and the highest fidelity at the requested
+    rate. If neither exists, both targets are lowered together.
+    """
+    requested = _requested(demand)
+
+    # In a fitted instance, each fidelity with distillation takes a protocol search of its own.
+    swaps_only = instance
+    if instance._is_fitted:
+        swaps_only = instance._with_chosen("protocols", distillation=())
+
+    def holds(variant: Fields, rate: float, fidelity: float) -> bool:
+        return all(
+            _is_served(view, demand, variant, _Targets(rate * margin, fidelity))
+            for margin in (RATE_MARGIN, 1)
         )
-        pairs.append((rate, distilled or fidelity))
-    if not pairs and (fastest := rate_at(swaps, SEPARABLE_FIDELITY)):
-        fidelity = highest_fidelity(partial(holds, swaps, SLOW_SHARE * fastest), wanted)
-        pairs = [(slower, fidelity)] if fidelity and (slower := rate_at(swaps, fidelity)) else []
-    return pairs
+
+    def highest_rate_at(variant: Fields, fidelity: float) -> float | None:
+        return highest_rate(demand, lambda slower: holds(variant, slower.requested_rate, fidelity))
+
+    lowered = []
+    rate = highest_rate_at(instance, requested.fidelity)
+    if rate:
+        lowered.append(_Targets(rate, requested.fidelity))
+
+    # Bisect without distillation first, and then in coarser steps with it.
+    fidelity = highest_fidelity(partial(holds, swaps_only, requested.rate), requested.fidelity)
+    if fidelity:
+        distilled = highest_fidelity(
+            partial(holds, instance, requested.rate), requested.fidelity, above=fidelity, digits=2
+        )
+        lowered.append(_Targets(requested.rate, distilled or fidelity))
+    if lowered:
+        return lowered
+
+    # Lower both: take the best fidelity at a modest rate, and then the best rate at that fidelity.
+    fastest = highest_rate_at(swaps_only, SEPARABLE_FIDELITY)
+    if not fastest:
+        return []
+    modest_rate = SLOW_SHARE * fastest
+    fidelity = highest_fidelity(partial(holds, swaps_only, modest_rate), requested.fidelity)
+    if not fidelity:
+        return []
+    rate = highest_rate_at(swaps_only, fidelity)
+    return [_Targets(rate, fidelity)] if rate else []
 
 
 def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
-    """Return a demand's own targets if it is served alone, or else the nearest changes."""
-    instance = _unprepared(view, demand)
-    targets = demand.requested_rate, demand.ends_and_fidelity[2]
+    """Return the targets that a demand can get alone, each with the override that it needs.
+
+    If the demand is served alone, the result is just its own targets. An empty result means that
+    no entangled pairs arrive at a useful rate.
+    """
+    requested = _requested(demand)
+    instance = _without_chosen_periods(view, demand)
     if not is_thorough(view):
-        simple = {"routes": 1, "reservation_routes": None, "distillation": ()}
-        instance = instance._with_chosen("protocols", **simple)
-    modes = {"": instance}
-    if not instance._against_reservations():
-        other = "timetable" if instance.mode == "reservations" else "reservations"
-        modes[f"mode={other}"] = instance._with_fields(mode=other)
-    if view.is_fitted and instance.protocols.distillation == ("bbpssw",):
-        both = instance._with_chosen("protocols", distillation=("bbpssw", "dejmps"))
-        modes[WITH_DEJMPS] = both
-    if _is_served(view, demand, instance, *targets):
-        return [Attainable(*targets, "")]
-    found: list[Attainable] = []
-    for override, changed in modes.items():
-        is_enough = override and _is_served(view, demand, changed, *targets)
-        has_fidelity = any(each.fidelity == targets[1] for each in found)
-        if override == WITH_DEJMPS and has_fidelity and not is_enough:
-            continue  # A further bisection would take long, and only raise the stated rate.
-        for rate, lower in [targets] if is_enough else _lower_targets(view, demand, changed):
-            if not any(each.rate >= rate and each.fidelity >= lower for each in found):
-                found.append(Attainable(rate, lower, override))
-    fixes = (
-        text for text, own in _other_settings(instance) if _is_served(view, demand, own, *targets)
-    )
-    return found + [Attainable(*targets, override) for override in islice(fixes, 1)]
+        instance = instance._with_chosen(
+            "protocols", routes=1, reservation_routes=None, distillation=()
+        )
+    if _is_served(view, demand, instance, requested):
+        return [Attainable(requested.rate, requested.fidelity, "")]
+
+    results: list[Attainable] = []
+    for override, variant in _variants(view, instance).items():
+        reaches_fidelity = any(result.fidelity == requested.fidelity for result in results)
+        if override and _is_served(view, demand, variant, requested):
+            targets = [requested]
+        elif override == WITH_DEJMPS and reaches_fidelity:
+            continue  # A further bisection would take long, and only raise the suggested rate.
+        else:
+            targets = _lower_targets(view, demand, variant)
+
+        for rate, fidelity in targets:
+            is_dominated = any(old.rate >= rate and old.fidelity >= fidelity for old in results)
+            if not is_dominated:
+                results.append(Attainable(rate, fidelity, override))
+
+    # Add the first change of timing that meets both targets.
+    for override, variant in _timing_overrides(instance):
+        if _is_served(view, demand, variant, requested):
+            results.append(Attainable(requested.rate, requested.fidelity, override))
+            break
+    return results
 
 
-def in_words(view: View, demand: DemandSpec, found: list[Attainable]) -> str:
-    """Return what a demand asks for and what it can get alone, without a full stop."""
-    asked = f"it asks for {demand.requested_rate:g} Hz at fidelity {demand.ends_and_fidelity[2]:g}"
+def in_words(view: View, demand: DemandSpec, results: list[Attainable]) -> str:
+    """Return a clause on what a demand asks for, and on the `results` of `attainable`."""
+    requested = _requested(demand)
+    asked = f"it asks for {requested.rate:g} Hz at fidelity {requested.fidelity:g}"
     alone = "alone" if is_thorough(view) else "alone and by swaps on its shortest route"
-    if not found:
+    if not results:
         return f"{asked}; {alone}, it gets no entangled pairs at a useful rate"
 
     mode = "by reservations" if view.instance.mode == "reservations" else "in a timetable"
-    offers = []
-    for override, group in groupby(found, key=lambda each: each.override):
-        targets = " or ".join(f"{each.rate:g} Hz at fidelity {each.fidelity:g}" for each in group)
+    clauses = []
+    for override, group in groupby(results, key=lambda result: result.override):
+        targets = " or ".join(
+            f"{rate:g} Hz at fidelity {fidelity:g}" for rate, fidelity, _ in group
+        )
         if override:
-            offers.append(f"with `--set '{override}'`, it can get {targets}")
+            clauses.append(f"with `--set '{override}'`, it can get {targets}")
         else:
-            offers.append(f"it can get {targets} {mode}")
-    return f"{asked}; {alone}, {'; '.join(offers)}"
+            clauses.append(f"it can get {targets} {mode}")
+    return f"{asked}; {alone}, {'; '.join(clauses)}"

@@ -1,4 +1,8 @@
-"""Messages for infeasibility certificates: the cause, the input field and a suggested fix."""
+"""Messages for infeasibility certificates: the cause, the input field and a suggested fix.
+
+An instance is infeasible if its mandatory demands cannot all be admitted. There is one function for
+each kind of proof, which `proofs.check` verifies.
+"""
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
@@ -33,6 +37,14 @@ REASONS = {
 }
 
 _SHOWN = 8
+"""Most demands or qubit pools that a message lists."""
+
+
+def _listed(names: list[str]) -> str:
+    text = ", ".join(names[:_SHOWN])
+    if len(names) > _SHOWN:
+        text += ", ..."
+    return text
 
 
 def _period_hint(view: View) -> str:
@@ -57,18 +69,20 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
     """Return the reason where two demands exclude each other."""
     one, other = view.demands[first], view.demands[second]
     is_strict = one.jitter == 0 and other.jitter == 0
-    how = (
-        (
+    if is_strict:
+        field = "limits.jitter"
+        how = (
             "Strictly periodic starts always collide on a qubit that both need. Allow jitter "
             "(`limits.jitter: windows`)"
         )
-        if is_strict
-        else "A repetition of one blocks every start in a window of the other. Change a rate"
-    )
+    else:
+        field = one.field
+        how = "A repetition of one blocks every start in a window of the other. Change a rate"
+
     return (
         Reason(
             code="demands-conflict",
-            constraint="limits.jitter" if is_strict else one.field,
+            constraint=field,
             where=f"{view.described(first)} and {view.described(second)}",
             message=(
                 f"Both are mandatory, and no schedule contains both. {how}, or make one optional."
@@ -79,17 +93,20 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
 
 
 def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
-    """Return the reason for mandatory demands that overload the pools with positive duals."""
-    pools = sorted(
-        (pool for pool in range(len(duals)) if duals[pool] > 0), key=lambda pool: -duals[pool]
-    )
+    """Return the reason for mandatory demands that need more qubit time than some pools have.
+
+    `duals` has one entry per qubit pool; the pools with positive duals are the overloaded ones.
+    """
+    pools = [pool for pool in range(len(duals)) if duals[pool] > 0]
+    pools.sort(key=lambda pool: -duals[pool])
     if not pools:
         return ()
+
+    # Name the mandatory demands that have a protocol which uses those pools.
     table = alternatives_of(view)
     cost = table.cost(duals)
     users = {int(j) for j, dual_cost in zip(table.demand, cost, strict=True) if dual_cost > 0}
-    names = [view.described(j) for j in sorted(users) if view.demands[j].mandatory]
-    shown = ", ".join(names[:_SHOWN]) + (", ..." if len(names) > _SHOWN else "")
+    shown = _listed([view.described(j) for j in sorted(users) if view.demands[j].mandatory])
     return (
         Reason(
             code="pools-overloaded",
@@ -106,12 +123,11 @@ def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
 def exhausted_reasons(view: View) -> tuple[Reason, ...]:
     """Return the reason for infeasibility that was proved by enumeration."""
     names = [view.described(j) for j, demand in enumerate(view.demands) if demand.mandatory]
-    shown = ", ".join(names[:_SHOWN]) + (", ..." if len(names) > _SHOWN else "")
     return (
         Reason(
             code="mandatory-unschedulable",
             constraint="limits.jitter",
-            where=shown,
+            where=_listed(names),
             message=(
                 "No start times of these mandatory demands satisfy all window, jitter and qubit "
                 "limits. Allow more jitter, lower a rate, add qubits, or make one optional."

@@ -1,4 +1,9 @@
-"""Relaxations for what-if analyses: lower rates, lower fidelities and wider protocol searches."""
+"""Relaxations for what-if analyses: lower rates, lower fidelities and wider protocol searches.
+
+To explain why a demand is rejected, the diagnosis changes one requirement or setting at a time, and
+tests whether the demand is then served. This module lists the changes to try, and bisects for the
+highest rate or fidelity that passes such a test. A longer period (in slots) means a lower rate.
+"""
 
 import bisect
 import math
@@ -27,25 +32,31 @@ MIN_RATE_SHARE = 1e-6
 
 
 def longer_periods(view: View, demand: DemandSpec) -> list[int]:
-    """Return longer periods that keep the hyperperiod within its limit, ascending.
+    """Return longer periods for a demand that keep the hyperperiod within its limit, ascending.
 
-    These are all that leave the hyperperiod as it is, the first multiples of the period, and its
-    doublings.
+    The candidates are the divisors of the present hyperperiod, the first multiples of the demand's
+    period, and its doublings.
     """
-    slots, limit = view.hyperperiod, view.instance.limits.hyperperiod
-    factors = {*range(2, PERIOD_MULTIPLES + 1), *(2**i for i in range(1, limit.bit_length()))}
-    periods = {*divisors_of(slots), *(demand.period * factor for factor in factors)}
+    hyperperiod = view.hyperperiod
+    limit = view.instance.limits.hyperperiod
+
+    periods = set(divisors_of(hyperperiod))
+    periods.update(demand.period * factor for factor in range(2, PERIOD_MULTIPLES + 1))
+    periods.update(demand.period * 2**power for power in range(1, limit.bit_length()))
+
     return sorted(
         period
         for period in periods
-        if period > demand.period and math.lcm(period, slots) <= max(limit, slots)
+        if period > demand.period and math.lcm(period, hyperperiod) <= max(limit, hyperperiod)
     )
 
 
 def lower_fidelities(demand: DemandSpec) -> list[float]:
-    """Return the entangled multiples of `FIDELITY_STEP` below a demand's target, descending."""
+    """Return the multiples of `FIDELITY_STEP` between a demand's target and 1/2, descending."""
     if demand.min_fidelity is None:
         return []
+
+    # The tolerance excludes a target that is itself a multiple, despite rounding errors.
     count = int(np.ceil(demand.min_fidelity / FIDELITY_STEP - 1e-9))
     return [
         round(FIDELITY_STEP * step, 2)
@@ -55,16 +66,19 @@ def lower_fidelities(demand: DemandSpec) -> list[float]:
 
 
 def rounded_down(value: float) -> float:
-    """Return three significant digits that do not exceed a value."""
+    """Return a value rounded down to three significant digits."""
     return float(Context(prec=3, rounding=ROUND_FLOOR).create_decimal(str(value)))
 
 
 def highest_rate(demand: DemandSpec, is_served: Callable[[DemandSpec], bool]) -> float | None:
-    """Return a lower rate of three digits at which a demand is served, by bisection."""
+    """Return the highest rate below a demand's own at which `is_served` holds, by bisection.
+
+    The rate has three significant digits. The result is `None` if no rate that was tried is served.
+    """
     served, unserved = 0.0, demand.requested_rate
     while unserved > MIN_RATE_SHARE * demand.requested_rate:
         middle = rounded_down((served + unserved) / 2)
-        if middle <= served:
+        if middle <= served:  # Three digits cannot narrow the interval further.
             break
         if is_served(replace(demand, request=replace(demand.request, rate=middle))):
             served = middle
@@ -79,31 +93,37 @@ def highest_fidelity(
     above: float = SEPARABLE_FIDELITY,
     digits: int = 3,
 ) -> float | None:
-    """Return the highest target between two limits that is served, by bisection."""
+    """Return the highest fidelity of `digits` decimals at which `is_served` holds, by bisection.
+
+    The fidelity lies strictly between `above` and `below`. The result is `None` if even the lowest
+    such fidelity is not served.
+    """
     scale: int = 10**digits
     targets = [step / scale for step in range(scale) if above < step / scale < below]
     if not targets or not is_served(targets[0]):
         return None
-    return targets[bisect.bisect_left(targets, True, lo=1, key=lambda own: not is_served(own)) - 1]
+
+    first_unserved = bisect.bisect_left(targets, True, lo=1, key=lambda value: not is_served(value))
+    return targets[first_unserved - 1]
 
 
-def more_protocols(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:
+def more_protocols(rules: Protocols) -> Iterator[tuple[str, Protocols]]:
     """Yield settings of `protocols` that search further, one at a time, as text and as rules."""
     if "pareto" not in rules.schemes:
         schemes = (*rules.schemes, "pareto")
         text = f"`protocols.schemes: [{', '.join(schemes)}]`"
         yield text, rules.model_copy(update={"schemes": schemes})
+
     if rules.routes == "auto" or rules.routes < WIDER_ROUTES:
         text = f"`protocols.routes: {WIDER_ROUTES}`"
         yield text, rules.model_copy(update={"routes": WIDER_ROUTES})
+
     if rules.most < WIDER_CANDIDATES:
-        yield (
-            f"`protocols.most: {WIDER_CANDIDATES}`",
-            rules.model_copy(update={"most": WIDER_CANDIDATES}),
-        )
+        text = f"`protocols.most: {WIDER_CANDIDATES}`"
+        yield text, rules.model_copy(update={"most": WIDER_CANDIDATES})
 
 
-def more_distillation(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:
+def more_distillation(rules: Protocols) -> Iterator[tuple[str, Protocols]]:
     """Yield the rules extended by each unused distillation scheme, as text and as rules."""
     for kind in ("bbpssw", "dejmps", "epl"):
         if kind not in rules.distillation:
@@ -114,4 +134,5 @@ def more_distillation(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:
 
 def is_linked(view: View, demand: int) -> bool:
     """Return whether the end nodes of a demand are connected."""
-    return is_connected(view.network, *view.demands[demand].ends_and_fidelity[:2])
+    source, target, _ = view.demands[demand].ends_and_fidelity
+    return is_connected(view.network, source, target)

@@ -1,4 +1,13 @@
-"""Diagnosis of a demand that gets no standing reservation, with the changes that admit it."""
+"""Diagnosis of a demand that gets no standing reservation, with the changes that admit it.
+
+A standing reservation gives a demand its own memories (communication qubits) along a route: m at
+both ends, and 2m at each repeater. More memories give a higher rate. A candidate is a set of
+reservations, on one or more routes, that meets the demand's rate and fidelity.
+
+`rejection` builds the message for one demand. It says which further qubits would admit the demand,
+and at which lower rate or fidelity the free qubits suffice. Throughout, `demand` is an index, and
+`held` is the memories that other demands hold at each node, (nodes,).
+"""
 
 from functools import partial
 
@@ -31,45 +40,83 @@ MAX_MEMORIES = 5_000
 
 
 def mandatory_reasons(view: View) -> tuple[Reason, ...]:
-    """Return the mandatory demands that do not fit alone, or else what admits the last one too."""
-    own = {j: candidates_of(view, j) for j, spec in enumerate(view.demands) if spec.mandatory}
-    unserved = [j for j in own if not own[j]] or list(own)[-1:]
-    held = sum((own[j][0].held for j in own.keys() - unserved), memories_held(view, ()))
-    return tuple(rejection(view, demand, held) for demand in unserved)
+    """Return why the mandatory demands cannot all have reservations.
+
+    There is one reason for each of them that does not even fit alone. If all fit alone, the reason
+    says what the last one needs beside the others.
+    """
+    mandatory = [j for j, spec in enumerate(view.demands) if spec.mandatory]
+    blamed = [j for j in mandatory if not candidates_of(view, j)]
+    if not blamed:
+        blamed = mandatory[-1:]
+
+    # The other mandatory demands each hold their smallest candidate, which is the first.
+    held = memories_held(view, ())
+    for j in set(mandatory) - set(blamed):
+        held += candidates_of(view, j)[0].held
+    return tuple(rejection(view, demand, held) for demand in blamed)
 
 
 def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:
-    """Add to the causes of an infeasible timetable those of reservations, if these are allowed."""
+    """Extend the `reasons` of an infeasible timetable by those of reservations, if allowed.
+
+    The reasons of reservations come first if each mandatory demand could have a reservation alone.
+    """
     if not view.instance._allows_reservations:
         return reasons
+
     fit_alone = all(candidates_of(view, j) for j, spec in enumerate(view.demands) if spec.mandatory)
-    return mandatory_reasons(view) + reasons if fit_alone else reasons + mandatory_reasons(view)
+    if fit_alone:
+        return mandatory_reasons(view) + reasons
+    return reasons + mandatory_reasons(view)
 
 
 def _split_rate(view: View, demand: int, held: IntArray) -> float:
-    """Return the rate from filling the routes greedily; zero if no candidate would reach it."""
-    rates, filled = [], held
+    """Return a lower rate at which a demand fits if it is split among routes, or else zero."""
+    # Fill one route after another with as many memories as are free.
+    rates = []
+    filled = held
     for route in routes_for(view, demand):
         memories = route.most_beside(filled)
-        if rate := route.rate(memories):
+        rate = route.rate(memories)
+        if rate:
             rates.append(rate)
             filled = filled + memories_held(view, [route.reserve(memories)])
     if len(rates) < 2 or sum(rates) >= view.demands[demand].requested_rate:
         return 0.0
+
+    # The planner tries only some splits, so suggest the rate only if one of those fits.
     total = rounded_down(sum(rates))
     candidates = candidates_at(view, demand, total)
-    return total if any(view.network.affords(held + each.held) for each in candidates) else 0.0
+    fits = any(view.network.affords(held + candidate.held) for candidate in candidates)
+    return total if fits else 0.0
 
 
 def lower_targets(view: View, demand: int, held: IntArray) -> str:
-    """Return sentences on the rate and on the fidelity at which a demand fits the free qubits."""
-    spec, text = view.demands[demand], ""
-    free = [(route, m) for route in routes_for(view, demand) if (m := route.most_beside(held))]
-    if rate := max((route.rate(memories) for route, memories in free), default=0):
+    """Return sentences on the rate and on the fidelity at which a demand fits the free qubits.
+
+    Each sentence begins with a space. The text is empty if lowering one target does not help.
+    """
+    # The largest reservation that fits on each route.
+    largest = []
+    for route in routes_for(view, demand):
+        memories = route.most_beside(held)
+        if memories:
+            largest.append((route, memories))
+
+    text = ""
+    rate = max((route.rate(memories) for route, memories in largest), default=0)
+    if rate:
         rate = max(rounded_down(rate), _split_rate(view, demand, held))
         text += f" It fits at {rate:g} pairs per second."
-    promises = (predicted(view, each, m).promised() for route, m in free for each in route.variants)
-    fidelity = max((each.fidelity for each in promises if each.rate >= spec.rate), default=0)
+
+    # The variants of a route differ in their link settings and direction.
+    fidelity = 0.0
+    for route, memories in largest:
+        for variant in route.variants:
+            promise = predicted(view, variant, memories).promised()
+            if promise.rate >= view.demands[demand].rate:
+                fidelity = max(fidelity, promise.fidelity)
     if fidelity > SEPARABLE_FIDELITY:
         text += f" It fits with `min_fidelity` {rounded_down(fidelity):g}."
     return text
@@ -77,19 +124,21 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
 
 def missing_qubits(view: View, demand: int, held: IntArray) -> IntArray | None:
     """Return the fewest further qubits (nodes,) that admit a demand, or `None` if none do."""
-    spec, network, routes = view.demands[demand], view.network, routes_for(view, demand)
-    needs = [each.held for each in candidates_of(view, demand)] + [
-        memories_held(view, [route.reserve(memories)])
-        for route in routes
-        if (memories := route.fewest(spec.rate, MAX_MEMORIES)) <= MAX_MEMORIES
-    ]
-    return min(
-        (np.maximum(held + need - network.minimum, 0) for need in needs), key=np.sum, default=None
-    )
+    routes = routes_for(view, demand)
+
+    # Candidates fit the present qubits, so also try each route as if it had any number of them.
+    needs = [candidate.held for candidate in candidates_of(view, demand)]
+    for route in routes:
+        memories = route.fewest(view.demands[demand].rate, MAX_MEMORIES)
+        if memories <= MAX_MEMORIES:
+            needs.append(memories_held(view, [route.reserve(memories)]))
+
+    shortfalls = [np.maximum(held + need - view.network.minimum, 0) for need in needs]
+    return min(shortfalls, key=np.sum, default=None)
 
 
 def at_nodes(view: View, qubits: IntArray) -> str:
-    """Return `2 at west, 1 at east` for the qubits (nodes,)."""
+    """Return qubit counts (nodes,) as text, such as `2 at west, 1 at east`."""
     names = view.network.names
     return ", ".join(f"{qubits[node]} at {names[node]}" for node in np.flatnonzero(qubits))
 
@@ -102,26 +151,37 @@ def routes_hint(view: View) -> str:
 
 
 def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason:
-    """Return what gives a demand a reservation beside the memories (nodes,) that are held."""
-    spec, network, routes = view.demands[demand], view.network, routes_for(view, demand)
+    """Return why a demand has no reservation beside the `held` memories, and what would help.
+
+    The reason names the input field to change. `hint` is added to its message.
+    """
+    spec = view.demands[demand]
+    network = view.network
+    routes = routes_for(view, demand)
+    missing = missing_qubits(view, demand, held)
     tried = f"Standing reservations on {counted(len(routes), 'candidate route')}"
-    lack = missing_qubits(view, demand, held)
     reason = partial(Reason, code="reservation-rejected", where=view.described(demand))
+
     if not routes:
-        field, message = "topology.links", "No links join its nodes."
-    elif lack is None and any(route.rate(MAX_MEMORIES) for route in routes):
-        field, message = f"{spec.field}.rate", f"{tried} need over {MAX_MEMORIES:,} memories."
-    elif lack is None:
-        field, message = f"{spec.field}.min_fidelity", f"{tried} miss its fidelity."
-    elif lack.sum() <= network.spare:
+        field = "topology.links"
+        message = "No links join its nodes."
+    elif missing is None and any(route.rate(MAX_MEMORIES) for route in routes):
+        field = f"{spec.field}.rate"
+        message = f"{tried} need over {MAX_MEMORIES:,} memories."
+    elif missing is None:
+        field = f"{spec.field}.min_fidelity"
+        message = f"{tried} miss its fidelity."
+    elif missing.sum() <= network.spare:  # The present qubits, or their budget, suffice.
         message = f"{tried} can serve it: `--set mode=reservations --method auto` plans them."
         return reason(constraint=spec.field, message=message)
     elif view.instance.topology.qubit_budget:
-        field, budget = "topology.qubit_budget", (network.minimum + lack).sum()
+        field = "topology.qubit_budget"
+        budget = (network.minimum + missing).sum()
         message = f"{tried} can add it with a budget of {budget} qubits."
     else:
         field = "topology.communication_qubits"
-        message = f"{tried} can add it with more communication qubits: {at_nodes(view, lack)}."
+        message = f"{tried} can add it with more communication qubits: {at_nodes(view, missing)}."
+
     if routes:
         hint += routes_hint(view)
     return reason(constraint=field, message=message + lower_targets(view, demand, held) + hint)

@@ -1,9 +1,18 @@
-"""Diagnosis of a demand without a usable protocol, with the best attainable rate or fidelity."""
+"""Diagnosis of a demand without a usable protocol, with the best attainable rate or fidelity.
+
+A demand must run a protocol that reaches its fidelity once in each period. It is unserved if none
+of its candidate protocols fits into that period and the qubits, even without other demands.
+`why_unserved` finds the cause, and returns a message for the user that suggests a fix.
+
+The shape of a candidate says how long it takes, and which qubits it holds. A rigid task has one
+shape, which is given in the input. If the view `counts_pairs`, the rate counts delivered pairs
+rather than runs, so a protocol's success probability matters too.
+"""
 
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import rate_to_request
+from planner.models.entanglement_scheduling.compiled.shape import levels_of
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name
-from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import (
     attainable,
     in_words,
@@ -27,44 +36,50 @@ _HINT = (
 )
 
 HOPELESS_SHARE = 0.01
-"""Share of a requested rate below which a link alone is named as the cause."""
+"""A link is named as the cause if it generates less than this share of the requested rate. A tuning
+value."""
 
 
 def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
-    """Return why no alternative of a demand can run: too long, too many qubits, or none at all.
+    """Return why a demand cannot run: it has no protocol, or they are too long or too large.
 
     With `round_down`, a suggested rate is rounded so that it gives a long enough period.
     """
-    spec, shapes = view.demands[demand], view.shapes[demand]
-    fitting = [shape for shape in shapes if shape.length <= spec.period]
-    if fitting:
-        oracle = ConflictOracle(view)
-        pools = [
-            pool
-            for index in range(len(shapes))
-            for pool, spans in oracle.levels(demand, index).items()
-            if len(spans) > view.capacity[pool]
-        ]
-        name = view.pools[pools[0]] if pools else "a pool"
+    spec = view.demands[demand]
+    shapes = view.shapes[demand]
+    if not shapes:
+        return _why_no_candidate(view, spec, round_down=round_down)
+
+    shortest = min(shape.length for shape in shapes)
+    if shortest <= spec.period:
+        name = _overloaded_pool(view, demand)
         message = (
             f"Every protocol that fits into the period needs more of {name} than is available."
         )
         return message + candidate_hint(view)
-    if shapes:
-        shortest = min(shape.length for shape in shapes)
-        if view.is_rigid:
-            return (
-                f"It takes {shortest} slots, its period has {spec.period}. "
-                f"Lengthen the period to at least {shortest} slots."
-            )
+
+    if view.is_rigid:
         return (
-            f"The shortest protocol takes {shortest} slots, its period has {spec.period}. "
-            f"Ask for at most {_highest_rate(view, shortest, round_down):.6g} pairs per second."
+            f"It takes {shortest} slots, its period has {spec.period}. "
+            f"Lengthen the period to at least {shortest} slots."
         )
-    return why_no_candidate(view, spec, round_down=round_down)
+    return (
+        f"The shortest protocol takes {shortest} slots, its period has {spec.period}. "
+        f"Ask for at most {_highest_rate(view, shortest, round_down):.6g} pairs per second."
+    )
+
+
+def _overloaded_pool(view: View, demand: int) -> str:
+    """Return the name of the first qubit pool that a shape of the demand overloads on its own."""
+    for shape in view.shapes[demand]:
+        for pool, levels in levels_of(shape).items():
+            if len(levels) > view.capacity[pool]:  # There is one level per qubit at the peak.
+                return view.pools[pool]
+    return "a pool"
 
 
 def _highest_rate(view: View, period: int, round_down: bool) -> float:
+    """Return the rate of one pair per `period` slots, in pairs per second."""
     return rate_to_request(period, view.slot) if round_down else 1 / (period * view.slot)
 
 
@@ -73,31 +88,40 @@ def candidate_hint(view: View) -> str:
     return "" if view.is_rigid else _HINT
 
 
-def why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str:
-    """Return why no protocol serves a demand in time, and what would change that."""
+def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str:
+    """Return why the search found no candidate protocol for a demand, and what would help."""
     if demand.source is None or demand.target is None or demand.min_fidelity is None:
         return "It has no candidate protocol."
-    names = view.network.names[demand.source], view.network.names[demand.target]
+
+    source, target = view.network.names[demand.source], view.network.names[demand.target]
     if not is_connected(view.network, demand.source, demand.target):
-        return f"No links lead from {names[0]} to {names[1]}. Add some to `topology.links`."
-    between = f"from {names[0]} to {names[1]}"
-    if view.with_qubits(view.network.communication).candidates_for(demand, view.instance.protocols):
+        return f"No links lead from {source} to {target}. Add some to `topology.links`."
+
+    # Test whether the qubit budget is the cause, by giving every node all its spare qubits.
+    between = f"from {source} to {target}"
+    without_budget = view.with_qubits(view.network.communication)
+    if without_budget.candidates_for(demand, view.instance.protocols):
         return f"Its protocols {between} need more qubits in all. Raise `topology.qubit_budget`."
+
     if view.counts_pairs:
         return _why_not_delivered(view, demand, between)
-    longer = _candidates(view, demand, demand.min_fidelity)
-    if longer:
-        shortest = min(candidate.shape.length for candidate in longer)
+
+    # Either the protocols that reach the fidelity are too long, or there are none.
+    too_long = _candidates_of_any_length(view, demand, demand.min_fidelity)
+    if too_long:
+        shortest = min(candidate.shape.length for candidate in too_long)
         message = (
             f"The shortest protocol found {between} that reaches a fidelity of "
             f"{demand.min_fidelity:g} takes {shortest} slots, its period has {demand.period}. "
             f"Ask for at most {_highest_rate(view, shortest, round_down):.6g} pairs per second"
         )
     else:
-        best = highest_fidelity(lambda own: _candidates(view, demand, own), demand.min_fidelity)
-        reached = (
-            "" if best is None else f"; with no limit on duration, a protocol reaches {best:g}"
+        best = highest_fidelity(
+            lambda fidelity: _candidates_of_any_length(view, demand, fidelity), demand.min_fidelity
         )
+        reached = ""
+        if best is not None:
+            reached = f"; with no limit on duration, a protocol reaches {best:g}"
         message = (
             f"No candidate protocol {between} reaches a fidelity of {demand.min_fidelity:g}"
             f"{reached}. Lower `min_fidelity`, or give better links under `hardware.capabilities`"
@@ -106,10 +130,14 @@ def why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str
 
 
 def _slow_link(view: View, demand: DemandSpec) -> str:
-    """Return which link of the only route is far too slow for a demand, if any."""
+    """Return advice on a link that is far too slow, if a demand has only one route; else ""."""
     network = view.network
-    routes = routes_of(network, *demand.ends_and_fidelity[:2], view.instance.protocols.routes)
-    for link in routes[0] if len(routes) == 1 else ():
+    source, target, _ = demand.ends_and_fidelity
+    routes = routes_of(network, source, target, view.instance.protocols.routes)
+    if len(routes) != 1:
+        return ""
+
+    for link in routes[0]:
         rate = max(setting.rate for setting in network.settings[link])
         qubits = network.communication[network.ends[link]].min()
         if rate * qubits < HOPELESS_SHARE * demand.requested_rate:
@@ -127,16 +155,20 @@ def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
             "It can be served alone, but the search found no period for it beside the others. "
             "If a time limit ended the search, raise that."
         )
-    more = "raise `topology.qubit_budget`" if view.network.spare else "add qubits"
-    fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more}"
+
+    more_qubits = "raise `topology.qubit_budget`" if view.network.spare else "add qubits"
+    fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more_qubits}"
     if demand.request.confidence is not None:
         fix += ", or lower `confidence` or lengthen `window`"
     fix += _settings_hint(view, demand)
+
     nearest = in_words(view, demand, attainable(view, demand))
     return f"No candidate protocol {between} meets its targets: {nearest}. {fix}"
 
 
-def _candidates(view: View, demand: DemandSpec, fidelity: float) -> list[CandidateProtocol]:
+def _candidates_of_any_length(
+    view: View, demand: DemandSpec, fidelity: float
+) -> list[CandidateProtocol]:
     source, target, _ = demand.ends_and_fidelity
     rules = view.instance.protocols
     return all_candidates(view.network, source, target, fidelity, rules, for_lanes=False)
@@ -144,13 +176,8 @@ def _candidates(view: View, demand: DemandSpec, fidelity: float) -> list[Candida
 
 def _settings_hint(view: View, demand: DemandSpec) -> str:
     """Return the end of a list of fixes: the settings under which a demand would be served."""
-    helping = helpful_rules(view, demand)
-    return f", or write {' or '.join(helping)}." if helping else "."
-
-
-def helpful_rules(view: View, demand: DemandSpec) -> list[str]:
-    """Return, as text, the settings under which a demand has a candidate protocol."""
     rules = view.instance.protocols
-    serve = is_served_under if view.counts_pairs else View.candidates_for
-    more = (*more_protocols(rules), *more_distillation(rules))
-    return [text for text, other in more if serve(view, demand, other)]
+    is_served = is_served_under if view.counts_pairs else View.candidates_for
+    wider_searches = (*more_protocols(rules), *more_distillation(rules))
+    helpful = [text for text, wider in wider_searches if is_served(view, demand, wider)]
+    return f", or write {' or '.join(helpful)}." if helpful else "."
