@@ -27,7 +27,8 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.view import View
 
 SCOPES = (OFFERED, SHORTENED, UNINTERRUPTED)
-"""Classes of plans that are enumerated; preemption or other protocols may do better."""
+"""Classes of plans that are enumerated; preemption or other protocols may do better. The
+conformance tests read this."""
 MAX_CHOICES = 20_000
 """Most combinations of admitted demands and protocols."""
 MAX_HYPERPERIOD = 64

@@ -130,7 +130,7 @@ def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> st
 
 
 def _slow_link(view: View, demand: DemandSpec) -> str:
-    """Return advice on a link that is far too slow, if a demand has only one route; else ""."""
+    """Return advice on a link of a demand's only route that is far too slow; empty if none is."""
     network = view.network
     source, target, _ = demand.ends_and_fidelity
     routes = routes_of(network, source, target, view.instance.protocols.routes)

@@ -233,7 +233,7 @@ def survey_distillation(
     chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
 ) -> Survey:
     """Return the success, length, load and possible lanes of each of `distilling_protocols`."""
-    # In very short slots, a protocol would have more slots than any period may have.
+    # In very short slots, a protocol could exceed the longest allowed period, and be dropped.
     resampled = _resampled(chain, SURVEY_SLOTS)
     if resampled.physics.slot > chain.physics.slot:
         chain = resampled

@@ -123,6 +123,8 @@ def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[
     """Yield the routes to try; unless `rules.widened`, only the shortest, without distillation."""
     source, sink, fidelity = demand.ends_and_fidelity
     target = Target(fidelity, rules.fidelity == "decohered")
+
+    # Despite its name, `reservation_routes` overrides `routes` for fitted protocols too.
     count = (rules.reservation_routes or rules.routes) if rules.widened else 1
 
     # Under a qubit budget, `network` gives each node all spare qubits. Nodes with fewer qubits need

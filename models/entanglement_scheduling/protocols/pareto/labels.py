@@ -106,7 +106,8 @@ def swap_labels(chain: Chain, node: int, first: Labels, second: Labels) -> Label
     swap_time = chain.physics.swap_slots * chain.physics.slot
 
     def tree_of(row: int) -> ProtocolTree:
-        left, right = first.trees[int(i[row])], second.trees[int(j[row])]
+        left = first.trees[int(i[row])]
+        right = second.trees[int(j[row])]
         fidelity = float(combined.state[row, FIDELITY])
         path_time = max(left.path_time, right.path_time) + swap_time
         inputs = ((left, 0), (right, left.hops))
@@ -137,7 +138,8 @@ def distil_labels(chain: Chain, first: Labels, second: Labels, scheme: Scheme) -
     distil_time = chain.physics.distil_slots * chain.physics.slot
 
     def tree_of(row: int) -> ProtocolTree:
-        one, other = first.trees[int(i[row])], second.trees[int(j[row])]
+        one = first.trees[int(i[row])]
+        other = second.trees[int(j[row])]
         fidelity = float(combined.state[row, FIDELITY])
         path_time = max(one.path_time, other.path_time) + distil_time
         inputs = ((one, 0), (other, 0))
@@ -197,7 +199,8 @@ def _index_pairs(first: Labels, second: Labels) -> tuple[IntArray, IntArray]:
 
 
 def _ceil_divide(slots: IntArray, qubits: int) -> IntArray:
-    return -(-slots // qubits)
+    rounded_up: IntArray = -(-slots // qubits)
+    return rounded_up
 
 
 def _swap_states(x: FloatArray, y: FloatArray) -> FloatArray:
