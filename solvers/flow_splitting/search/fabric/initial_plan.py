@@ -1,7 +1,11 @@
-"""The initial solution on two tiers: round-robin, refined for a few tenths of a second.
+"""The initial plan on a two-tier fabric: round-robin, refined for a few tenths of a second.
 
-It is reported before a method starts, so that any time limit leaves a plan. Unsplittable flows are
-refined by a short local search, and freely splittable ones by recursive bisection of the spines.
+The plan is reported before a method starts, so that even a very short time limit leaves an answer.
+Each step of the workload first assigns its flows to the spines round-robin. A step that is slower
+than its lower bound is then refined:
+
+- freely splittable flows by recursive bisection of the spines, without an LP;
+- unsplittable flows by edge colouring, the longest-processing-time (LPT) rule and tabu search.
 """
 
 from dataclasses import replace
@@ -31,69 +35,87 @@ from planner.solvers.flow_splitting.search.fabric.round_robin import (
 )
 from planner.solvers.flow_splitting.search.fabric.tabu import minimise_time
 
+# The limits below are tuning values, which keep the refinement short.
 MAX_BISECTED_FLOWS = 100_000
 """Flows of a step up to which bisection is tried."""
 MIN_BISECTION_GAP = 1e-3
-"""Relative gap above which bisection is tried."""
+"""Relative gap between time and bound above which bisection is tried."""
 MAX_LOCAL_SEARCH_CHOICES = 500_000
 """Flows times paths up to which local search is tried."""
 MAX_LPT_FLOWS_PER_LEAF = 2_000
 """The LPT rule routes the flows of one leaf sequentially, so it is slow beyond this."""
-TABU_SECONDS, TABU_TIME_SHARE = 0.2, 0.1
-"""Limits of tabu search on all steps together: seconds, and share of the remaining time."""
+TABU_SECONDS = 0.2
+"""Time limit of tabu search on all steps together."""
+TABU_TIME_SHARE = 0.1
+"""Largest share of the run's remaining time that tabu search may take."""
 
 
 def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
-    """Report the initial solution, and return it if it is optimal in time and in subflows.
+    """Report the initial plan to the run. If the flows are too many to list, report only a bound.
 
-    If the flows are too many to list, only the bound is reported.
+    Returns the answer if it meets the bound without splitting a flow, since no method can then
+    improve on it. `None` means that the method still has to run.
     """
     view = instance.view
+
+    # Round-robin ignores core switches, planes, pins, routes per target and limits on subflows.
     if view.has_route_lengths or view.per_target or view.limits is not None:
         routing.report_initial_plan(instance, run)
         return None
     if cannot_list(instance) is not None or is_infeasible(instance):
         report_bound(instance, run)
         return None
+
     search = FabricState.start_search(view, run)
     for state in search.states:
         if view.splitting == "whole":
             state.submit_subflows(route_round_robin(state.fabric, state.flows))
         else:
             state.submit_subflows(split_round_robin(state.fabric, state.flows, state.proof.value))
-    waiting = search.open_steps()
-    for state in waiting:
+
+    states_with_gap = search.open_steps()
+    for state in states_with_gap:
         if view.splitting == "free":
             _bisect_without_lp(state)
         elif view.splitting == "whole" and count_path_choices(view) <= MAX_LOCAL_SEARCH_CHOICES:
-            _search_briefly(state, 1 / len(waiting))
+            _search_briefly(state, time_share=1 / len(states_with_gap))
+
     note = "This is the initial plan: flows are assigned round-robin with little or no search."
     answer = replace(search.answer(is_final=False), notes=(note,))
     run.report("first plan", answer=answer, bound=certificate_for(view, simple_proofs(view)).value)
+
     is_unsplit = all(len(state.best.flow) == len(state.flows.crosses) for state in search.states)
-    return answer if is_unsplit and not search.open_steps() else None
+    if is_unsplit and not search.open_steps():
+        return answer
+    return None
 
 
 def _bisect_without_lp(state: FabricState) -> None:
-    if (
-        state.objective > state.bound * (1 + MIN_BISECTION_GAP)
-        and len(state.flows) <= MAX_BISECTED_FLOWS
-    ):
+    """Route the splittable flows of a step by recursive bisection of the spines."""
+    has_gap = state.objective > state.bound * (1 + MIN_BISECTION_GAP)
+    if has_gap and len(state.flows) <= MAX_BISECTED_FLOWS:
         rounder = FlowRounder(state.fabric, state.flows, state.flows.equal_size)
         state.submit_subflows(rounder.by_bisection_without_lp(state.proof.value, state.run))
 
 
 def _search_briefly(state: FabricState, time_share: float) -> None:
-    run, flows = state.run, state.flows
-    seconds = time_share * (run.part(TABU_TIME_SHARE, TABU_SECONDS).remaining() or 0.0)
+    """Try edge colouring and LPT, then tabu search for `time_share` of its total time."""
+    run = state.run
+    flows = state.flows
+    tabu_seconds = time_share * (run.part(TABU_TIME_SHARE, TABU_SECONDS).remaining() or 0.0)
+
+    # Edge colouring ignores failures, so flows on failed links are moved to random paths.
     coloured = colour_routes(state.routes, np.ones(len(flows), dtype=np.int64))
     state.submit_subflows(rehash_broken(state.routes, coloured, run.rng("haste")))
+
     source, target, _ = flows.crossing
     if max(np.bincount(source).max(), np.bincount(target).max()) <= MAX_LPT_FLOWS_PER_LEAF:
         # In random order, consecutive flows seldom share a leaf, so many are routed at once.
         order = run.rng("haste").permutation(flows.crosses)
         state.submit_subflows(longest_first(state.fabric, flows, order))
-    for subflows in minimise_time(state.routes, state.best, state.bound, run.part(seconds=seconds)):
+
+    tabu_run = run.part(seconds=tabu_seconds)
+    for subflows in minimise_time(state.routes, state.best, state.bound, tabu_run):
         state.submit_subflows(subflows)
 
 

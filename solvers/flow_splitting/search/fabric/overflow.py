@@ -1,4 +1,11 @@
-"""Equal splits of few flows: only those that overflow their links in an unsplit routing."""
+"""Equal splitting of only those flows that overflow their links in an unsplit routing.
+
+A target time gives each link the capacity rate * time. Each link keeps its largest flows up to that
+capacity, and the other flows overflow. These are placed again one by one: unsplit if a path has
+enough free capacity, and otherwise in equal subflows on the widest paths. The width of a path is
+the least free capacity of its links. A tier is one layer of links in one direction, such as all
+uplinks of the leaves.
+"""
 
 from collections.abc import Iterator
 
@@ -10,52 +17,66 @@ from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
 
 MAX_PLACEMENTS = 50_000
-"""Most subflows that are placed for one target time, over all numbers of pieces."""
+"""Most subflows that are placed for one target time, over all attempts; a tuning value."""
 
 
 def split_overflow(routes: Routes, unsplit: Routed, time: float, run: Run) -> Iterator[Routed]:
-    """Yield plans that aim at `time`, with the overflowing flows split into ever more pieces."""
-    kept, overflow = separate_overflow(routes, unsplit, time)
+    """Yield routings in which overflowing flows are split into 2, 3, ... equal subflows.
+
+    The routings aim at the target `time`, but may miss it. Nothing is yielded if no flow of the
+    routing `unsplit` overflows.
+    """
+    fitting, overflow = separate_overflow(routes, unsplit, time)
+
     placements = 0
-    for pieces in range(2, routes.count + 1):
-        placements += pieces * len(overflow.flow)
+    for subflows_per_flow in range(2, routes.count + 1):
+        placements += subflows_per_flow * len(overflow.flow)
         if not 0 < placements <= MAX_PLACEMENTS or run.stopping() is not None:
             return
-        yield _spread(routes, kept, overflow, time, pieces)
+        yield _place_overflow(routes, fitting, overflow, time, subflows_per_flow)
 
 
 def separate_overflow(routes: Routes, unsplit: Routed, time: float) -> tuple[Routed, Routed]:
-    """Return the flows that fit within `time`, and the others; each link keeps its largest."""
+    """Return the flows that fit on their links within `time`, and the flows that overflow."""
     flows = unsplit.take(np.argsort(-unsplit.size, kind="stable"))
     fits = np.ones(len(flows.flow), dtype=bool)
 
+    # Each pass handles one tier, in which `link` holds the link of each flow.
     for link in routes.links(flows.flow, flows.route):
-        # Flows that overflow an earlier tier leave, and so load this one no longer.
+        # The stable sort groups the flows by link, and keeps the largest first on each link.
         order = np.argsort(link, kind="stable")
+        # Flows that overflow an earlier tier will move, so they do not load this tier.
         size = np.where(fits, flows.size, 0.0)[order]
-        total = np.cumsum(size)
+
+        # The load of a link up to and including each flow is a running sum that restarts per link.
+        running_sum = np.cumsum(size)
         first_on_link = np.arange(len(order)) - rank_by(link[order])
-        load = total - (total - size)[first_on_link]
+        load = running_sum - (running_sum - size)[first_on_link]
         fits[order] &= load <= routes.rate[link[order]] * time * FIT_FACTOR
 
     return flows.take(np.flatnonzero(fits)), flows.take(np.flatnonzero(~fits))
 
 
-def _spread(routes: Routes, kept: Routed, overflow: Routed, time: float, pieces: int) -> Routed:
-    """Move each overflowing flow; if it fits nowhere, split it over its `pieces` widest paths."""
-    residual = routes.rate * time - routes.loads(kept)
-    rows = []
+def _place_overflow(
+    routes: Routes, fitting: Routed, overflow: Routed, time: float, subflows_per_flow: int
+) -> Routed:
+    """Return the `fitting` flows together with new subflows for the overflowing flows."""
+    free_capacity = routes.rate * time - routes.loads(fitting)
+
+    placed = []
     for flow, size in zip(overflow.flow, overflow.size, strict=True):
-        links = routes.every(np.array([flow]))[:, 0]
-        is_open = routes.rate[links].min(axis=0) > 0
-        fits_unsplit = residual[links].min(axis=0).max() * FIT_FACTOR >= size
-        count = 1 if fits_unsplit else min(pieces, int(is_open.sum()))
+        links = routes.every(np.array([flow]))[:, 0]  # Link[tier, route].
+        is_available = routes.rate[links].min(axis=0) > 0
+        fits_unsplit = free_capacity[links].min(axis=0).max() * FIT_FACTOR >= size
+        count = 1 if fits_unsplit else min(subflows_per_flow, int(is_available.sum()))
 
-        # Paths may share links, so their widths change with every piece.
+        # Paths may share links, so their widths change with every subflow.
         for _ in range(count):
-            route = np.where(is_open, residual[links].min(axis=0), -np.inf).argmax()
-            is_open[route] = False
-            residual[links[:, route]] -= size / count
-            rows.append((flow, route, size / count))
+            width = free_capacity[links].min(axis=0)
+            route = np.where(is_available, width, -np.inf).argmax()
+            is_available[route] = False
+            free_capacity[links[:, route]] -= size / count
+            placed.append((flow, route, size / count))
 
-    return merge_subflows(kept, Routed._make(map(np.array, zip(*rows, strict=True))))
+    new_flow, new_route, new_size = map(np.array, zip(*placed, strict=True))
+    return merge_subflows(fitting, Routed(new_flow, new_route, new_size))

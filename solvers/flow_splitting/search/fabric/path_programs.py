@@ -1,12 +1,19 @@
 """Path formulations on a multi-tier fabric: the flow LP by column generation, and a MILP.
 
-A variable is the share of a flow on one path, and each link's row is scaled by what the link
-carries in a target time. `generate_columns` solves the splittable relaxation, `optimise_sizes`
-keeps the paths fixed, and `solve_path_milp` adds a binary per flow and path to count subflows.
+In all programs, x(f, p) is the share of flow f on its path p, and T is a target time:
+
+    demand      sum over p of x(f, p) = 1                                     for each flow
+    capacity    sum of size(f) x(f, p) / (rate(e) T) over the paths on e <= 1 + delay   for each e
+
+The delay is the relative excess of a link e over T. `generate_columns` solves the LP on all paths,
+`optimise_sizes` solves it on given paths, and `solve_path_milp` adds a binary per flow and path,
+to count subflows or to keep flows unsplit.
+
+Lists of paths have the type `Routed`, which holds a flow, a route number and a size for each entry.
 """
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -22,16 +29,46 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 from planner.solvers.flow_splitting.common.heuristics.mcnaughton import wrap_around
 
 MAX_NEW_PATHS = 6_000
-"""Paths that enter the LP in one round."""
-
-MIN_SHARE = 1e-9
-"""Shares below this are rounding errors of the solver."""
-
-SOLVER_OPTIONS = {f"{kind}_feasibility_tolerance": 1e-9 for kind in ("primal", "dual", "mip")}
+"""Most paths that enter the LP in one round; a tuning value."""
+MIN_NEW_PATHS_PER_COMMODITY = 3
+"""A round takes so few commodities that each can get this many paths; a tuning value."""
 MAX_SIMPLEX_COLUMNS = 1_500
-"""Paths above which the interior-point method is used."""
+"""Paths above which the interior-point method is used; a tuning value."""
 MOVE_COST = 1e-4
 """Cost of moving traffic, relative to that of an overload."""
+MIN_SHARE = 1e-9
+"""Shares below this are rounding errors of the solver."""
+TIE_BREAK = 1e-10
+"""Weight of the terms that decide between equally short paths; link lengths are at most 1."""
+SOLVER_OPTIONS = {f"{kind}_feasibility_tolerance": 1e-9 for kind in ("primal", "dual", "mip")}
+
+
+class LpResult(NamedTuple):
+    """One result of column generation. Exactly one field is set."""
+
+    subflows: Routed | None
+    """The final solution."""
+    length: FloatArray | None
+    """Link lengths that prove a better bound, without the placeholder links of `Routes`."""
+
+
+class _Entries(NamedTuple):
+    """Entries of a constraint matrix, as arrays or scalars that are broadcast together."""
+
+    row: Any
+    column: Any
+    coefficient: Any
+
+
+class _MasterSolution(NamedTuple):
+    """An optimal solution of the restricted master LP."""
+
+    amounts: Routed
+    """The traffic of the commodities on their paths."""
+    links: IntArray
+    """The links that have a capacity row."""
+    duals: FloatArray
+    """The non-negative dual variable of each of those rows."""
 
 
 class _SparseProgram:
@@ -39,85 +76,130 @@ class _SparseProgram:
 
     def __init__(self) -> None:
         self.entries: list[tuple[Any, ...]] = []
-        self.lower, self.upper = np.zeros(0), np.zeros(0)
+        self.row_lower = np.zeros(0)
+        self.row_upper = np.zeros(0)
 
-    def add(self, upper: Any, *terms: tuple[Any, Any, Any], equal: bool = False) -> None:
-        """Add rows whose `terms` (row, column, coefficient) sum to `upper` at most, or exactly."""
-        for row, column, value in terms:
-            entries = np.broadcast_arrays(row + len(self.upper), column, value)
+    def add(self, upper: Any, *terms: _Entries, equal: bool = False) -> None:
+        """Add the rows sum of `terms` <= `upper`, or = `upper`; terms number these rows from 0."""
+        for row, column, coefficient in terms:
+            entries = np.broadcast_arrays(row + len(self.row_upper), column, coefficient)
             self.entries.append(tuple(array.ravel() for array in entries))
-        self.lower = np.append(self.lower, upper if equal else upper - np.inf)
-        self.upper = np.append(self.upper, upper)
+
+        self.row_lower = np.append(self.row_lower, upper if equal else upper - np.inf)
+        self.row_upper = np.append(self.row_upper, upper)
 
     def solve(
-        self, cost: FloatArray, upper_bounds: FloatArray, run: Run, **settings: Any
+        self, cost: FloatArray, column_upper: FloatArray, run: Run, **settings: Any
     ) -> Outcome:
-        """Minimise `cost`, with every variable up to `upper_bounds`."""
+        """Minimise `cost` with HiGHS, with the variables between 0 and `column_upper`."""
         from scipy.sparse import csr_matrix
 
         from planner.solvers.engines.highs import solve_lp
 
-        row, column, value = map(np.concatenate, zip(*self.entries, strict=True))
-        matrix = csr_matrix((value, (row, column)), shape=(len(self.upper), len(cost)))
+        row, column, coefficient = map(np.concatenate, zip(*self.entries, strict=True))
+        matrix = csr_matrix((coefficient, (row, column)), shape=(len(self.row_upper), len(cost)))
         matrix.eliminate_zeros()
-        limits = self.lower, self.upper, np.zeros(len(cost)), upper_bounds
+
+        limits = self.row_lower, self.row_upper, np.zeros(len(cost)), column_upper
         return solve_lp(cost, matrix, *limits, run=run, options=SOLVER_OPTIONS, **settings)
 
 
-def _capacity_terms(
-    routes: Routes, paths: Routed, time: float
-) -> tuple[IntArray, tuple[Any, Any, Any]]:
-    """Return the links that the paths use, and the terms of their capacity rows for `time`."""
+def _capacity_entries(routes: Routes, paths: Routed, time: float) -> tuple[IntArray, _Entries]:
+    """Return the links that the paths use, and size / (rate * time)[tier, path] in their rows."""
     links = routes.links(paths.flow, paths.route)
-    used, row = np.unique(links, return_inverse=True)
-    share = paths.size / (routes.rate[links] * time)
-    return used, (row.reshape(links.shape), np.arange(len(paths.flow)), share)
+    used_links, row = np.unique(links, return_inverse=True)
+    utilisation = paths.size / (routes.rate[links] * time)
+    return used_links, _Entries(row.reshape(links.shape), np.arange(len(paths.flow)), utilisation)
 
 
-def generate_columns(
-    routes: Routes, subflows: Routed, time: float, run: Run
-) -> Iterator[tuple[Routed | None, FloatArray | None]]:
-    """Solve the flow LP; yield (None, link lengths) for each better bound, then (subflows, None).
+def _add_demand_rows(program: _SparseProgram, paths: Routed) -> None:
+    """Make the shares of each flow sum to one; they are the first columns of the program."""
+    flows, row = np.unique(paths.flow, return_inverse=True)
+    program.add(np.ones(len(flows)), _Entries(row, np.arange(len(paths.flow)), 1.0), equal=True)
 
-    The master minimises the overload at the target `time`. Its duals price new paths and, as link
-    lengths, give a metric bound. While an overload remains, that bound becomes the next target
-    (Dinkelbach 1967). Flows with the same paths are one commodity, which enters the LP only when a
-    shorter path is found for it.
+
+def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) -> Iterator[LpResult]:
+    """Split the flows freely so that they finish by `time`, or else as early as possible.
+
+    The restricted master minimises the sum of the links' delays on the paths known so far. Its
+    duals serve as link lengths, which price new paths and prove the metric bound
+    sum(size * distance) / sum(length * rate). If that bound exceeds the target time, it becomes the
+    next target (Dinkelbach 1967).
+
+    Flows with the same candidate paths form a commodity. It keeps its paths in the initial routing
+    `subflows` until a shorter path is found for it, and only then becomes active in the LP.
+
+    Yields the link lengths of each better bound, and at last the subflows of the solution.
     """
-    first, of_flow = routes.commodities()
-    start = pool = current = merge_subflows(subflows._replace(flow=first[of_flow[subflows.flow]]))
-    demand, rng = sum_by(start.flow, start.size, len(of_flow)), run.rng("paths")
-    is_active, dual = np.zeros(len(of_flow), dtype=bool), np.zeros(len(routes.rate))
-    has_row = dual > 0
+    # A commodity goes by the number of one of its flows.
+    commodities, index_of_flow = routes.commodities()
+    commodity_of_flow = commodities[index_of_flow]
+    amounts = merge_subflows(subflows._replace(flow=commodity_of_flow[subflows.flow]))
+    known_paths = amounts
+    demand = sum_by(amounts.flow, amounts.size, len(commodity_of_flow))
+    is_active = np.zeros(len(commodity_of_flow), dtype=bool)
+
+    dual = np.zeros(len(routes.rate))
+    has_row = np.zeros(len(routes.rate), dtype=bool)
+    rng = run.rng("paths")
+
     while run.stopping() is None:
-        utilisation = routes.times(routes.loads(current)) / time
+        utilisation = routes.times(routes.loads(amounts)) / time
         if utilisation.max() <= FIT_FACTOR:
-            if solved := _solve_master(routes, pool, is_active, time, run, minimise_moves=True):
-                amounts, _, _ = solved
-                current = amounts if routes.time(amounts) <= time * FIT_FACTOR else current
+            # The target is met. Prefer a solution that moves little traffic off its initial paths.
+            closest = _solve_master(routes, known_paths, is_active, time, run, minimise_moves=True)
+            if closest is not None and routes.time(closest.amounts) <= time * FIT_FACTOR:
+                amounts = closest.amounts
             break
-        # An overloaded link that has no row yet counts with a dual of one.
-        length = routes.times(np.where(has_row, dual, utilisation > FIT_FACTOR))
+
+        # The length of a link is dual / rate. An overloaded link without a row has the dual 1.
+        guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
+        length = routes.times(np.where(has_row, dual, guessed_dual))
         if not length.any():
             break
         length /= length.max()
-        proven = route_metric(routes, length[routes.first[0] :])
-        if is_longer := proven > time * (1 + 1e-11):
-            time = proven
-            yield None, length[routes.first[0] :]
-        routing_cost = length[routes.links(current.flow, current.route)].sum(axis=0) * current.size
-        saving = sum_by(current.flow, routing_cost, len(demand))[first] / demand[first]
-        saving[saving > 0] -= routes.distances(first[saving > 0], length)
-        entering = rng.permutation(first[saving > MIN_SHARE])[: MAX_NEW_PATHS // 3]
-        old_size = len(pool.flow), is_active.sum()
-        pool = merge_subflows(pool, _shortest_paths(routes, entering, length, utilisation, rng))
+
+        real_link_length = length[routes.first[0] :]
+        bound = route_metric(routes, real_link_length)
+        has_new_target = bound > time * (1 + 1e-11)
+        if has_new_target:
+            time = bound
+            yield LpResult(subflows=None, length=real_link_length)
+
+        improvable = _improvable_commodities(routes, commodities, amounts, demand, length)
+        entering = rng.permutation(improvable)[: MAX_NEW_PATHS // MIN_NEW_PATHS_PER_COMMODITY]
+        old_lp_size = len(known_paths.flow), is_active.sum()
+        new_paths = _shortest_paths(routes, entering, length, utilisation, rng)
+        known_paths = merge_subflows(known_paths, new_paths)
         is_active[entering] = True
-        if old_size == (len(pool.flow), is_active.sum()) and not is_longer:
+        has_lp_grown = old_lp_size != (len(known_paths.flow), is_active.sum())
+        if not has_lp_grown and not has_new_target:
             break
-        if solved := _solve_master(routes, pool, is_active, time, run):
-            current, used, dual[used] = solved
-            has_row[used] = True
-    yield _disaggregate(routes, subflows, first[of_flow], current), None
+
+        solution = _solve_master(routes, known_paths, is_active, time, run)
+        if solution is not None:
+            amounts = solution.amounts
+            dual[solution.links] = solution.duals
+            has_row[solution.links] = True
+
+    yield LpResult(
+        subflows=_disaggregate(routes, subflows, commodity_of_flow, amounts), length=None
+    )
+
+
+def _improvable_commodities(
+    routes: Routes, commodities: IntArray, amounts: Routed, demand: FloatArray, length: FloatArray
+) -> IntArray:
+    """Return the commodities whose shortest path is shorter than the mean of their used paths."""
+    path_length = length[routes.links(amounts.flow, amounts.route)].sum(axis=0)
+    total_length = sum_by(amounts.flow, path_length * amounts.size, len(demand))
+
+    # Where the mean length is zero, no path can be shorter.
+    saving = total_length[commodities] / demand[commodities]
+    has_length = saving > 0
+    saving[has_length] -= routes.distances(commodities[has_length], length)
+    improvable: IntArray = commodities[saving > MIN_SHARE]
+    return improvable
 
 
 def _shortest_paths(
@@ -127,60 +209,77 @@ def _shortest_paths(
     utilisation: FloatArray,
     rng: np.random.Generator,
 ) -> Routed:
-    """Return a few shortest paths per flow, with size zero; ties go to the less utilised."""
-    count, shortest = min(routes.count, MAX_NEW_PATHS // max(1, len(flow))), []
-    weight = np.where(routes.rate > 0, length + 1e-10 * utilisation / utilisation.max(), np.inf)
-    for links in routes.blocks(flow):
-        distance = weight[links].sum(axis=0) + 1e-10 * rng.random(links.shape[1:])
-        shortest.append(np.argsort(distance, axis=1)[:, :count].ravel())
-    paths = Routed(np.repeat(flow, count), np.concatenate(shortest), np.zeros(len(flow) * count))
+    """Return a few shortest working paths for each given flow, with size zero.
+
+    Ties go to the paths with the less utilised links, or are broken at random.
+    """
+    paths_per_flow = min(routes.count, MAX_NEW_PATHS // max(1, len(flow)))
+    weight = np.where(routes.rate > 0, length + TIE_BREAK * utilisation / utilisation.max(), np.inf)
+
+    shortest = []
+    for links in routes.blocks(flow):  # Link[tier, flow, route].
+        distance = weight[links].sum(axis=0) + TIE_BREAK * rng.random(links.shape[1:])
+        shortest.append(np.argsort(distance, axis=1)[:, :paths_per_flow].ravel())
+
+    path_flow = np.repeat(flow, paths_per_flow)
+    paths = Routed(path_flow, np.concatenate(shortest), np.zeros(len(path_flow)))
     return paths.take(np.flatnonzero(routes.width(paths.flow, paths.route)))
 
 
 def _solve_master(
     routes: Routes,
-    pool: Routed,
+    known_paths: Routed,
     is_active: Any,
     time: float,
     run: Run,
     *,
     minimise_moves: bool = False,
-) -> tuple[Routed, IntArray, FloatArray] | None:
-    """Solve the restricted master; return the amounts, the links with a row, and their duals.
+) -> _MasterSolution | None:
+    """Solve the restricted master, whose columns are the path shares and then a delay per link.
 
-    With `minimise_moves`, each path in use gets a second, free column up to its present amount, and
-    all other columns a small cost.
+    The sizes of `known_paths` are the initial amounts, which commodities keep unless `is_active`.
+    With `minimise_moves`, traffic has a small cost unless it stays on its initial path.
+    Returns `None` if no commodity is active, or if the solver found no solution.
     """
-    fixed, free = (
-        pool.take(np.flatnonzero(is_active[pool.flow] == active)) for active in (False, True)
-    )
-    if not len(free.flow):
+    fixed = known_paths.take(np.flatnonzero(~is_active[known_paths.flow]))
+    paths = known_paths.take(np.flatnonzero(is_active[known_paths.flow]))
+    if not len(paths.flow):
         return None
-    demand, count = sum_by(free.flow, free.size, len(is_active)), len(free.flow)
+
+    demand = sum_by(paths.flow, paths.size, len(is_active))
+    distinct_count = len(paths.flow)
     if minimise_moves:
-        free = free.take(np.append(np.arange(count), np.flatnonzero(free.size)))
-    used, term = _capacity_terms(routes, free._replace(size=demand[free.flow]), time)
-    lp, rows, paths = _SparseProgram(), np.arange(len(used)), len(free.flow)
-    lp.add(1 - routes.times(routes.loads(fixed))[used] / time, term, (rows, paths + rows, -1.0))
-    owners, owner = np.unique(free.flow, return_inverse=True)
-    lp.add(np.ones(len(owners)), (owner, np.arange(paths), 1.0), equal=True)
-    cost = np.append(np.zeros(paths), np.ones(len(used)))
-    upper_bounds = np.full(paths + len(used), np.inf)
+        # Each initial path gets a second column without cost, limited to its initial amount.
+        paths = paths.take(np.append(np.arange(distinct_count), np.flatnonzero(paths.size)))
+    path_count = len(paths.flow)
+
+    links, loads = _capacity_entries(routes, paths._replace(size=demand[paths.flow]), time)
+    link_row = np.arange(len(links))
+    delays = _Entries(link_row, path_count + link_row, -1.0)
+    fixed_utilisation = routes.times(routes.loads(fixed))[links] / time
+    program = _SparseProgram()
+    program.add(1 - fixed_utilisation, loads, delays)
+    _add_demand_rows(program, paths)
+
+    cost = np.append(np.zeros(path_count), np.ones(len(links)))
+    column_upper = np.full(path_count + len(links), np.inf)
     if minimise_moves:
-        _, _, link_share = term
-        cost[:count] = MOVE_COST * link_share[:, :count].max(axis=0)
-    upper_bounds[count:paths] = (free.size / demand[free.flow])[count:]
-    outcome = lp.solve(
-        cost, upper_bounds, run, method="ipm" if paths > MAX_SIMPLEX_COLUMNS else "simplex"
-    )
+        cost[:distinct_count] = MOVE_COST * loads.coefficient[:, :distinct_count].max(axis=0)
+        initial_share = paths.size / demand[paths.flow]
+        column_upper[distinct_count:path_count] = initial_share[distinct_count:]
+
+    method = "ipm" if path_count > MAX_SIMPLEX_COLUMNS else "simplex"
+    outcome = program.solve(cost, column_upper, run, method=method)
     if outcome.values is None or outcome.duals is None:
         return None
-    moved = _subflows_of_shares(free, outcome.values[:paths], demand)
-    return merge_subflows(fixed, moved), used, np.maximum(-outcome.duals[: len(used)], 0.0)
+
+    rerouted = _subflows_of_shares(paths, outcome.values[:path_count], demand)
+    duals = np.maximum(-outcome.duals[: len(links)], 0.0)
+    return _MasterSolution(merge_subflows(fixed, rerouted), links, duals)
 
 
 def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> Routed:
-    """Return subflows that divide size[flow] by the share[path] that a solver found.
+    """Return subflows that divide size[flow] in proportion to the share[path] that a solver found.
 
     A flow of a few bytes beside gigabytes is below the solver's tolerance and may get no share at
     all. It then stays unsplit on the one of its `paths` that has the largest size.
@@ -188,119 +287,180 @@ def _subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> R
     has_share = sum_by(paths.flow, np.where(share > MIN_SHARE, share, 0.0), len(size)) > 0
     omitted = np.flatnonzero(~has_share[paths.flow])
     omitted = omitted[np.argsort(-paths.size[omitted], kind="stable")]
-    _, largest = np.unique(paths.flow[omitted], return_index=True)
+    _, first_of_flow = np.unique(paths.flow[omitted], return_index=True)
     share = share.copy()
-    share[omitted[largest]] = 1.0
+    share[omitted[first_of_flow]] = 1.0
+
     flow, route, share = paths._replace(size=share).take(np.flatnonzero(share > MIN_SHARE))
     return Routed(flow, route, share / sum_by(flow, share, len(size))[flow] * size[flow])
 
 
 def _disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts: Routed) -> Routed:
-    """Divide the amounts of commodities among their flows.
+    """Divide the `amounts` on the paths of each commodity among its flows, given commodity[flow].
 
-    Subflows that fit keep their paths; the others are split by McNaughton's wrap-around rule.
+    Initial `subflows` keep their paths as far as they fit into the amounts, the smallest first. The
+    other subflows fill the remaining amounts by McNaughton's wrap-around rule.
     """
-    amounts = merge_subflows(
-        amounts, Routed(commodity[subflows.flow], subflows.route, np.zeros_like(subflows.size))
-    )
-    key = commodity[subflows.flow] * routes.count + subflows.route
-    order = np.lexsort((subflows.size, key))
+    # Give every initial path an entry in `amounts`, and look up that entry for each subflow.
+    initial_paths = Routed(commodity[subflows.flow], subflows.route, np.zeros_like(subflows.size))
+    amounts = merge_subflows(amounts, initial_paths)
+    path_key = commodity[subflows.flow] * routes.count + subflows.route
+    order = np.lexsort((subflows.size, path_key))
     subflows = subflows.take(order)
-    path = np.searchsorted(amounts.flow * routes.count + amounts.route, key[order])
-    ends = np.cumsum(subflows.size, dtype=np.longdouble)
-    stays = (
-        ends - (ends - subflows.size)[np.arange(len(path)) - rank_by(path)]
-        <= amounts.size[path] * FIT_FACTOR
-    )
-    capacity = amounts.size - sum_by(path[stays], subflows.size[stays], len(amounts.size))
-    bins = amounts._replace(size=capacity).take(np.flatnonzero(capacity > 1e-12 * amounts.size))
+    path = np.searchsorted(amounts.flow * routes.count + amounts.route, path_key[order])
+
+    # The load of a path up to and including each subflow is a running sum that restarts per path.
+    running_sum = np.cumsum(subflows.size, dtype=np.longdouble)
+    first_on_path = np.arange(len(path)) - rank_by(path)
+    load = running_sum - (running_sum - subflows.size)[first_on_path]
+    stays = load <= amounts.size[path] * FIT_FACTOR
+
+    unfilled = amounts.size - sum_by(path[stays], subflows.size[stays], len(amounts.size))
+    bins = amounts._replace(size=unfilled).take(np.flatnonzero(unfilled > 1e-12 * amounts.size))
     # A tiny subflow can vanish in the rounding error of its commodity; it then keeps its path.
     stays |= ~np.isin(commodity[subflows.flow], bins.flow)
+
     moved = subflows.take(np.flatnonzero(~stays))
     item, target_bin, size = wrap_around(commodity[moved.flow], moved.size, bins.flow, bins.size)
-    return merge_subflows(
-        subflows.take(np.flatnonzero(stays)), Routed(moved.flow[item], bins.route[target_bin], size)
-    )
+    pieces = Routed(moved.flow[item], bins.route[target_bin], size)
+    return merge_subflows(subflows.take(np.flatnonzero(stays)), pieces)
 
 
 def optimise_sizes(routes: Routes, subflows: Routed, time: float, run: Run) -> Routed:
-    """Keep the paths, and choose the sizes that finish earliest, or at least by `time`."""
-    count, lp = len(subflows.flow), _path_program(routes, subflows, time)
-    outcome = lp.solve(
-        np.eye(1, count + 1, count)[0], np.full(count + 1, np.inf), run, method="ipm"
-    )
+    """Keep the paths of the subflows, and choose the sizes with the least delay beyond `time`."""
+    program = _path_program(routes, subflows, time)
+    path_count = len(subflows.flow)
+    cost = np.append(np.zeros(path_count), 1.0)
+
+    outcome = program.solve(cost, np.full(path_count + 1, np.inf), run, method="ipm")
     if outcome.values is None:
         return subflows
-    return _subflows_of_shares(subflows, outcome.values[:count], routes.flows.size)
+    return _subflows_of_shares(subflows, outcome.values[:path_count], routes.flows.size)
 
 
 def _path_program(
-    routes: Routes, paths: Routed, time: float, load: FloatArray | None = None
+    routes: Routes, paths: Routed, time: float, fixed_load: FloatArray | None = None
 ) -> _SparseProgram:
-    """Return the demand and capacity rows; columns are path shares, then the relative delay."""
-    lp, count = _SparseProgram(), len(paths.flow)
-    used, term = _capacity_terms(routes, paths._replace(size=routes.flows.size[paths.flow]), time)
-    taken = np.zeros(len(used)) if load is None else routes.times(load)[used] / time
-    lp.add(1 - taken, term, (np.arange(len(used)), count, -1.0))
-    owners, owner = np.unique(paths.flow, return_inverse=True)
-    lp.add(np.ones(len(owners)), (owner, np.arange(count), 1.0), equal=True)
-    return lp
+    """Return the capacity and demand rows; the columns are the path shares, then one delay.
+
+    `fixed_load` is the load[link] of flows that are not in the program.
+    """
+    whole_flows = paths._replace(size=routes.flows.size[paths.flow])
+    links, loads = _capacity_entries(routes, whole_flows, time)
+    delay = _Entries(np.arange(len(links)), len(paths.flow), -1.0)
+    fixed_utilisation = np.zeros(len(links))
+    if fixed_load is not None:
+        fixed_utilisation = routes.times(fixed_load)[links] / time
+
+    program = _SparseProgram()
+    program.add(1 - fixed_utilisation, loads, delay)
+    _add_demand_rows(program, paths)
+    return program
 
 
 def solve_path_milp(
     view: View, routes: Routes, fixed: Routed, time: float, run: Run, old: Routed | None = None
 ) -> tuple[Routed | None, Outcome]:
-    """Route the flows that are not `fixed` by a MILP, within the subflow budgets.
+    """Route flows by a MILP that respects the view's rule of splitting and limits on subflows.
 
-    It minimises the relative delay beyond `time`. If `old` subflows are given, it instead minimises
-    the number of other subflows, with no delay. The columns are the share of each path, the delay,
-    a binary per path, and the common share of each flow's equal subflows.
+    Parameters
+    ----------
+    fixed
+        Subflows that stay as they are. The MILP routes all other flows.
+    time
+        The target time.
+    old
+        If `None`, the MILP minimises the delay beyond `time`. Otherwise it allows no delay, and
+        minimises the number of subflows that differ from these in path or size.
+
+    Returns
+    -------
+    The subflows of all flows, or `None` if no solution was found, and the solver's outcome.
     """
-    size, free = routes.flows.size, np.setdiff1d(routes.routed, fixed.flow)
-    row, route = np.nonzero(routes.rate[routes.every(free)].min(axis=0))
-    paths, new_paths = Routed(free[row], route, size[free[row]]), len(row)
+    size = routes.flows.size
+    free_flows = np.setdiff1d(routes.routed, fixed.flow)
+
+    # The candidates are a new subflow on every working path, followed by the usable old subflows.
+    position, route = np.nonzero(routes.rate[routes.every(free_flows)].min(axis=0))
+    paths = Routed(free_flows[position], route, size[free_flows[position]])
+    new_count = len(paths.flow)
     if old is not None:
-        is_usable = np.isin(old.flow, free) & (routes.width(old.flow, old.route) > 0)
-        kept = old.take(np.flatnonzero(is_usable))
-        paths = Routed._make(map(np.append, paths, kept))
-    lp, count = _path_program(routes, paths, time, routes.loads(fixed)), len(paths.flow)
-    share, zero = np.arange(count), np.zeros(count)
-    taken, max_share = share + count + 1, paths.size / size[paths.flow]
-    has_fixed_size = (share >= new_paths) | (view.splitting == "whole")
-    # Only a chosen path has a share; unsplittable and old subflows have it in full.
-    lp.add(zero, (share, share, 1.0), (share, taken, -max_share))
-    lp.lower[-count:][has_fixed_size] = 0.0
+        is_usable = np.isin(old.flow, free_flows) & (routes.width(old.flow, old.route) > 0)
+        paths = Routed._make(map(np.append, paths, old.take(np.flatnonzero(is_usable))))
+    path_count = len(paths.flow)
+
+    # Columns: x per path, the delay, a binary y per path, and each flow's share per equal subflow.
+    x_column = np.arange(path_count)
+    delay_column = path_count
+    y_column = x_column + path_count + 1
+    column_count = 2 * path_count + 1 + len(free_flows)
+
+    program = _path_program(routes, paths, time, routes.loads(fixed))
+    row = np.arange(path_count)
+    zeros = np.zeros(path_count)
+    x = _Entries(row, x_column, 1.0)
+
+    # x <= max_share * y, with equality for unsplittable flows and for old subflows.
+    max_share = paths.size / size[paths.flow]
+    has_fixed_size = (row >= new_count) | (view.splitting == "whole")
+    program.add(zeros, x, _Entries(row, y_column, -max_share))
+    program.row_lower[-path_count:][has_fixed_size] = 0.0
+
     if old is not None:
+        # Without a delay, a share is also limited by the slowest link of its path.
         capacity = routes.width(paths.flow, paths.route) * time * FIT_FACTOR / size[paths.flow]
-        lp.add(zero, (share, share, 1.0), (share, taken, -np.minimum(capacity, 1.0)))
+        program.add(zeros, x, _Entries(row, y_column, -np.minimum(capacity, 1.0)))
+
         # A path holds either its old subflow or a new one.
-        path = np.unique(paths.flow * routes.count + paths.route, return_inverse=True)[1]
-        lp.add(np.ones(new_paths), (path, taken, 1.0))
+        _, distinct_path = np.unique(paths.flow * routes.count + paths.route, return_inverse=True)
+        program.add(np.ones(new_count), _Entries(distinct_path, y_column, 1.0))
+
     if view.splitting == "equal":
-        # Every chosen path carries the common share of its flow.
-        common_share = 2 * count + 1 + np.searchsorted(free, paths.flow)
-        lp.add(zero, (share, share, 1.0), (share, common_share, -1.0))
-        lp.add(zero + 1, (share, share, -1.0), (share, common_share, 1.0), (share, taken, 1.0))
-    for _, owner, spare in budgets(view.limits, routes.flows):
-        flow_count, fixed_count = (
-            np.bincount(owner[flow], minlength=len(spare)) for flow in (routes.routed, fixed.flow)
+        # s - (1 - y) <= x <= s, so every chosen path carries the common share s of its flow.
+        s_column = 2 * path_count + 1 + np.searchsorted(free_flows, paths.flow)
+        program.add(zeros, x, _Entries(row, s_column, -1.0))
+        program.add(
+            zeros + 1,
+            _Entries(row, x_column, -1.0),
+            _Entries(row, s_column, 1.0),
+            _Entries(row, y_column, 1.0),
         )
-        lp.add(np.minimum(spare + flow_count - fixed_count, count), (owner[paths.flow], taken, 1.0))
-    cost = np.zeros(2 * count + 1 + len(free))
-    upper = np.ones(2 * count + 1 + len(free))
-    delay = count
-    if old is None:
-        cost[delay], upper[delay] = 1.0, np.inf
-    else:
-        cost[taken[:new_paths]], upper[delay] = 1.0, 0.0
-    outcome = lp.solve(cost, upper, run, integrality=np.isin(np.arange(len(cost)), taken))
+
+    # The owner of a budget (a flow, a host or the step) has one subflow per flow, plus `spare`.
+    for _, owner, spare in budgets(view.limits, routes.flows):
+        flow_count = np.bincount(owner[routes.routed], minlength=len(spare))
+        fixed_count = np.bincount(owner[fixed.flow], minlength=len(spare))
+        max_subflows = np.minimum(spare + flow_count - fixed_count, path_count)
+        program.add(max_subflows, _Entries(owner[paths.flow], y_column, 1.0))
+
+    cost, column_upper = _milp_objective(
+        column_count, delay_column, counted=None if old is None else y_column[:new_count]
+    )
+    is_integer = np.isin(np.arange(column_count), y_column)
+    outcome = program.solve(cost, column_upper, run, integrality=is_integer)
     if outcome.values is None:
         return None, outcome
-    values = (
-        np.where(has_fixed_size, max_share, outcome.values[share])
-        if view.splitting == "free"
-        else 1.0
-    )
-    return merge_subflows(
-        fixed, _subflows_of_shares(paths, values * outcome.values[taken].round(), size)
-    ), outcome
+
+    # Unless flows split freely, the chosen paths of a flow get equal shares.
+    share = outcome.values[y_column].round()
+    if view.splitting == "free":
+        share = np.where(has_fixed_size, max_share, outcome.values[x_column]) * share
+    return merge_subflows(fixed, _subflows_of_shares(paths, share, size)), outcome
+
+
+def _milp_objective(
+    column_count: int, delay_column: int, counted: IntArray | None
+) -> tuple[FloatArray, FloatArray]:
+    """Return cost[column] and upper bound[column].
+
+    They minimise the sum of the `counted` columns at zero delay, or the delay if that is `None`.
+    """
+    cost = np.zeros(column_count)
+    column_upper = np.ones(column_count)
+    if counted is None:
+        cost[delay_column] = 1.0
+        column_upper[delay_column] = np.inf
+    else:
+        cost[counted] = 1.0
+        column_upper[delay_column] = 0.0
+    return cost, column_upper

@@ -1,9 +1,17 @@
-"""The staged search on every fabric whose flows can be listed: the method `routing`.
+"""The method `routing`: a staged search for any fabric whose flows can be listed.
 
-Edge colouring usually meets the bound on a fabric without failures. While a step has a gap,
-`ROUTING_STAGES` continue with tabu search, greedy splitting, equal splits, the flow LP and, on
-small steps, a MILP. Heuristics may ignore the budgets: the state rejects any solution that exceeds
-them.
+Each step of the workload (a set of concurrent flows) has a `RoutingState` with its best subflows
+and a lower bound on its time. A stage is a function that submits better subflows or bounds to a
+state. A step is closed once its time is within the allowed gap of its bound.
+
+1. `ROUTING_STAGES` lower the time of the steps that are not closed. Edge colouring usually meets
+   the bound on a fabric without failures. Tabu search, greedy splitting, equal splits, the flow LP
+   and, on small steps, a MILP follow.
+2. `SUBFLOW_STAGES` reduce the number of subflows of the closed steps.
+
+`view.splitting` says how a flow may be split: `free`, `equal`, or not at all (`whole`). Budgets
+(`view.limits`) cap the number of subflows. Heuristics may ignore them, since the state rejects any
+solution that exceeds them. Routes per target couple the steps, and have their own search.
 """
 
 from dataclasses import replace
@@ -57,56 +65,64 @@ from planner.solvers.flow_splitting.search.routes import partial_pinning
 from planner.solvers.flow_splitting.search.routes.per_target import DestinationRoutingSearch
 from planner.solvers.flow_splitting.search.symmetric import matchings
 
+# The limits below are tuning values.
 MAX_MILP_CHOICES = 2_000
-"""Flows times paths up to which the MILP is solved."""
+"""Flows times paths up to which the MILP that minimises the time is solved."""
 MAX_SUBFLOW_MILP_CHOICES = 60
-"""The same limit for the MILP that minimises the subflows."""
+"""Flows times paths up to which the MILP that minimises the subflows is solved."""
 MAX_SECOND_REPAIR_FLOWS = 2_000
 """Flows up to which repair is tried from both starts, even if the first meets the target."""
 MANY_SUBFLOWS = 1.1
 """Ratio of the subflows to their lower bound above which repair is tried from a third start."""
 MAX_LPT_FLOWS = 20_000
-"""Flows up to which the LPT rule is tried as a start."""
+"""Flows up to which the longest-processing-time (LPT) rule is tried as a start."""
 SOLVER_SECONDS = 10.0
 """Time for the LPs of all steps, and again for their MILPs, if the run has no time limit."""
 MAX_EQUAL_SUBFLOWS = 500_000
-"""Most subflows of an equal split."""
+"""Most subflows of all flows in an equal split."""
 MAX_RESIZED_SUBFLOWS = 20_000
 """Most subflows whose sizes an LP optimises."""
 BISECTION_STEPS, BISECTION_RATIO = 6, 1.002
 """Bisection ends after this many targets, or when the ends of its interval have this ratio."""
 TABU_TIME_SHARE, LP_TIME_SHARE = 0.1, 0.9
 """Shares of the remaining time for tabu search on one equal split, and for one LP."""
+
 TARGET_FACTOR = 1 + 1e-8
-"""Factor within which a time counts as meeting its target."""
+"""Factor by which rounding errors may make a time exceed its target."""
 
 
 class RoutingState(FabricState):
-    """A fabric state that enforces budgets, and holds the starting points that stages share."""
+    """The best solution of one step within the budgets, and the routings that stages start from.
+
+    The first solution puts every flow on a random path.
+    """
 
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
-        """Start from random paths."""
         super().__init__(view, step, proof, run)
+
         # Splits can meet the bound exactly, but unsplit flows of many sizes only approach it.
         is_exact = run.budget.gap <= CONTINUOUS and view.splitting != "whole"
         self.gap = TARGET_FACTOR - 1 if is_exact else run.budget.gap
+
         self.rng = run.rng("routing")
         start = random_routes(self.routes, self.rng)
         self.submit(start, self.routes.time(start))
+
         self.coloured = start
-        """Unsplit flows by edge colouring; they may use failed links."""
+        """The unsplit routing by edge colouring; it may use failed links."""
         self.unsplit = start
-        """The best unsplit flows."""
+        """The fastest unsplit routing."""
         self.lp_start = start
-        """The latest result of greedy repair, which may exceed the budgets."""
+        """The start of the LP: the latest result of greedy repair, which may exceed the budgets."""
         self.has_lp_bound = False
 
     def submit_subflows(self, subflows: Routed | None) -> bool:
-        """Submit subflows if they carry every flow in full and respect the budgets."""
+        """Submit subflows that carry every flow within the budgets; return if they are kept."""
         if subflows is None or not serves_every_flow(self.routes, subflows):
             return False
         if any(overruns(self.view.limits, self.flows, subflows.flow)):
             return False
+
         time = self.routes.time(subflows)
         return time <= self.time * FIT_FACTOR and self.submit(merge_subflows(subflows), time)
 
@@ -115,6 +131,7 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> None:
     """Report an initial solution with the closed-form bound."""
     if is_infeasible(instance):
         return
+
     if instance.view.per_target:
         run.report("first plan", answer=DestinationRoutingSearch(instance.view, run).answer())
     else:
@@ -125,11 +142,13 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the fastest plan found, with few subflows, and its bounds."""
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
-    if instance.view.may_hash:
+
+    if instance.view.may_hash:  # Routes per target, of which some may be left to ECMP.
         return partial_pinning.solve(instance, run)
     if instance.view.per_target:
-        routes = DestinationRoutingSearch(instance.view, run)
-        return partial_pinning.with_balanced_jobs(instance, routes, routes.solve())
+        route_search = DestinationRoutingSearch(instance.view, run)
+        return partial_pinning.with_balanced_jobs(instance, route_search, route_search.solve())
+
     search = RoutingState.start_search(instance.view, run)
     search.report()
     search.run_stages(ROUTING_STAGES)
@@ -138,45 +157,48 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 
 def limited_run(run: Run, share: float, seconds: float) -> Run:
-    """Return a silent run with a share of the time that is left, or of `seconds` without limit."""
-    return run.part(share, share * seconds if run.remaining() is None else None)
+    """Return a sub-run with a `share` of the remaining time, or of `seconds` if it is unlimited."""
+    if run.remaining() is None:
+        return run.part(share, share * seconds)
+    return run.part(share)
 
 
 def min_subflows(state: RoutingState) -> int:
-    """Return a lower bound on the routed subflows of any plan as fast as the incumbent."""
-    view = replace(state.view, steps=(replace(state.step, repeat=1),))
-    local_flows = len(state.flows) - len(state.routes.routed)
-    return subflow_bound(view, state.time) - local_flows
+    """Return a lower bound on the routed subflows of any plan as fast as the best solution."""
+    flows_without_path = len(state.flows) - len(state.routes.routed)
+    return subflow_bound(_single_step_view(state), state.time) - flows_without_path
 
 
 def construct_in_closed_form(state: RoutingState) -> None:
-    """Route flows of one size on uniform spines; the result may exceed the budgets."""
-    view, fabric = state.view, state.fabric
-    if not view.has_route_lengths and not matchings.why_unsupported(view, fabric, state.step):
-        state.submit_subflows(matchings.plan_step(view, fabric, state.step))
+    """Route flows of one size on uniform spines by edge colouring, where that is optimal."""
+    view = state.view
+    if not view.has_route_lengths and not matchings.why_unsupported(view, state.fabric, state.step):
+        state.submit_subflows(matchings.plan_step(view, state.fabric, state.step))
 
 
 def route_unsplit(state: RoutingState) -> None:
     """Bound the time under the budgets, and route flows unsplit by colouring and tabu search."""
-    view, routes = state.view, state.routes
+    view = state.view
+    routes = state.routes
     if view.limits is not None:
         state.submit_proof(BudgetProof(value=budget_bound(view, state.step)))
+
     state.coloured = colour_routes(routes, np.ones(len(state.flows), dtype=np.int64))
-    start = rehash_broken(routes, state.coloured, state.rng)
-    state.submit_subflows(start)
+    routing = rehash_broken(routes, state.coloured, state.rng)
+    state.submit_subflows(routing)
 
     target = _unsplit_target(state)
     may_use_lpt = not view.has_route_lengths and len(routes.routed) <= MAX_LPT_FLOWS
-    if may_use_lpt and routes.time(start) > target * FIT_FACTOR:
-        start = min(start, longest_first(state.fabric, state.flows), key=routes.time)
+    if may_use_lpt and routes.time(routing) > target * FIT_FACTOR:
+        routing = min(routing, longest_first(state.fabric, state.flows), key=routes.time)
 
-    if routes.time(start) > target * FIT_FACTOR:
+    if routes.time(routing) > target * FIT_FACTOR:
         # Pins often put this target out of reach, so the slower swaps wait for the bound of the LP.
-        swaps = view.splitting != "free" and view.pins is None
-        start = tabu_search(routes, start, target, state.run, unsplittable=swaps)
+        uses_swaps = view.splitting != "free" and view.pins is None
+        routing = tabu_search(routes, routing, target, state.run, unsplittable=uses_swaps)
 
-    state.submit_subflows(start)
-    state.unsplit = state.lp_start = merge_subflows(min(state.unsplit, start, key=routes.time))
+    state.submit_subflows(routing)
+    state.unsplit = state.lp_start = merge_subflows(min(state.unsplit, routing, key=routes.time))
 
 
 def split_overloaded_flows(state: RoutingState) -> None:
@@ -188,7 +210,7 @@ def split_overloaded_flows(state: RoutingState) -> None:
 
 
 def split_overflow_equally(state: RoutingState) -> None:
-    """Split the flows that overflow the unsplit routing into the fewest pieces that all fit."""
+    """Split the flows that overflow the unsplit routing into the fewest subflows that all fit."""
     for subflows in split_overflow(state.routes, state.unsplit, state.bound, state.run):
         state.submit_subflows(subflows)
         if state.routes.time(subflows) <= state.bound * TARGET_FACTOR:
@@ -210,86 +232,98 @@ def split_equally(state: RoutingState) -> None:
     """Try equal splits: of the flows at overloaded hosts, leaves and pods, then of all flows."""
     if state.view.splitting == "whole":
         return
-    routes = state.routes
-    is_overloaded = routes.times(routes.loads(state.coloured)) > state.bound * TARGET_FACTOR
-    is_affected = np.zeros(len(state.flows), dtype=bool)
-    for first, end, tier in zip(routes.first, routes.ends, routes.tiers, strict=False):
-        overloaded_ends = np.flatnonzero(is_overloaded[first:][: tier.size]) // tier[0].size
-        is_affected |= np.isin(end, overloaded_ends)
-    if is_affected.sum() < len(routes.routed):
-        _try_equal_splits(state, np.flatnonzero(is_affected))
-    _try_equal_splits(state, routes.routed)
+
+    affected_flows = _flows_at_overloaded_nodes(state)
+    if len(affected_flows) < len(state.routes.routed):
+        _try_equal_splits(state, affected_flows)
+    _try_equal_splits(state, state.routes.routed)
 
 
 def solve_flow_lp(state: RoutingState) -> None:
-    """Raise the bound to that of the LP relaxation, and aim tabu search at it."""
+    """Raise the bound to that of the LP relaxation, and aim tabu search at the new bound."""
     if state.has_lp_bound:
         return
-    routes, old_bound = state.routes, state.bound
-    lp_run = limited_run(state.run, 1 / len(state.view.steps), SOLVER_SECONDS)
+
+    routes = state.routes
+    old_bound = state.bound
+    lp_run = _solver_run(state)
     state.lp_start = repair_overloads(routes, state.coloured, state.bound, lp_run) or state.lp_start
     _solve_relaxation(state, state.bound, lp_run)
     state.is_deterministic &= lp_run.stopping() is None
+
     if not state.is_closed and state.view.splitting != "whole" and state.bound > old_bound:
-        state.submit_subflows(
-            tabu_search(routes, state.best, state.bound, state.run, distinct_paths=True)
-        )
+        subflows = tabu_search(routes, state.best, state.bound, state.run, distinct_paths=True)
+        state.submit_subflows(subflows)
 
 
 def bisect_within_subflow_budget(state: RoutingState) -> None:
     """Bisect on the time: a later target needs fewer splits, and so may fit the budgets."""
     if state.view.limits is None or state.view.splitting != "free":
         return
-    missed = state.bound
+
+    missed_target = state.bound
     for _ in range(BISECTION_STEPS):
-        if state.objective <= missed * BISECTION_RATIO or state.run.stopping() is not None:
+        if state.objective <= missed_target * BISECTION_RATIO or state.run.stopping() is not None:
             return
-        target = (missed + state.objective) / 2
+
+        target = (missed_target + state.objective) / 2
         _split_within(state, target)
         if state.objective > target * TARGET_FACTOR:
-            missed = target
+            missed_target = target
 
 
 def solve_milp_if_small(state: RoutingState) -> None:
     """Solve a small step exactly."""
-    view, routes = state.view, state.routes
+    view = state.view
+    routes = state.routes
     if len(routes.routed) * routes.count > MAX_MILP_CHOICES:
         return
-    if not state.fabric.is_tiered and view.limits is None:
+
+    is_plain_two_tier = not state.fabric.is_tiered and view.limits is None
+    if is_plain_two_tier:
         bound_by_enumeration(state)
+
     # The method `exact` solves this case better, and `auto` continues with it.
-    suits_cpsat = view.splitting == "whole" and not state.fabric.is_tiered and view.limits is None
+    suits_cpsat = view.splitting == "whole" and is_plain_two_tier
     if state.is_closed or suits_cpsat:
         return
-    run = limited_run(state.run, 1 / len(view.steps), SOLVER_SECONDS)
-    subflows, outcome = solve_path_milp(view, routes, no_subflows(), state.bound, run)
+
+    subflows, outcome = solve_path_milp(
+        view, routes, no_subflows(), state.bound, _solver_run(state)
+    )
     state.submit_subflows(subflows)
-    state.submit_milp_bound(state.bound * (1 + (outcome.bound or 0.0)))
+
+    min_relative_delay = outcome.bound or 0.0
+    state.submit_milp_bound(state.bound * (1 + min_relative_delay))
     state.is_deterministic &= outcome.stopped_by != "time"
 
 
 def split_fewer_flows(state: RoutingState) -> None:
-    """Repair an unsplit routing that overloads as few links as possible at the present time."""
+    """Repeat greedy splitting, from an unsplit routing with little overload at the best time."""
     routes = state.routes
     if state.view.splitting != "free" or len(routes.routed) > MAX_SECOND_REPAIR_FLOWS:
         return
 
     if len(state.best.flow) > min_subflows(state) * MANY_SUBFLOWS:
-        # The first tabu search stopped at the time of unsplit flows, which any link may reach.
+        # The first tabu search aimed only at the longer time of unsplit flows, so it may have left
+        # many links above the best time.
         start = tabu_search(routes, state.unsplit, state.time, state.run)
         state.submit_subflows(repair_overloads(routes, start, state.time, state.run))
 
 
 def minimise_subflows_by_milp(state: RoutingState) -> None:
-    """Find the fewest subflows of a very small step, within its present time."""
+    """Find the fewest subflows of a very small step, within its best time."""
     routes = state.routes
     if len(routes.routed) * routes.count > MAX_SUBFLOW_MILP_CHOICES:
         return
 
     if len(state.best.flow) > min_subflows(state):
-        view = replace(state.view, steps=(replace(state.step, repeat=1),))
-        run = limited_run(state.run, 1 / len(state.view.steps), SOLVER_SECONDS)
-        subflows, _ = solve_path_milp(view, routes, no_subflows(), state.time, run, no_subflows())
+        # The MILP counts the subflows that are not in `old`, which here are all subflows.
+        view = _single_step_view(state)
+        run = _solver_run(state)
+        subflows, _ = solve_path_milp(
+            view, routes, no_subflows(), state.time, run, old=no_subflows()
+        )
         state.submit_subflows(subflows)
 
 
@@ -306,6 +340,16 @@ ROUTING_STAGES = (
 SUBFLOW_STAGES = (split_fewer_flows, minimise_subflows_by_milp)
 
 
+def _single_step_view(state: RoutingState) -> View:
+    """Return the instance in which the state's step runs alone and once."""
+    return replace(state.view, steps=(replace(state.step, repeat=1),))
+
+
+def _solver_run(state: RoutingState) -> Run:
+    """Return a sub-run with one step's share of the time for LPs or MILPs."""
+    return limited_run(state.run, 1 / len(state.view.steps), SOLVER_SECONDS)
+
+
 def _unsplit_target(state: RoutingState) -> float:
     """Return the time at which a search for unsplit flows may end: their bound, within the gap."""
     unsplit_bound = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
@@ -313,82 +357,112 @@ def _unsplit_target(state: RoutingState) -> float:
 
 
 def _split_within(state: RoutingState, target: float) -> None:
-    """Try to finish by `target` with few subflows: by greedy repair, then by the relaxation."""
+    """Try to finish by `target` with few subflows: by greedy repair, then by the LP."""
     _repair_greedily(state, target)
     if state.objective > target * TARGET_FACTOR:
         state.submit_subflows(_solve_relaxation(state, target, state.run.part(LP_TIME_SHARE)))
+
+    # If the LP has shown the target to be out of reach, repair may meet the new bound.
     if state.bound > target:
         _repair_greedily(state, state.bound)
 
 
 def _repair_greedily(state: RoutingState, target: float) -> None:
+    """Split the flows on links that miss `target`, starting from each of two unsplit routings."""
     for start in (state.coloured, state.unsplit):
-        if state.objective > target * TARGET_FACTOR or len(start.flow) <= MAX_SECOND_REPAIR_FLOWS:
+        misses_target = state.objective > target * TARGET_FACTOR
+        if misses_target or len(start.flow) <= MAX_SECOND_REPAIR_FLOWS:
             state.lp_start = repair_overloads(state.routes, start, target, state.run) or start
             state.submit_subflows(state.lp_start)
 
 
 def _solve_relaxation(state: RoutingState, target: float, run: Run) -> Routed | None:
-    """Split freely to finish by `target`, or else as early as possible, submitting the proof."""
+    """Return free splits that finish by `target`, or else earliest; submit the LP's bounds."""
     state.has_lp_bound = True
+
     subflows = None
-    for solution, length in generate_columns(state.routes, state.lp_start, target, run):
-        subflows = solution
-        if length is not None:
-            state.submit_proof(_metric_proof(state, length))
+    for result in generate_columns(state.routes, state.lp_start, target, run):
+        subflows = result.subflows
+        if result.length is not None:
+            state.submit_proof(_metric_proof(state, result.length))
     return subflows
 
 
 def _metric_proof(state: RoutingState, length: FloatArray) -> StepProof:
-    """Return the proof by length[link]; on two tiers, parallel links share their mean length."""
-    view, step, fabric = state.view, state.step, state.fabric
+    """Return the bound sum(size * distance) / sum(length * rate) of length[link], as a proof."""
+    view = state.view
+    fabric = state.fabric
     if view.has_route_lengths:
-        return ArcMetricProof(value=arc_metric_bound(view, step, length), length=length)
+        return ArcMetricProof(value=arc_metric_bound(view, state.step, length), length=length)
 
-    rate = np.stack([fabric.up, fabric.down])
+    # On two tiers, parallel links share one length in the proof: their mean, weighted by rate.
+    rate = np.stack([fabric.up, fabric.down])  # Rate[direction, leaf, spine, parallel link].
     bundle_rate = rate.sum(axis=3)
     weighted_length = (length.reshape(rate.shape) * rate).sum(axis=3)
     up, down = weighted_length / np.where(bundle_rate > 0, bundle_rate, 1.0)
 
     leaf = np.arange(fabric.leaves)
     spine = np.arange(fabric.spines)
-    value = metric_bound(view, step, up, down, leaf, spine)
+    value = metric_bound(view, state.step, up, down, leaf, spine)
     return MetricProof(value=value, leaf_class=leaf, spine_class=spine, up=up, down=down)
+
+
+def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
+    """Return the flows that pass a host, leaf or pod with a link that colouring overloads."""
+    routes = state.routes
+    is_overloaded = routes.times(routes.loads(state.coloured)) > state.bound * TARGET_FACTOR
+
+    # Each tier (a layer of links in one direction) numbers its links node by node.
+    is_affected = np.zeros(len(state.flows), dtype=bool)
+    for first_link, node_of_flow, tier in zip(
+        routes.first, routes.ends, routes.tiers, strict=False
+    ):
+        links_per_node = tier[0].size
+        overloaded_links = np.flatnonzero(is_overloaded[first_link : first_link + tier.size])
+        is_affected |= np.isin(node_of_flow, overloaded_links // links_per_node)
+    return np.flatnonzero(is_affected)
 
 
 def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
     """Split the selected flows into ever more subflows; if sizes are free, an LP then sets them."""
-    routes, run = state.routes, state.run
+    routes = state.routes
+    run = state.run
     divisors = (count for count in range(2, routes.count + 1) if routes.count % count == 0)
-    last_total = 0
+
+    previous_total = 0
     for count in sorted({2, 3, 4, *divisors}):
-        counts = _counts_within_budgets(state, selected, min(count, routes.count))
-        if state.is_closed or not last_total < counts.sum() <= MAX_EQUAL_SUBFLOWS or run.stopping():
+        subflow_count = _counts_within_budgets(state, selected, min(count, routes.count))
+        total = subflow_count.sum()
+        if state.is_closed or not previous_total < total <= MAX_EQUAL_SUBFLOWS or run.stopping():
             return
-        last_total = counts.sum()
+        previous_total = total
+
         # Subflows that land on one path are merged, so the sizes are made equal again.
-        flow, route, _ = merge_subflows(
-            rehash_broken(routes, colour_routes(routes, counts), state.rng)
-        )
+        coloured = rehash_broken(routes, colour_routes(routes, subflow_count), state.rng)
+        flow, route, _ = merge_subflows(coloured)
         subflows = Routed(flow, route, state.flows.size[flow] / np.bincount(flow)[flow])
-        subflows = tabu_search(
-            routes, subflows, state.bound, run.part(TABU_TIME_SHARE), distinct_paths=True
-        )
+
+        tabu_run = run.part(TABU_TIME_SHARE)
+        subflows = tabu_search(routes, subflows, state.bound, tabu_run, distinct_paths=True)
         state.submit_subflows(subflows)
+
         may_resize = state.view.splitting == "free" and len(flow) <= MAX_RESIZED_SUBFLOWS
         if may_resize and not state.is_closed:
             state.submit_subflows(optimise_sizes(routes, subflows, state.bound, run))
 
 
 def _counts_within_budgets(state: RoutingState, selected: IntArray, count: int) -> IntArray:
-    """Return subflows[flow], at most `count`; a budget is shared evenly, largest flows first."""
+    """Return subflows[flow]: `count` for the selected flows as far as budgets allow, and else 1."""
     flows = state.flows
-    order = selected[np.argsort(-flows.size[selected])]
-    counts = np.ones(len(flows), dtype=np.int64)
-    counts[order] = count
-    for _, owners, spare in budgets(state.view.limits, flows):
-        owner = owners[order]
+    largest_first = selected[np.argsort(-flows.size[selected])]
+    subflow_count = np.ones(len(flows), dtype=np.int64)
+    subflow_count[largest_first] = count
+
+    # The owner of a budget (a flow, a host or the step) divides its spare subflows evenly among its
+    # selected flows, and gives the remainder to the largest.
+    for _, owner_of_flow, spare in budgets(state.view.limits, flows):
+        owner = owner_of_flow[largest_first]
         extra, remainder = np.divmod(spare[owner], np.bincount(owner)[owner])
         extra[rank_by(owner) < remainder] += 1
-        counts[order] = np.minimum(counts[order], 1 + extra)
-    return counts
+        subflow_count[largest_first] = np.minimum(subflow_count[largest_first], 1 + extra)
+    return subflow_count

@@ -1,8 +1,14 @@
 """Tabu search (Glover 1989) that moves and swaps subflows until no link exceeds a target time.
 
-A link's utilisation is its load over what it carries in the target time, and the cost is the
-weighted sum of squared utilisations above 1. Each iteration picks an overloaded link and makes the
-best move of one of its subflows, which is then tabu for a few iterations.
+A link's utilisation is its load divided by the bytes that it can carry in the target time. The cost
+of a routing is the sum over the links of max(utilisation - 1, 0) ** 2. Each iteration picks an
+overloaded link and makes the best move of one of its subflows, which may then not move again (it
+is tabu) for a few iterations. When moves are compared, each link's term has a weight, which rises
+while the link stays overloaded.
+
+A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
+direction, such as all uplinks of the leaves. The neighbours of a link's subflows are the subflows
+on the other links of the same leaf, pod or host in that tier; they are the partners for swaps.
 """
 
 from collections.abc import Iterator
@@ -15,51 +21,61 @@ from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
 
+# The constants below are tuning values.
 PATIENCE = 400
 """Iterations without progress after which a search ends."""
-MAX_CANDIDATES, MAX_PARTNERS = 24, 512
-"""Subflows of an overloaded link that are tried for a move, and their swap partners."""
+PROGRESS_FACTOR = 0.999
+"""An iteration makes progress if it lowers the cost by this factor."""
+MAX_CANDIDATES = 24
+"""Most subflows of an overloaded link that are tried for a move."""
+MAX_PARTNERS = 512
+"""Most neighbours that are tried as partners for a swap."""
 PENALTY = 5
 """Increase of a link's weight when no move of an unsplittable flow relieves it."""
-NEUTRAL = 1e-7
-"""Relative increase of the cost up to which a move is neutral; it exceeds `TIE_NOISE`."""
-TABU_TENURE = 4
-"""Range of the random number of iterations for which a moved subflow is tabu."""
+MIN_TABU_TENURE, TABU_TENURE_RANGE = 2, 4
+"""A moved subflow may move again after the minimum plus a random number of iterations."""
 GAP_SHARES = (1.0, 0.1)
 """Shares of the gap that `minimise_time` tries to close in one search."""
 MIN_DOUBLE_SWAP_FLOWS = 6
 """Subflows on an overloaded link from which two swaps at once are tried first."""
 MAX_IDLE_ITERATIONS = 3
 """Iterations without a move of unsplittable flows after which the least harmful one is made."""
-PROGRESS_FACTOR = 0.999
-"""An iteration makes progress if it lowers the cost by this factor."""
 TIE_NOISE = 1e-9
 """Weight, relative to the cost, of the terms that break ties between moves."""
+NEUTRAL = 1e-7
+"""Relative increase of the cost up to which a move is neutral; it exceeds `TIE_NOISE`."""
+
+_NO_SUBFLOWS = np.zeros(0, dtype=np.int64)
 
 
 def minimise_time(
     routes: Routes, subflows: Routed, lower_bound: float, run: Run
 ) -> Iterator[Routed]:
-    """Yield ever faster placements of unsplit flows, down to the time `lower_bound`.
+    """Yield ever faster routings of unsplit flows, from `subflows` down to the time `lower_bound`.
 
     A search that aims at an unreachable time spreads the overload over many links instead of
-    lowering the highest. So the later searches aim closer to the best time found.
+    lowering the highest. So once the bound is missed, searches aim closer to the best time found.
     """
-    time = routes.time(subflows)
-    # The least time that a move or a swap takes off a link.
-    least_size = np.diff(np.unique(subflows.size), prepend=0.0).min(initial=np.inf)
-    min_gain = least_size / max(tier.max() for tier in routes.tiers)
+    best_time = routes.time(subflows)
+
+    # A move takes a flow's size off a link, and a swap the difference of two sizes.
+    min_shift = np.diff(np.unique(subflows.size), prepend=0.0).min(initial=np.inf)
+    min_gain = min_shift / max(tier.max() for tier in routes.tiers)
+
     for gap_share in GAP_SHARES:
-        while time > lower_bound * FIT_FACTOR and run.stopping() is None:
-            gain = gap_share * (time - lower_bound)
-            candidate = tabu_search(routes, subflows, time - gain, run, unsplittable=True)
-            reached = routes.time(candidate)
-            if reached * FIT_FACTOR >= time:
-                if gain <= min_gain * FIT_FACTOR:
-                    return  # A closer aim would ask for the same placements.
+        while best_time > lower_bound * FIT_FACTOR and run.stopping() is None:
+            wanted_gain = gap_share * (best_time - lower_bound)
+            target = best_time - wanted_gain
+            candidate = tabu_search(routes, subflows, target, run, unsplittable=True)
+
+            candidate_time = routes.time(candidate)
+            if candidate_time * FIT_FACTOR >= best_time:
+                if wanted_gain <= min_gain * FIT_FACTOR:
+                    return  # The same routings would meet any closer target.
                 break
+
             subflows = candidate
-            time = reached
+            best_time = candidate_time
             yield subflows
 
 
@@ -73,209 +89,287 @@ def tabu_search(
     distinct_paths: bool = False,
     unsplittable: bool = False,
 ) -> Routed:
-    """Move subflows off links that need longer than `time`; return the fastest plan that was seen.
+    """Move subflows off the links that need longer than the target `time`.
 
-    The search lowers the sum of squared overloads; moves without a gain follow alternating paths.
+    Moves without a gain are made too, so an overload can travel along an alternating path to a link
+    with free capacity.
 
     Parameters
     ----------
+    subflows
+        The initial routing. Only its routes change.
     movable
         By subflow: whether it may move. By default all may.
     distinct_paths
-        No two subflows of a flow come to share a path. The subflows must be sorted by flow.
+        Whether to keep the subflows of a flow on different paths. They must be sorted by flow.
     unsplittable
-        The subflows are unsplittable flows. Each may also swap routes with a smaller one, and takes
-        no route that it alone overloads. Where every move harms, the weight of the overloaded link
-        rises, and a move is made only after `MAX_IDLE_ITERATIONS` such steps.
+        Whether the subflows are unsplittable flows. Each may then also swap routes with a smaller
+        flow, and takes no route that it alone overloads. Where every move harms, the weight of the
+        overloaded link rises, and a move is made only after `MAX_IDLE_ITERATIONS` such iterations.
+
+    Returns
+    -------
+    The fastest routing that was seen, which may miss the target.
     """
-    state, rng = _Placement(routes, subflows, time), run.rng("relieve")
-    flow, route, utilisation = subflows.flow, state.route, state.utilisation
-    tabu_until = np.zeros(len(flow)) if movable is None else np.where(movable, 0.0, np.inf)
-    best, best_route = (np.inf, np.inf), route.copy()
-    least_cost = np.inf
+    placement = _Placement(routes, subflows, time)
+    utilisation = placement.utilisation  # Moves update this array in place.
+    rng = run.rng("relieve")
+
+    tabu_until = np.zeros(len(subflows.flow))
+    if movable is not None:
+        tabu_until[~movable] = np.inf
+
+    best_route = placement.route.copy()
+    best_peak_and_cost = (np.inf, np.inf)
+    cost_at_last_progress = np.inf
     iteration = last_progress = last_move = 0
-    # A step that also tries swaps sees more of a small instance.
-    patience = min(PATIENCE, (2 if unsplittable else 20) * len(flow))
+
+    # An iteration that also tries swaps sees more of a small instance, so fewer are needed.
+    iterations_per_subflow = 2 if unsplittable else 20
+    patience = min(PATIENCE, iterations_per_subflow * len(subflows.flow))
+
     while iteration - last_progress < patience and run.stopping() is None:
         iteration += 1
         overloaded = np.flatnonzero(utilisation > FIT_FACTOR)
         cost = float(_squared_overload(utilisation[overloaded]).sum())
-        peak = round(float(utilisation.max()), 10)
-        if (peak, cost * FIT_FACTOR) < best:
-            best, best_route = (peak, cost), route.copy()
+        peak = round(float(utilisation.max()), 10)  # Rounding errors must not decide a tie.
+
+        if (peak, cost * FIT_FACTOR) < best_peak_and_cost:
+            best_peak_and_cost = (peak, cost)
+            best_route = placement.route.copy()
         if not len(overloaded):
             break
-        is_progress = cost < least_cost * PROGRESS_FACTOR
-        least_cost, last_progress = (
-            (cost, iteration) if is_progress else (least_cost, last_progress)
-        )
-        # Alternate between the most overloaded link and a random one.
-        link = overloaded[
-            utilisation[overloaded].argmax() if iteration % 2 else rng.integers(len(overloaded))
-        ]
-        candidates, neighbours = state.subflows_near(link)
-        candidates = rng.permutation(candidates[tabu_until[candidates] <= iteration])[
-            :MAX_CANDIDATES
-        ]
+        if cost < cost_at_last_progress * PROGRESS_FACTOR:
+            cost_at_last_progress = cost
+            last_progress = iteration
+
+        link = _choose_link(overloaded, utilisation, iteration, rng)
+        on_link, neighbours = placement.subflows_near(link)
+        candidates = rng.permutation(on_link[tabu_until[on_link] <= iteration])[:MAX_CANDIDATES]
         neighbours = neighbours[tabu_until[neighbours] <= iteration]
-        if (
-            unsplittable
-            and len(candidates) >= MIN_DOUBLE_SWAP_FLOWS
-            and state.swap_twice(link, candidates, neighbours, rng)
-        ):
+
+        tries_double_swap = unsplittable and len(candidates) >= MIN_DOUBLE_SWAP_FLOWS
+        if tries_double_swap and placement.swap_twice(link, candidates, neighbours, rng):
             last_move = iteration
             continue
-        change, crowding = state.move_costs(candidates, link)
-        change += TIE_NOISE * cost * (crowding + rng.random(change.shape) / 10)
-        for row, subflow in enumerate(candidates if distinct_paths else ()):
-            siblings = slice(*np.searchsorted(flow, [flow[subflow], flow[subflow] + 1]))
-            change[row, route[siblings]] = np.inf
+
+        # `change` has a row per candidate, and a column per route and then per swap partner.
+        tie_weight = TIE_NOISE * cost
+        change = placement.move_costs(candidates, link, tie_weight, rng)
+        partners = _NO_SUBFLOWS
+        if distinct_paths:
+            placement.forbid_routes_of_siblings(candidates, change)
         if unsplittable:
-            is_too_slow = state.overloads_alone(candidates)
-            change[is_too_slow] = np.inf
-            smaller, swap_costs = state.swaps_with_smaller(candidates, neighbours, is_too_slow, rng)
-            swap_costs += TIE_NOISE * cost * (len(routes.tiers) + rng.random(swap_costs.shape))
-            change = np.hstack([change, swap_costs])
-        lowest = change.min(initial=np.inf)
-        if unsplittable and lowest >= 0:
+            change, partners = placement.with_swaps(change, candidates, neighbours, tie_weight, rng)
+
+        best_change = change.min(initial=np.inf)
+        if unsplittable and best_change >= 0:
             # With fixed weights the search circles among the links that are cheap to overload.
-            state.weight[link] += PENALTY
-        if np.isinf(lowest) or (
-            unsplittable and lowest > NEUTRAL * cost and iteration - last_move < MAX_IDLE_ITERATIONS
-        ):
+            placement.weight[link] += PENALTY
+        is_harmful = unsplittable and best_change > NEUTRAL * cost
+        if np.isinf(best_change) or (is_harmful and iteration - last_move < MAX_IDLE_ITERATIONS):
             continue
+
         last_move = iteration
-        row, column = divmod(int(change.argmin()), change.shape[1])
-        moved = [candidates[row]]
-        if column < routes.count:
-            state.move(candidates[row], column)
-        else:
-            moved.append(smaller[column - routes.count])
-            state.swap(*moved)
-        tabu_until[moved] = [iteration + 2 + rng.integers(TABU_TENURE) for _ in moved]
+        for subflow in placement.apply_cheapest(change, candidates, partners):
+            tabu_until[subflow] = iteration + MIN_TABU_TENURE + rng.integers(TABU_TENURE_RANGE)
+
     return subflows._replace(route=best_route)
 
 
+def _choose_link(
+    overloaded: IntArray, utilisation: FloatArray, iteration: int, rng: np.random.Generator
+) -> int:
+    """Return the most overloaded link in odd iterations, and a random overloaded one in others."""
+    if iteration % 2 == 1:
+        return int(overloaded[utilisation[overloaded].argmax()])
+    return int(overloaded[rng.integers(len(overloaded))])
+
+
 class _Placement:
-    """The routes of subflows, and what changing them does to the sum of squared overloads."""
+    """The current route of each subflow, with the change in cost of moves and swaps."""
 
     def __init__(self, routes: Routes, subflows: Routed, time: float) -> None:
-        self._routes, self._flow, self._size = routes, subflows.flow, subflows.size
-        self._links = routes.links(subflows.flow, subflows.route)
-        self._scale = np.zeros_like(routes.rate)
-        np.divide(1 / time, routes.rate, out=self._scale, where=routes.rate > 0)
+        self._routes = routes
+        self._flow = subflows.flow
+        self._size = subflows.size
         self.route = subflows.route.copy()
+        self._links = routes.links(subflows.flow, subflows.route)
+        """Link[tier, subflow] of the current routes."""
+
+        self._scale = np.zeros_like(routes.rate)
+        """Utilisation[link] per byte, 1 / (rate * time); 0 for a link that is down."""
+        np.divide(1 / time, routes.rate, out=self._scale, where=routes.rate > 0)
         self.utilisation = routes.loads(subflows) * self._scale
-        """Load[link] as a share of what the link carries in `time`."""
         self.weight = np.ones_like(self.utilisation)
         """Weight[link] of its squared overload."""
 
     def subflows_near(self, link: int) -> tuple[IntArray, IntArray]:
-        """Return the subflows on a link, and those on the other links of its leaf, pod or host."""
+        """Return the subflows on a link, and their neighbours."""
         tier = self._tier(link)
-        width, links = self._routes.tiers[tier][0].size, self._links[tier]
-        first = link - (link - self._routes.first[tier]) % width
-        near = np.flatnonzero((links >= first) & (links < first + width))
-        return near[links[near] == link], near[links[near] != link]
+        links = self._links[tier]
 
-    def move_costs(self, subflows: IntArray, link: int) -> tuple[FloatArray, FloatArray]:
-        """Return the cost change[subflow, route] of leaving `link`, and the new utilisation."""
-        old_links, size = self._links[:, subflows, None], self._size[subflows, None]
-        new_links = self._routes.every(self._flow[subflows])
-        change = self._shift_cost(old_links, new_links, size).sum(axis=0)
+        # The links of one leaf, pod or host have consecutive numbers.
+        links_per_node = self._routes.tiers[tier][0].size
+        first_link = link - (link - self._routes.first[tier]) % links_per_node
+        at_node = np.flatnonzero((links >= first_link) & (links < first_link + links_per_node))
+        return at_node[links[at_node] == link], at_node[links[at_node] != link]
+
+    def move_costs(
+        self, subflows: IntArray, link: int, tie_weight: float, rng: np.random.Generator
+    ) -> FloatArray:
+        """Return the cost change[subflow, route] of moves; infinite unless they avoid `link`.
+
+        A term of the order of `tie_weight` favours the least utilised route, or a random one.
+        """
+        size = self._size[subflows, None]
+        old_links = self._links[:, subflows, None]
+        new_links = self._routes.every(self._flow[subflows])  # Link[tier, subflow, route].
+
+        change: FloatArray = self._shift_cost(old_links, new_links, size).sum(axis=0)
         change[(new_links == link).any(axis=0)] = np.inf
-        return change, (self.utilisation[new_links] + size * self._scale[new_links]).sum(axis=0)
 
-    def swap_costs(self, subflows: IntArray, partners: IntArray) -> FloatArray:
-        """Return change[tier, subflow, partner] if the two swap routes."""
-        subflow, partner = subflows[:, None], partners[None, :]
-        new_links = self._routes.links(self._flow[subflow], self.route[partner])
-        partner_links = self._routes.links(self._flow[partner], self.route[subflow])
-        # Where the two trade links, only the difference of their sizes moves.
-        is_traded = new_links == self._links[:, partner]
-        size, other = self._size[subflow], self._size[partner]
-        change = self._shift_cost(
-            self._links[:, subflow], new_links, np.where(is_traded, size - other, size)
-        )
-        change += self._shift_cost(
-            self._links[:, partner], partner_links, np.where(is_traded, 0.0, other)
-        )
+        new_utilisation = self.utilisation[new_links] + size * self._scale[new_links]
+        change += tie_weight * (new_utilisation.sum(axis=0) + rng.random(change.shape) / 10)
         return change
 
-    def swaps_with_smaller(
+    def forbid_routes_of_siblings(self, subflows: IntArray, change: FloatArray) -> None:
+        """Make change[subflow, route] infinite where the subflow's flow uses that route already."""
+        flow = self._flow
+        for row, subflow in enumerate(subflows):
+            start, end = np.searchsorted(flow, [flow[subflow], flow[subflow] + 1])
+            change[row, self.route[start:end]] = np.inf
+
+    def swap_costs(self, subflows: IntArray, partners: IntArray) -> FloatArray:
+        """Return the cost change[tier, subflow, partner] if the two swap routes."""
+        subflow, partner = subflows[:, None], partners[None, :]
+        size, partner_size = self._size[subflow], self._size[partner]
+        new_links = self._routes.links(self._flow[subflow], self.route[partner])
+        new_partner_links = self._routes.links(self._flow[partner], self.route[subflow])
+
+        # Where the two trade links, only the difference of their sizes moves.
+        is_traded = new_links == self._links[:, partner]
+        shift = np.where(is_traded, size - partner_size, size)
+        partner_shift = np.where(is_traded, 0.0, partner_size)
+
+        change = self._shift_cost(self._links[:, subflow], new_links, shift)
+        change += self._shift_cost(self._links[:, partner], new_partner_links, partner_shift)
+        return change
+
+    def with_swaps(
         self,
+        move_change: FloatArray,
         subflows: IntArray,
         neighbours: IntArray,
-        is_too_slow: NDArray[np.bool_],
+        tie_weight: float,
         rng: np.random.Generator,
-    ) -> tuple[IntArray, FloatArray]:
-        """Return a sample of smaller neighbours, and the cost change[subflow, partner] of swaps."""
+    ) -> tuple[FloatArray, IntArray]:
+        """Extend move_change[subflow, route] by a column for each of a sample of swap partners.
+
+        Returns the extended table and the partners. A change is infinite where the subflow alone
+        would overload its new route, or where the partner is not smaller.
+        """
         size = self._size
+        is_too_slow = self._overloads_alone(subflows)
+        move_change = np.where(is_too_slow, np.inf, move_change)
+
         is_smaller = size[neighbours] < size[subflows].max(initial=0.0)
         partners = rng.permutation(neighbours[is_smaller])[:MAX_PARTNERS]
-        change = self.swap_costs(subflows, partners).sum(axis=0)
-        change[size[subflows, None] <= size[partners]] = np.inf
-        change[is_too_slow[:, self.route[partners]]] = np.inf
-        return partners, change
+        swap_change = self.swap_costs(subflows, partners).sum(axis=0)
+        swap_change[size[subflows, None] <= size[partners]] = np.inf
+        swap_change[is_too_slow[:, self.route[partners]]] = np.inf
+
+        # In a tie, a swap ranks like a move to a route whose links are all full.
+        swap_change += tie_weight * (len(self._routes.tiers) + rng.random(swap_change.shape))
+        return np.hstack([move_change, swap_change]), partners
+
+    def apply_cheapest(
+        self, change: FloatArray, subflows: IntArray, partners: IntArray
+    ) -> list[int]:
+        """Make the move or swap with the least `change`, and return the subflows that moved."""
+        row, column = divmod(int(change.argmin()), change.shape[1])
+        subflow = int(subflows[row])
+        if column < self._routes.count:
+            self.move(subflow, column)
+            return [subflow]
+
+        partner = int(partners[column - self._routes.count])
+        self.swap(subflow, partner)
+        return [subflow, partner]
 
     def swap_twice(
         self, link: int, subflows: IntArray, neighbours: IntArray, rng: np.random.Generator
     ) -> bool:
         """Balance an overloaded link with an emptier one by two swaps; return whether it did.
 
-        One swap shifts the difference of two sizes, which is too coarse for the last millionths.
-        Sums of two differences are much denser. `subflows` are on the link, and `neighbours` on the
-        other links of its leaf, pod or host.
+        One swap shifts the difference of two sizes, which is too coarse to remove an overload of a
+        few millionths. Sums of two differences are much denser. `subflows` are on the link.
         """
-        utilisation, scale, tier = self.utilisation, self._scale, self._tier(link)
-        links = self._links[tier, neighbours]
-        emptier = np.unique(links[utilisation[links] * FIT_FACTOR < utilisation[link]])
-        if not len(emptier):
+        utilisation = self.utilisation
+        tier = self._tier(link)
+        neighbour_links = self._links[tier, neighbours]
+        is_emptier = utilisation[neighbour_links] * FIT_FACTOR < utilisation[link]
+        emptier_links = np.unique(neighbour_links[is_emptier])
+        if not len(emptier_links):
             return False
-        # The emptiest link gains most; the others get their turn in case no swaps fit that one.
-        other = emptier[utilisation[emptier].argmin()] if rng.integers(2) else rng.choice(emptier)
-        partners = neighbours[links == other][:MAX_PARTNERS]
+
+        # The emptiest link gains most. Half the time a random one is tried, in case no swaps fit.
+        if rng.integers(2):
+            other_link = emptier_links[utilisation[emptier_links].argmin()]
+        else:
+            other_link = rng.choice(emptier_links)
+        partners = neighbours[neighbour_links == other_link][:MAX_PARTNERS]
+
+        # Judged one at a time, a swap must not raise the cost in any other tier.
         change = self.swap_costs(subflows, partners)
-        # Judged one at a time, the swaps must overload no link of another tier.
         is_harmless = (np.delete(change, tier, axis=0) <= 0).all(axis=0)
         row, column = np.nonzero(is_harmless & np.isfinite(change[tier]))
         if len(row) < 2:
             return False
+
+        # Shifting `balancing_shift` bytes would give both links the same utilisation.
         shift = self._size[subflows[row]] - self._size[partners[column]]
-        balancing_shift = (utilisation[link] - utilisation[other]) / (scale[link] + scale[other])
-        # Pair each swap with the smallest one that brings their total up to `balancing_shift`.
+        difference = utilisation[link] - utilisation[other_link]
+        balancing_shift = difference / (self._scale[link] + self._scale[other_link])
+
+        # Pair each swap with the smallest second swap that brings their total up to that amount.
         order = np.argsort(shift)
-        second = order[
-            np.searchsorted(shift[order], balancing_shift - shift).clip(max=len(order) - 1)
-        ]
-        miss = np.abs(shift + shift[second] - balancing_shift)
-        miss[(row == row[second]) | (column == column[second])] = np.inf
-        first = int(miss.argmin())
-        if miss[first] >= balancing_shift:
+        position = np.searchsorted(shift[order], balancing_shift - shift)
+        second = order[position.clip(max=len(order) - 1)]
+        imbalance = np.abs(shift + shift[second] - balancing_shift)
+        shares_a_subflow = (row == row[second]) | (column == column[second])
+        imbalance[shares_a_subflow] = np.inf
+
+        first = int(imbalance.argmin())
+        if imbalance[first] >= balancing_shift:
             return False
         for swap in (first, second[first]):
             self.swap(subflows[row[swap]], partners[column[swap]])
         return True
 
-    def overloads_alone(self, subflows: IntArray) -> NDArray[np.bool_]:
+    def _overloads_alone(self, subflows: IntArray) -> NDArray[np.bool_]:
         """Return by [subflow, route] whether the subflow overloads even the empty route."""
-        slowest = self._scale[self._routes.every(self._flow[subflows])].max(axis=0)
-        return np.asarray(self._size[subflows, None] * slowest > FIT_FACTOR)
+        bottleneck_scale = self._scale[self._routes.every(self._flow[subflows])].max(axis=0)
+        return np.asarray(self._size[subflows, None] * bottleneck_scale > FIT_FACTOR)
 
     def _tier(self, link: int) -> int:
         return int(np.searchsorted(self._routes.first, link, side="right")) - 1
 
     def _shift_cost(self, old_links: IntArray, new_links: IntArray, size: FloatArray) -> FloatArray:
-        """Return change[tier, ...] if sizes move between links[tier, ...]; infinite if down."""
-        utilisation, scale = self.utilisation, self._scale
-        entering = _squared_overload(
-            utilisation[new_links] + size * scale[new_links]
-        ) - _squared_overload(utilisation[new_links])
-        leaving = _squared_overload(
-            utilisation[old_links] - size * scale[old_links]
-        ) - _squared_overload(utilisation[old_links])
-        rise = self.weight[new_links] * entering + self.weight[old_links] * leaving
-        return np.where(self._routes.rate[new_links] > 0, rise * (new_links != old_links), np.inf)
+        """Return the cost change[tier, ...] if `size` moves from old to new links[tier, ...].
+
+        The change is infinite where the new link is down.
+        """
+        on_new = self.utilisation[new_links]
+        on_old = self.utilisation[old_links]
+        on_new_after = on_new + size * self._scale[new_links]
+        on_old_after = on_old - size * self._scale[old_links]
+        entering = _squared_overload(on_new_after) - _squared_overload(on_new)
+        leaving = _squared_overload(on_old_after) - _squared_overload(on_old)
+
+        change = self.weight[new_links] * entering + self.weight[old_links] * leaving
+        change = np.where(new_links != old_links, change, 0.0)
+        return np.where(self._routes.rate[new_links] > 0, change, np.inf)
 
     def swap(self, subflow: int, partner: int) -> None:
         """Give each of two subflows the route of the other."""
@@ -285,11 +379,11 @@ class _Placement:
 
     def move(self, subflow: int, route: int) -> None:
         """Put a subflow on another route."""
-        old = self._links[:, subflow]
-        new = self._routes.links(self._flow[[subflow]], np.array([route]))
-        self.utilisation[old] -= self._size[subflow] * self._scale[old]
-        self.utilisation[new] += self._size[subflow] * self._scale[new]
-        self._links[:, [subflow]] = new
+        old_links = self._links[:, subflow]
+        new_links = self._routes.links(self._flow[[subflow]], np.array([route]))
+        self.utilisation[old_links] -= self._size[subflow] * self._scale[old_links]
+        self.utilisation[new_links] += self._size[subflow] * self._scale[new_links]
+        self._links[:, [subflow]] = new_links
         self.route[subflow] = route
 
 

@@ -3,17 +3,23 @@
 Flows of one size between the same leaves form a class. Of each class, n(k) flows are split into k
 subflows, and x(k, p) of those flows have a subflow on path p:
 
-    sum over k of n(k) = flows of the class,  sum over p of x(k, p) = k n(k),  x(k, p) <= n(k)
+    sum over k of n(k) = flows of the class
+    sum over p of x(k, p) = k n(k)
+    x(k, p) <= n(k)
+    sum of size / k * x(k, p) over all classes and paths on a link <= time * rate
 
-A link carries the sum of size / k * x(k, p). Any such counts can be realised: list the subflows
-path by path and assign them to the flows cyclically, so that no flow gets a path twice
-(McNaughton's wrap-around rule).
+A class with one value of k is called an option. Any solution can be realised: list the subflows of
+an option path by path and assign them to its flows cyclically, so that no flow gets a path twice
+(McNaughton's wrap-around rule). Sizes and rates are scaled to integers.
+
+The two search stages are `minimise_time_by_cpsat` and `minimise_subflows_by_cpsat`.
 """
 
 import itertools
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
@@ -32,65 +38,48 @@ from planner.solvers.flow_splitting.common.subflows import on_paths
 if TYPE_CHECKING:
     from ortools.sat.python.cp_model import CpModel
 
-Path = tuple[int, int, int]
-"""Spine, lane upwards, lane downwards."""
 MAX_VARIABLES = 12_000
-"""Most variables of a model."""
+"""Most variables of a model; a tuning value."""
 TIME_STAGE_SHARE, SUBFLOW_STAGE_SHARE = 0.7, 0.9
-"""Shares of the remaining time for minimising the time, and then the subflows."""
+"""Shares of the remaining time for minimising the time, and then the subflows; tuning values."""
 MAX_DETERMINISTIC_TIME = 20.0
-"""Deterministic time of CP-SAT for one search where the run has no time limit."""
+"""Deterministic time of CP-SAT for one search where the run has no time limit; a tuning value."""
+
+
+class Path(NamedTuple):
+    """A spine, and the parallel links (lanes) that lead up to it and down from it."""
+
+    spine: int
+    up_lane: int
+    down_lane: int
 
 
 @dataclass(frozen=True, eq=False)
 class SplitOptions:
-    """One entry per flow class and possible number of subflows, k."""
+    """The options of all classes, sorted by class and then by number of subflows."""
 
     classes: FlowClasses
     paths: list[list[Path]]
-    """The paths of each class."""
+    """The working paths of each class."""
     flow_class: IntArray
+    """Class[option]."""
     subflows: IntArray
+    """The number of subflows per flow, k[option]."""
 
-    def pieces(self) -> FlowClasses:
-        """Return a class per entry, holding the subflows if all its flows were split that way."""
-        classes, flow_class = self.classes, self.flow_class
+    def as_list(self) -> list[tuple[int, int]]:
+        """Return the class and k of each option."""
+        return list(zip(self.flow_class.tolist(), self.subflows.tolist(), strict=True))
+
+    def subflow_classes(self) -> FlowClasses:
+        """Return a class per option, with the subflows that result if all its flows choose it."""
+        classes = self.classes
         return FlowClasses(
-            source=classes.source[flow_class],
-            target=classes.target[flow_class],
-            size=classes.size[flow_class] / self.subflows,
-            count=classes.count[flow_class] * self.subflows,
+            source=classes.source[self.flow_class],
+            target=classes.target[self.flow_class],
+            size=classes.size[self.flow_class] / self.subflows,
+            count=classes.count[self.flow_class] * self.subflows,
             flow=np.zeros(0, dtype=np.int64),
         )
-
-
-def count_columns(classes: FlowClasses, fabric: Fabric) -> int:
-    """Return the number of variables of a model of all splits, without listing them."""
-    sends, takes = ((rate > 0).sum(axis=2) for rate in (fabric.up, fabric.down))
-    paths = (sends[classes.source] * takes[classes.target]).sum(axis=1)
-    return int((paths * (paths + 1)).sum())
-
-
-def split_options(classes: FlowClasses, fabric: Fabric) -> SplitOptions:
-    """Return every number of subflows that the flows of each class can have: up to their paths."""
-    paths_by_ends: dict[tuple[int, int], list[Path]] = {}
-    paths = []
-    for ends in zip(classes.source.tolist(), classes.target.tolist(), strict=True):
-        if ends not in paths_by_ends:
-            paths_by_ends[ends] = _paths(fabric, *ends)
-        paths.append(paths_by_ends[ends])
-    number = np.array([len(own_paths) for own_paths in paths], dtype=np.int64)
-    flow_class = np.repeat(np.arange(len(classes)), number)
-    return SplitOptions(classes, paths, flow_class, rank_by(flow_class) + 1)
-
-
-def _paths(fabric: Fabric, source: int, target: int) -> list[Path]:
-    return [
-        (spine, int(up), int(down))
-        for spine in range(fabric.spines)
-        for up in np.flatnonzero(fabric.up[source, spine])
-        for down in np.flatnonzero(fabric.down[target, spine])
-    ]
 
 
 @dataclass(frozen=True, eq=False)
@@ -99,152 +88,13 @@ class EqualSplitModel:
 
     model: "CpModel"
     scale: IntegerScale
-    splits: SplitOptions
+    options: SplitOptions
     time: Any
+    """The time of the busiest link, in units of `scale.unit`."""
     flows: list[Any]
-    """n(k), by entry of `splits`."""
+    """n(k), by option."""
     on_path: list[list[Any]]
-    """x(k, p), by entry of `splits` and path."""
-
-
-def build_model(
-    splits: SplitOptions, fabric: Fabric, lower_bound: float, cutoff: float
-) -> EqualSplitModel | None:
-    """Build the model of all plans that take at least `lower_bound` and at most `cutoff`.
-
-    It has no objective yet. `None` where the numbers grow too large.
-    """
-    cp_model = load_cp_model()
-
-    pieces = splits.pieces()
-    scale = find_scale(pieces, fabric)
-    if scale is None:
-        return None
-    model = cp_model.CpModel()
-    # Rounding must not cut off the plan that the cutoff comes from.
-    high = int(cutoff / scale.unit * (1 + 1e-12) + 1e-9)
-    low = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), high)
-    time = model.new_int_var(low, high, "time")
-    flows, on_path = _splitting_block(model, splits)
-    for end, (side, links) in enumerate(((pieces.source, scale.up), (pieces.target, scale.down))):
-        _capacity_block(model, splits, on_path, (side, end), scale, links, time)
-    return EqualSplitModel(model, scale, splits, time, flows, on_path)
-
-
-def _splitting_block(model: "CpModel", splits: SplitOptions) -> tuple[list[Any], list[list[Any]]]:
-    """Every flow is split in one way, and its subflows take different paths."""
-    flows: list[Any] = []
-    on_path: list[list[Any]] = []
-    for flow_class, subflows in zip(
-        splits.flow_class.tolist(), splits.subflows.tolist(), strict=True
-    ):
-        class_size = int(splits.classes.count[flow_class])
-        split_flows = model.new_int_var(0, class_size, f"cut[{flow_class},{subflows}]")
-        taken = [
-            model.new_int_var(0, class_size, f"path[{flow_class},{subflows},{p}]")
-            for p in splits.paths[flow_class]
-        ]
-        model.add(sum(taken) == subflows * split_flows)
-        if 1 < subflows < len(taken):
-            for variable in taken:
-                model.add(variable <= split_flows)
-        elif subflows > 1:
-            for variable in taken:
-                model.add(variable == split_flows)
-        flows.append(split_flows)
-        on_path.append(taken)
-    first = np.searchsorted(splits.flow_class, np.arange(len(splits.classes) + 1)).tolist()
-    for flow_class, count in enumerate(splits.classes.count.tolist()):
-        model.add(sum(flows[first[flow_class] : first[flow_class + 1]]) == count)
-    return flows, on_path
-
-
-def _capacity_block(
-    model: "CpModel",
-    splits: SplitOptions,
-    on_path: list[list[Any]],
-    side: tuple[IntArray, int],
-    scale: IntegerScale,
-    links: IntArray,
-    time: Any,
-) -> None:
-    """No link at one end (0: upwards, 1: downwards) is busy for longer than `time`."""
-    leaf, end = side
-    loads: dict[tuple[int, int, int], list[Any]] = {}
-    rows = zip(leaf.tolist(), splits.flow_class.tolist(), scale.size.tolist(), on_path, strict=True)
-    for link_leaf, flow_class, size, taken in rows:
-        for (spine, *lanes), variable in zip(splits.paths[flow_class], taken, strict=True):
-            loads.setdefault((link_leaf, spine, lanes[end]), []).append(size * variable)
-    for link, load in loads.items():
-        model.add(sum(load) * (scale.multiple // int(links[link])) <= time)
-
-
-def subflow_objective(built: EqualSplitModel) -> Any:
-    """Return the lexicographic objective: subflows, split flows, most subflows of a flow."""
-    splits, model = built.splits, built.model
-    subflows, flows = splits.subflows.tolist(), built.flows
-    total_flows = int(splits.classes.count.sum())
-    max_subflows = int(splits.subflows.max())
-    largest = model.new_int_var(1, max_subflows, "most parts")
-    for count in range(2, max_subflows + 1):
-        same = [flow for flow, k in zip(flows, subflows, strict=True) if k == count]
-        is_used = model.new_bool_var(f"used[{count}]")
-        model.add(sum(same) <= total_flows * is_used)
-        model.add(largest >= count * is_used)
-    extra = sum((k - 1) * flow for k, flow in zip(subflows, flows, strict=True))
-    split = sum(flow for k, flow in zip(subflows, flows, strict=True) if k > 1)
-    return extra * (total_flows + 1) * (max_subflows + 1) + split * (max_subflows + 1) + largest
-
-
-def read_subflows(built: EqualSplitModel, fabric: Fabric, values: FloatArray) -> Routed:
-    """Return the subflows of a solution, `values` being those of the model's variables."""
-    splits, classes = built.splits, built.splits.classes
-    flow: list[IntArray] = []
-    path: list[Path] = []
-    size: list[FloatArray] = []
-    start = (np.cumsum(classes.count) - classes.count).tolist()
-    for entry, (flow_class, subflows) in enumerate(
-        zip(splits.flow_class.tolist(), splits.subflows.tolist(), strict=True)
-    ):
-        number = round(float(values[built.flows[entry].index]))
-        taken = [round(float(values[option.index])) for option in built.on_path[entry]]
-        if not number:
-            continue
-        members = classes.flow[start[flow_class] : start[flow_class] + number]
-        start[flow_class] += number
-        flow.append(members[np.arange(number * subflows) % number])
-        path += itertools.chain.from_iterable(
-            [option] * times for option, times in zip(splits.paths[flow_class], taken, strict=True)
-        )
-        size.append(np.full(number * subflows, classes.size[flow_class] / subflows))
-    spine, up_lane, down_lane = np.array(path, dtype=np.int64).T
-    return on_paths(fabric, np.concatenate(flow), spine, np.concatenate(size), up_lane, down_lane)
-
-
-def add_hint(built: EqualSplitModel, fabric: Fabric, subflows: Routed) -> None:
-    """Hint a solution to the solver."""
-    splits, classes = built.splits, built.splits.classes
-    class_of = np.zeros(int(classes.flow.max()) + 1, dtype=np.int64)
-    class_of[classes.flow] = np.repeat(np.arange(len(classes)), classes.count)
-    count = np.bincount(subflows.flow, minlength=len(class_of))
-    up_lane, spine, _, down_lane = Routes(fabric).choices(subflows.route)
-    keys = zip(
-        class_of[subflows.flow].tolist(),
-        count[subflows.flow].tolist(),
-        zip(spine.tolist(), up_lane.tolist(), down_lane.tolist(), strict=True),
-        strict=True,
-    )
-    taken: dict[tuple[int, int, Path], int] = {}
-    for key in keys:
-        taken[key] = taken.get(key, 0) + 1
-    built.model.clear_hints()
-    for entry, (flow_class, k) in enumerate(
-        zip(splits.flow_class.tolist(), splits.subflows.tolist(), strict=True)
-    ):
-        used = [taken.get((flow_class, k, path), 0) for path in splits.paths[flow_class]]
-        built.model.add_hint(built.flows[entry], sum(used) // k)
-        for variable, times in zip(built.on_path[entry], used, strict=True):
-            built.model.add_hint(variable, times)
+    """x(k, p), by option and path."""
 
 
 def minimise_time_by_cpsat(state: FabricState) -> None:
@@ -266,14 +116,18 @@ def minimise_time_by_cpsat(state: FabricState) -> None:
 
 
 def minimise_subflows_by_cpsat(state: FabricState) -> None:
-    """Search a small step for the fewest subflows that keep its present time."""
-    if (built := _build_if_small(state, state.time)) is not None:
-        built.model.minimize(subflow_objective(built))
-        # The objective is lexicographic, so any relative gap would ignore its lower ranks.
-        _solve(state, built, SUBFLOW_STAGE_SHARE, None, relative_gap_limit=0.0)
+    """Search a small step for the fewest subflows that keep its best time."""
+    built = _build_if_small(state, state.time)
+    if built is None:
+        return
+
+    built.model.minimize(subflow_objective(built))
+    # The objective is lexicographic, so any relative gap would ignore its lower ranks.
+    _solve(state, built, SUBFLOW_STAGE_SHARE, None, relative_gap_limit=0.0)
 
 
 def _build_if_small(state: FabricState, lower_bound: float) -> EqualSplitModel | None:
+    """Return the model of all plans as fast as the best one, or `None` if it is too large."""
     classes = group_flows(state.flows)
     if count_columns(classes, state.fabric) > MAX_VARIABLES:
         return None
@@ -283,25 +137,204 @@ def _build_if_small(state: FabricState, lower_bound: float) -> EqualSplitModel |
 def _solve(
     state: FabricState,
     built: EqualSplitModel,
-    share: float,
+    time_share: float,
     on_bound: Callable[[float], None] | None,
-    **options: float,
+    **parameters: float,
 ) -> Outcome:
-    """Solve from the incumbent within a `share` of the step's time, submitting every solution."""
+    """Solve from the incumbent within a share of the step's time, submitting every solution."""
     from planner.solvers.engines.cpsat import solve_cpsat
 
     add_hint(built, state.fabric, state.best)
-    if (remaining := state.run.remaining()) is None:
-        options["max_deterministic_time"] = MAX_DETERMINISTIC_TIME
+
+    remaining = state.run.remaining()
+    if remaining is None:
+        parameters["max_deterministic_time"] = MAX_DETERMINISTIC_TIME
     else:
-        options["max_time_in_seconds"] = remaining * share * state.time_share
+        parameters["max_time_in_seconds"] = remaining * time_share * state.time_share
 
     def on_solution(values: FloatArray, *_: float | None) -> None:
         state.submit_subflows(read_subflows(built, state.fabric, values))
 
     outcome = solve_cpsat(
-        built.model, run=state.run, on_solution=on_solution, on_bound=on_bound, options=options
+        built.model, run=state.run, on_solution=on_solution, on_bound=on_bound, options=parameters
     )
     state.backends |= outcome.backends
     state.is_deterministic &= state.run.budget.workers == 1
     return outcome
+
+
+def count_columns(classes: FlowClasses, fabric: Fabric) -> int:
+    """Return the number of variables n and x: P (P + 1) for each class with P paths."""
+    up_lanes = (fabric.up > 0).sum(axis=2)  # Working links[leaf, spine].
+    down_lanes = (fabric.down > 0).sum(axis=2)
+    path_count = (up_lanes[classes.source] * down_lanes[classes.target]).sum(axis=1)
+    return int((path_count * (path_count + 1)).sum())
+
+
+def split_options(classes: FlowClasses, fabric: Fabric) -> SplitOptions:
+    """Return the options of each class: from one subflow per flow to one on every path."""
+    paths_by_ends: dict[tuple[int, int], list[Path]] = {}
+    paths = []
+    for ends in zip(classes.source.tolist(), classes.target.tolist(), strict=True):
+        if ends not in paths_by_ends:
+            paths_by_ends[ends] = _working_paths(fabric, *ends)
+        paths.append(paths_by_ends[ends])
+
+    path_count = np.array([len(class_paths) for class_paths in paths], dtype=np.int64)
+    flow_class = np.repeat(np.arange(len(classes)), path_count)
+    return SplitOptions(classes, paths, flow_class, subflows=rank_by(flow_class) + 1)
+
+
+def _working_paths(fabric: Fabric, source: int, target: int) -> list[Path]:
+    paths = []
+    for spine in range(fabric.spines):
+        up_lanes = np.flatnonzero(fabric.up[source, spine]).tolist()
+        down_lanes = np.flatnonzero(fabric.down[target, spine]).tolist()
+        paths += [Path(spine, up, down) for up, down in itertools.product(up_lanes, down_lanes)]
+    return paths
+
+
+def build_model(
+    options: SplitOptions, fabric: Fabric, lower_bound: float, cutoff: float
+) -> EqualSplitModel | None:
+    """Build the model, without an objective, for a time between `lower_bound` and `cutoff`.
+
+    Returns `None` if the scaled sizes and rates would overflow CP-SAT's integers.
+    """
+    cp_model = load_cp_model()
+
+    scale = find_scale(options.subflow_classes(), fabric)
+    if scale is None:
+        return None
+
+    # The margins keep rounding errors from excluding the plan that the cutoff comes from.
+    max_time = int(cutoff / scale.unit * (1 + 1e-12) + 1e-9)
+    min_time = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), max_time)
+
+    model = cp_model.CpModel()
+    time = model.new_int_var(min_time, max_time, "time")
+    flows, on_path = _add_splitting(model, options)
+    built = EqualSplitModel(model, scale, options, time, flows, on_path)
+    _add_capacities(built)
+    return built
+
+
+def _add_splitting(model: "CpModel", options: SplitOptions) -> tuple[list[Any], list[list[Any]]]:
+    """Add n and x, so that each flow is split in one way over different paths; return both."""
+    flows: list[Any] = []
+    on_path: list[list[Any]] = []
+    for flow_class, k in options.as_list():
+        class_size = int(options.classes.count[flow_class])
+        n = model.new_int_var(0, class_size, f"cut[{flow_class},{k}]")
+        x = [
+            model.new_int_var(0, class_size, f"path[{flow_class},{k},{tuple(path)}]")
+            for path in options.paths[flow_class]
+        ]
+        flows.append(n)
+        on_path.append(x)
+
+        # The sum implies x <= n for k = 1. If k is the number of paths, every path has x = n.
+        model.add(sum(x) == k * n)
+        if 1 < k < len(x):
+            for variable in x:
+                model.add(variable <= n)
+        elif k > 1:
+            for variable in x:
+                model.add(variable == n)
+
+    first_option = np.searchsorted(options.flow_class, np.arange(len(options.classes) + 1)).tolist()
+    for flow_class, count in enumerate(options.classes.count.tolist()):
+        model.add(sum(flows[first_option[flow_class] : first_option[flow_class + 1]]) == count)
+    return flows, on_path
+
+
+def _add_capacities(built: EqualSplitModel) -> None:
+    """Require that no uplink or downlink is busy for longer than `built.time`."""
+    options = built.options
+    scale = built.scale
+
+    # The terms of each link's load, by (leaf, spine, lane).
+    uplink_loads: dict[tuple[int, int, int], list[Any]] = defaultdict(list)
+    downlink_loads: dict[tuple[int, int, int], list[Any]] = defaultdict(list)
+    for option, flow_class in enumerate(options.flow_class.tolist()):
+        source = int(options.classes.source[flow_class])
+        target = int(options.classes.target[flow_class])
+        size = int(scale.size[option])
+        for path, variable in zip(options.paths[flow_class], built.on_path[option], strict=True):
+            uplink_loads[source, path.spine, path.up_lane].append(size * variable)
+            downlink_loads[target, path.spine, path.down_lane].append(size * variable)
+
+    # `scale.multiple` is a common multiple of the rates, which makes every time an integer.
+    for loads, rate in ((uplink_loads, scale.up), (downlink_loads, scale.down)):
+        for link, terms in loads.items():
+            built.model.add(sum(terms) * (scale.multiple // int(rate[link])) <= built.time)
+
+
+def subflow_objective(built: EqualSplitModel) -> Any:
+    """Return the lexicographic objective: subflows, split flows, most subflows of a flow."""
+    model = built.model
+    k_and_n = list(zip(built.options.subflows.tolist(), built.flows, strict=True))
+    total_flows = int(built.options.classes.count.sum())
+    max_k = int(built.options.subflows.max())
+
+    largest_used_k = model.new_int_var(1, max_k, "most parts")
+    for count in range(2, max_k + 1):
+        is_used = model.new_bool_var(f"used[{count}]")
+        model.add(sum(n for k, n in k_and_n if k == count) <= total_flows * is_used)
+        model.add(largest_used_k >= count * is_used)
+
+    # The weight of each term exceeds the largest possible sum of the later terms.
+    extra_subflows = sum((k - 1) * n for k, n in k_and_n)
+    split_flows = sum(n for k, n in k_and_n if k > 1)
+    return (
+        extra_subflows * (total_flows + 1) * (max_k + 1)
+        + split_flows * (max_k + 1)
+        + largest_used_k
+    )
+
+
+def read_subflows(built: EqualSplitModel, fabric: Fabric, values: FloatArray) -> Routed:
+    """Return the subflows of a solution, given the value of each variable by its index."""
+    classes = built.options.classes
+    next_flow = (np.cumsum(classes.count) - classes.count).tolist()  # Position in `classes.flow`.
+
+    flow: list[IntArray] = []
+    paths: list[Path] = []
+    size: list[FloatArray] = []
+    for option, (flow_class, k) in enumerate(built.options.as_list()):
+        n = round(float(values[built.flows[option].index]))
+        if not n:
+            continue
+        members = classes.flow[next_flow[flow_class] : next_flow[flow_class] + n]
+        next_flow[flow_class] += n
+
+        # The subflows are listed path by path, and assigned to the n flows cyclically.
+        for path, x in zip(built.options.paths[flow_class], built.on_path[option], strict=True):
+            paths += [path] * round(float(values[x.index]))
+        flow.append(members[np.arange(n * k) % n])
+        size.append(np.full(n * k, classes.size[flow_class] / k))
+
+    spine, up_lane, down_lane = np.array(paths, dtype=np.int64).T
+    return on_paths(fabric, np.concatenate(flow), spine, np.concatenate(size), up_lane, down_lane)
+
+
+def add_hint(built: EqualSplitModel, fabric: Fabric, subflows: Routed) -> None:
+    """Give the solver the values of n and x that describe the subflows, as its first solution."""
+    classes = built.options.classes
+    class_of_flow = np.zeros(int(classes.flow.max()) + 1, dtype=np.int64)
+    class_of_flow[classes.flow] = np.repeat(np.arange(len(classes)), classes.count)
+    k_of_flow = np.bincount(subflows.flow, minlength=len(class_of_flow))
+
+    # Count the subflows by (class, k, path).
+    up_lane, spine, _, down_lane = Routes(fabric).choices(subflows.route)
+    subflow_class = class_of_flow[subflows.flow].tolist()
+    subflow_k = k_of_flow[subflows.flow].tolist()
+    subflow_path = zip(spine.tolist(), up_lane.tolist(), down_lane.tolist(), strict=True)
+    subflow_count = Counter(zip(subflow_class, subflow_k, subflow_path, strict=True))
+
+    built.model.clear_hints()
+    for option, (flow_class, k) in enumerate(built.options.as_list()):
+        x_values = [subflow_count[flow_class, k, path] for path in built.options.paths[flow_class]]
+        built.model.add_hint(built.flows[option], sum(x_values) // k)
+        for variable, value in zip(built.on_path[option], x_values, strict=True):
+            built.model.add_hint(variable, value)

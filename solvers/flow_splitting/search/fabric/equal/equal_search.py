@@ -1,9 +1,15 @@
 """Staged search for equal splits on any two-tier fabric: least time, then fewest subflows.
 
-A flow may be split into k equal subflows on k different paths. The search starts from the closed
-form of `equal_parts`, the Ethereal baseline, every flow over all its paths, and the unsplit search
-of `routing` with its overflowing flows split. Heuristics and, on small steps, CP-SAT then lower
-the time and raise the bound. The last stages reduce the subflows at the time reached.
+A flow may be split into k equal subflows on k different paths. Each step of the workload has a
+state with its best solution and its lower bound, and is closed once the two meet. A stage is a
+function that submits better solutions or bounds to a state. The search runs in this order:
+
+1. Constructions: the closed form of `equal_parts`, Ethereal's rule, and every flow split over all
+   its paths.
+2. An unsplit routing, in which only the flows that overflow their links are then split.
+3. The bound of the flow LP, and greedy insertion with bisection on the time.
+4. More tabu search on unsplit flows, and exact methods on small steps.
+5. Reinsertion and CP-SAT, which reduce the number of subflows at the time reached.
 """
 
 from dataclasses import replace
@@ -31,9 +37,9 @@ from planner.solvers.flow_splitting.search.fabric.equal.reinsertion import reduc
 from planner.solvers.flow_splitting.search.symmetric import equal_parts
 
 MAX_CONSTRUCTED_SUBFLOWS = 5_000_000
-"""Flows times paths up to which the constructions that split most flows are tried."""
+"""Flows times paths up to which constructions that split most flows are tried; a tuning value."""
 SUBFLOW_GAP = 1e-3
-"""Relative excess of the subflows over their bound that is not worth a search."""
+"""Relative excess of the subflows over their bound that is not worth a search; a tuning value."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -48,17 +54,21 @@ def is_small(instance: FlowSplitting) -> bool:
     fabric = instance.view.fabric
     if fabric is None:
         return False
+
+    # For each possible number of subflows, a flow has one variable per path and one more.
     paths = fabric.spines * fabric.lanes**2
     flows = max(len(step.traffic) for step in instance.view.steps)
     return flows * paths * (paths + 1) <= MAX_VARIABLES
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the lexicographically best plan found, with its bounds."""
+    """Return the fastest equal splits found, with few subflows, and their bounds."""
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
+
     search = routing.RoutingState.start_search(instance.view, run)
     search.report()
+
     # The constructions get a run of their own, so that their progress is not reported.
     if equal_parts.refuses(instance) is None:
         submit_plan(search.states, equal_parts.solve(instance, Run()).plan)
@@ -69,23 +79,28 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         for state in search.open_steps():
             _split_over_all_paths(state)
 
+    # Without `where`, stages run on the steps that are not closed.
     search.run_stages(START_STAGES, where=_may_improve)
     search.run_stages(INSERTION_STAGES)
     search.run_stages(UNSPLIT_STAGES, where=_may_gain_unsplit)
     search.run_stages(EXACT_STAGES)
     search.run_stages(SUBFLOW_STAGES, where=_may_improve)
+
     # A stop matters even at the optimal time, since it may have left too many subflows.
     return replace(search.answer(), stopped_by=run.stopping())
 
 
 def _split_over_all_paths(state: FabricState) -> None:
-    fabric, flows = state.fabric, state.flows
-    pairs, flow = group_by_pair(flows, fabric.leaves)
-    is_usable = pair_rates(fabric, pairs) > 0
-    pair = np.repeat(np.arange(len(pairs)), pairs.count)
-    item, slot = np.nonzero(is_usable[pair])
-    size = flows.size[flow] / is_usable.sum(axis=1)[pair]
-    state.submit_subflows(concatenate_by_flow([on_slots(fabric, flow[item], slot, size[item])]))
+    """Split every flow equally over its working slots: spines with one of their parallel links."""
+    fabric = state.fabric
+    pairs, flow = group_by_pair(state.flows, fabric.leaves)
+    pair_of_flow = np.repeat(np.arange(len(pairs)), pairs.count)
+    is_usable = pair_rates(fabric, pairs) > 0  # By [pair of leaves, slot].
+
+    subflow_size = state.flows.size[flow] / is_usable.sum(axis=1)[pair_of_flow]
+    position, slot = np.nonzero(is_usable[pair_of_flow])
+    subflows = on_slots(fabric, flow[position], slot, subflow_size[position])
+    state.submit_subflows(concatenate_by_flow([subflows]))
 
 
 def bisect_by_insertion(state: FabricState) -> None:
@@ -95,12 +110,13 @@ def bisect_by_insertion(state: FabricState) -> None:
 
 
 def reduce_subflows_by_reinsertion(state: FabricState) -> None:
-    """Remove and reinsert flows within the present time."""
+    """Remove and reinsert flows with fewer subflows, within the best time found."""
     for subflows in reduce_subflows(state.fabric, state.flows, state.best, state.time, state.run):
         state.submit_subflows(subflows)
 
 
 def _may_improve(state: routing.RoutingState) -> bool:
+    """Return whether the time or the number of subflows is above its lower bound."""
     if not state.is_closed:
         return True
 
@@ -110,9 +126,13 @@ def _may_improve(state: routing.RoutingState) -> bool:
 
 
 def _may_gain_unsplit(state: routing.RoutingState) -> bool:
-    flows = len(state.flows.crosses)
-    is_split = len(state.best.flow) > flows
-    return not state.is_closed or (is_split and routing.min_subflows(state) == flows)
+    """Return whether an unsplit routing might be faster, or as fast as a best one that splits."""
+    if not state.is_closed:
+        return True
+
+    flow_count = len(state.flows.crosses)
+    is_split = len(state.best.flow) > flow_count
+    return is_split and routing.min_subflows(state) == flow_count
 
 
 START_STAGES = (routing.route_unsplit, routing.split_overflow_equally)

@@ -1,12 +1,17 @@
 """Greedy insertion of equally split flows, with squeaky-wheel ordering and bisection on the time.
 
-A target time gives every link a capacity. A flow of size w is split over the fewest paths, k, that
-have w / k free each. With parallel links, two of these paths may share a link at one end. Flows
-that share no leaf are inserted in one vectorised batch.
+On a two-tier fabric, a target time gives every link the capacity rate * time. A flow of size w is
+split over the fewest paths, k, that each have w / k of capacity free. A path is a spine with an
+uplink lane and a downlink lane, where a lane is one of several parallel links, so two paths may
+share a link. The width of a path is the smaller free capacity of its two links.
 
-Insertion is repeated, and flows that did not fit or were split gain priority (squeaky-wheel
-optimisation; Joslin and Clements 1999). The target is bisected as in MULTIFIT (Coffman, Garey and
-Johnson 1978).
+There are three levels:
+
+1. `insert_flows` inserts flows in a given order. Consecutive flows that share no leaf are
+   independent, and are inserted in one vectorised batch.
+2. `squeaky_wheel` repeats the insertion, and flows that did not fit or were split move forward in
+   the order (squeaky-wheel optimisation; Joslin and Clements 1999).
+3. `bisect_on_time` bisects on the target, as in MULTIFIT (Coffman, Garey and Johnson 1978).
 """
 
 from collections.abc import Iterator
@@ -33,16 +38,20 @@ from planner.solvers.flow_splitting.common.subflows import (
 _FIT_FACTOR = 1 + 1e-11
 """Factor by which rounding error may exceed a capacity."""
 _TINY = np.finfo(float).tiny
+
+# The limits below are tuning values.
 MAX_WORK = 200_000_000
-"""Paths examined for one target in all its rounds, which takes a few seconds."""
+"""Most paths examined for one target in all its rounds, which takes a few seconds."""
 MAX_ROUNDS = 40
-"""Rounds of insertion for one target at most."""
+"""Most rounds of insertion for one target."""
 MAX_TARGETS = 10
-"""Targets tried between a bound and the best plan."""
+"""Most targets that bisection tries."""
 BISECTION_TOLERANCE = 1e-4
-"""Relative distance of two targets that is not worth another trial."""
-PRIORITY_BOOST, PRIORITY_NOISE = 0.5, 0.1
-"""Priority that a round adds to each troublesome flow, and at most at random to every flow."""
+"""Relative width of the interval at which bisection ends."""
+PRIORITY_BOOST = 0.5
+"""Priority that a round adds to each flow that did not fit or was split."""
+PRIORITY_NOISE = 0.1
+"""Largest random priority that a round adds to every flow."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -57,10 +66,9 @@ class ResidualCapacity:
 def residual_capacity(
     fabric: Fabric, flows: Flows, subflows: Routed, time: float
 ) -> ResidualCapacity:
-    """Return the capacity that subflows leave on the links within a time."""
-    residual = ResidualCapacity(
-        fabric, fabric.up * (time * _FIT_FACTOR), fabric.down * (time * _FIT_FACTOR)
-    )
+    """Return the capacity that the subflows leave free on each link, for a target time."""
+    allowed_time = time * _FIT_FACTOR
+    residual = ResidualCapacity(fabric, fabric.up * allowed_time, fabric.down * allowed_time)
     reserve(flows, subflows, residual)
     return residual
 
@@ -73,120 +81,147 @@ def insert_flows(
     Returns the subflows, and the flows that did not fit or were not reached before the run stopped.
     `best_fit` prefers the fullest paths that suffice; otherwise the emptiest are taken.
     """
-    placed, failed = [no_subflows()], [np.zeros(0, dtype=np.int64)]
+    placed = [no_subflows()]
+    failed = [np.zeros(0, dtype=np.int64)]
     for batch in independent_batches(flows.source[order], flows.target[order], len(residual.up)):
         flow = order[batch]
         if run.stopping() is not None:
             failed.append(flow)
             continue
+
         subflows, is_placed = insert_batch(flows, flow, residual, best_fit=best_fit)
         placed.append(subflows)
         failed.append(flow[~is_placed])
+
     return concatenate_by_flow(placed), np.concatenate(failed)
 
 
 def insert_batch(
     flows: Flows, flow: IntArray, residual: ResidualCapacity, *, best_fit: bool
 ) -> tuple[Routed, NDArray[np.bool_]]:
-    """Insert flows that share no leaf, updating `residual`; also return which of them fit."""
-    up, down = residual.up[flows.source[flow]], residual.down[flows.target[flow]]
-    width = np.minimum(up[:, :, :, None], down[:, :, None, :])
-    may_fit = _may_fit(width.reshape(len(flow), -1), flows.size[flow])
-    is_placed, pieces = np.zeros(len(flow), dtype=bool), []
+    """Insert flows that share no leaf, each with the fewest subflows, and update `residual`.
+
+    Returns the new subflows, and for each entry of `flow` whether it was placed.
+    """
+    up = residual.up[flows.source[flow]]  # Free capacity[flow, spine, lane].
+    down = residual.down[flows.target[flow]]
+    width = np.minimum(up[:, :, :, None], down[:, :, None, :])  # [flow, spine, up lane, down lane]
+    may_fit = _possible_subflow_counts(width.reshape(len(flow), -1), flows.size[flow])
+    path_count = may_fit.shape[1]
+
+    is_placed = np.zeros(len(flow), dtype=bool)
+    placed = []
     while may_fit.any():
+        # Try the smallest untried number of subflows, on all flows for which it may work.
         count = int(may_fit.any(axis=0).argmax()) + 1
-        row = np.flatnonzero(may_fit[:, count - 1])
-        may_fit[row, count - 1] = False
-        size = flows.size[flow[row]] / count
-        fits = _paths_for(up[row], down[row], size)
-        has_paths = fits.sum(axis=(1, 2, 3)) >= count
-        row, fits, size = row[has_paths], fits[has_paths], size[has_paths]
-        rank = up[row][:, :, :, None] + down[row][:, :, None, :] if best_fit else -width[row]
-        rank = np.where(fits, rank, np.inf).reshape(len(row), may_fit.shape[1])
-        chosen = np.argpartition(rank, count - 1, axis=1)[:, :count]
-        spine, up_lane, down_lane = np.unravel_index(chosen.ravel(), width.shape[1:])
-        owner = np.repeat(flow[row], count)
-        pieces.append(
-            on_paths(residual.fabric, owner, spine, np.repeat(size, count), up_lane, down_lane)
-        )
-        is_placed[row], may_fit[row] = True, False
-    subflows = concatenate_by_flow(pieces) if pieces else no_subflows()
+        trying = np.flatnonzero(may_fit[:, count - 1])
+        may_fit[trying, count - 1] = False
+
+        size = flows.size[flow[trying]] / count
+        is_usable = _compatible_paths(up[trying], down[trying], size)
+        has_enough_paths = is_usable.sum(axis=(1, 2, 3)) >= count
+        fitting = trying[has_enough_paths]
+
+        # Each flow that fits takes its `count` usable paths with the lowest score.
+        if best_fit:
+            score = up[fitting][:, :, :, None] + down[fitting][:, :, None, :]
+        else:
+            score = -width[fitting]
+        score = np.where(is_usable[has_enough_paths], score, np.inf)
+        ranked = np.argpartition(score.reshape(len(fitting), path_count), count - 1, axis=1)
+        spine, up_lane, down_lane = np.unravel_index(ranked[:, :count].ravel(), width.shape[1:])
+
+        owner = np.repeat(flow[fitting], count)
+        subflow_size = np.repeat(size[has_enough_paths], count)
+        placed.append(on_paths(residual.fabric, owner, spine, subflow_size, up_lane, down_lane))
+        is_placed[fitting] = True
+        may_fit[fitting] = False
+
+    subflows = concatenate_by_flow(placed) if placed else no_subflows()
     reserve(flows, subflows, residual)
     return subflows, is_placed
 
 
-def _may_fit(width: FloatArray, size: FloatArray) -> NDArray[np.bool_]:
-    """Return [flow, k - 1]: whether the k-th widest path can hold one of k equal subflows.
+def _possible_subflow_counts(width: FloatArray, size: FloatArray) -> NDArray[np.bool_]:
+    """Return by [flow, k - 1] whether the k-th largest width[flow, path] is at least size / k.
 
-    That is necessary, and also sufficient if no paths share a link. Only k = 1 is marked for a flow
-    that fits unsplit.
+    That is necessary for k equal subflows, and also sufficient if no paths share a link. Only k = 1
+    is marked for a flow that fits unsplit.
     """
     may_fit = np.zeros(width.shape, dtype=bool)
     may_fit[:, 0] = width.max(axis=1) >= size
-    row = np.flatnonzero(~may_fit[:, 0])
-    ranked = -np.sort(-width[row], axis=1)
-    counts = np.arange(1, width.shape[1] + 1)
-    may_fit[row] = (ranked * counts >= size[row, None]) & (ranked > 0)
+
+    too_large = np.flatnonzero(~may_fit[:, 0])
+    widest_first = -np.sort(-width[too_large], axis=1)
+    k = np.arange(1, width.shape[1] + 1)
+    may_fit[too_large] = (widest_first * k >= size[too_large, None]) & (widest_first > 0)
     return may_fit
 
 
-def _paths_for(up: FloatArray, down: FloatArray, size: FloatArray) -> NDArray[np.bool_]:
-    """Mark paths [flow, spine, up lane, down lane] that can all hold a subflow of `size` at once.
+def _compatible_paths(up: FloatArray, down: FloatArray, size: FloatArray) -> NDArray[np.bool_]:
+    """Mark paths[flow, spine, up lane, down lane] that can all hold a subflow at the same time.
 
-    Each uplink is matched with the downlinks that can take the most subflows, as in the proof of
-    the Gale-Ryser theorem.
+    `up` and `down` are free capacity[flow, spine, lane], and size[flow] is that of one subflow.
     """
-    if up.shape[2] == down.shape[2] == 1:
-        is_wide: NDArray[np.bool_] = (
-            np.minimum(up, down)[:, :, :, None] >= size[:, None, None, None]
-        )
+    if up.shape[2] == down.shape[2] == 1:  # Without parallel links, no paths share a link.
+        width = np.minimum(up, down)[:, :, :, None]
+        is_wide: NDArray[np.bool_] = width >= size[:, None, None, None]
         return is_wide
-    sends, takes = (np.floor(residual / size[:, None, None]) for residual in (up, down))
+
+    # Count the subflows that each link can hold. Each uplink in turn is then matched with the
+    # downlinks that can hold the most, as in the proof of the Gale-Ryser theorem.
+    up_slots = np.floor(up / size[:, None, None])
+    down_slots = np.floor(down / size[:, None, None])
     is_chosen = np.zeros((*up.shape, down.shape[2]), dtype=bool)
     for lane in range(up.shape[2]):
-        rank = np.argsort(np.argsort(-takes, axis=2, kind="stable"), axis=2)
-        is_chosen[:, :, lane] = (takes >= 1) & (rank < sends[:, :, lane, None])
-        takes = takes - is_chosen[:, :, lane]
+        down_rank = np.argsort(np.argsort(-down_slots, axis=2, kind="stable"), axis=2)
+        is_matched = (down_slots >= 1) & (down_rank < up_slots[:, :, lane, None])
+        is_chosen[:, :, lane] = is_matched
+        down_slots = np.where(is_matched, down_slots - 1, down_slots)
     return is_chosen
 
 
 def reserve(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
     """Subtract the subflows from the free capacity of their links."""
     uplink, downlink = link_slots(residual.fabric, subflows.route)
-    for free, leaf, slot in (
+    for free_capacity, leaf, link in (
         (residual.up, flows.source, uplink),
         (residual.down, flows.target, downlink),
     ):
-        spine, lane = np.divmod(slot, residual.fabric.lanes)
-        np.subtract.at(free, (leaf[subflows.flow], spine, lane), subflows.size)
+        spine, lane = np.divmod(link, residual.fabric.lanes)
+        np.subtract.at(free_capacity, (leaf[subflows.flow], spine, lane), subflows.size)
 
 
 def release(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
-    """Return the capacity of the subflows to their links."""
+    """Add the sizes of removed subflows to the free capacity of their links."""
     reserve(flows, subflows._replace(size=-subflows.size), residual)
 
 
 def rounds_for(fabric: Fabric, flows: Flows) -> int:
     """Return the rounds of insertion that the work limit allows, at least one."""
-    work = len(flows.crosses) * fabric.spines * fabric.lanes**2
-    return max(1, min(MAX_ROUNDS, MAX_WORK // max(1, work)))
+    paths_per_round = len(flows.crosses) * fabric.spines * fabric.lanes**2
+    return max(1, min(MAX_ROUNDS, MAX_WORK // max(1, paths_per_round)))
 
 
 def bisect_on_time(
     fabric: Fabric, flows: Flows, best: Routed, lower_bound: float, run: Run
 ) -> Iterator[Routed]:
     """Yield ever faster solutions, by geometric bisection between `lower_bound` and `best`."""
-    low, high = lower_bound, max_link_time(fabric, flows, best)
-    rng, target = run.rng("equal targets"), lower_bound
+    low = lower_bound
+    high = max_link_time(fabric, flows, best)
+    if high <= lower_bound * (1 + COMBINATORIAL):
+        return
+
+    rng = run.rng("equal targets")
+    target = lower_bound
     for _ in range(min(MAX_TARGETS, 2 * rounds_for(fabric, flows))):
-        if high <= low * (1 + BISECTION_TOLERANCE) and high <= lower_bound * (1 + COMBINATORIAL):
-            return
-        packing = next(squeaky_wheel(fabric, flows, target, rng, run), None)
-        if packing is None:
+        solution = next(squeaky_wheel(fabric, flows, target, rng, run), None)
+        if solution is None:
             low = target
-        elif (reached := max_link_time(fabric, flows, packing)) < high:
-            yield packing
-            high = reached
+        elif (time := max_link_time(fabric, flows, solution)) < high:
+            yield solution
+            high = time
+
         if high <= low * (1 + BISECTION_TOLERANCE) or run.stopping() is not None:
             return
         target = (low * high) ** 0.5
@@ -195,29 +230,36 @@ def bisect_on_time(
 def squeaky_wheel(
     fabric: Fabric, flows: Flows, time: float, rng: np.random.Generator, run: Run
 ) -> Iterator[Routed]:
-    """Yield the plan of every round of insertion in which all flows fit within a time."""
-    flow, priority = flows.crosses, _initial_priority(fabric, flows)
-    for number in range(rounds_for(fabric, flows)):
+    """Yield the subflows of every round of insertion in which all flows fit within `time`."""
+    flow = flows.crosses
+    priority = _initial_priority(fabric, flows)
+
+    for round_number in range(rounds_for(fabric, flows)):
         if run.stopping() is not None:
             return
+
         order = flow[np.argsort(-priority[flow], kind="stable")]
         residual = residual_capacity(fabric, flows, no_subflows(), time)
-        subflows, failed = insert_flows(flows, order, residual, run, best_fit=number % 2 == 1)
-        if not len(failed):
+        best_fit = round_number % 2 == 1
+        subflows, failed = insert_flows(flows, order, residual, run, best_fit=best_fit)
+
+        if len(failed):
+            priority[failed] += PRIORITY_BOOST
+        else:
             yield subflows
-            failed = np.flatnonzero(np.bincount(subflows.flow) > 1)
-        priority[failed] += PRIORITY_BOOST
+            split_flows = np.flatnonzero(np.bincount(subflows.flow) > 1)
+            priority[split_flows] += PRIORITY_BOOST
         priority[flow] += PRIORITY_NOISE * rng.random(len(flow))
 
 
 def _initial_priority(fabric: Fabric, flows: Flows) -> FloatArray:
     """Return priority[flow], at most 1: highest for large flows at busy leaves."""
     flow = flows.crosses
-    send_time, receive_time = [
-        np.bincount(end[flow], flows.size[flow], fabric.leaves)
-        / np.maximum(rate.sum(axis=1), _TINY)
-        for end, rate in ((flows.source, fabric.up_total), (flows.target, fabric.down_total))
-    ]
-    ends = np.maximum(send_time[flows.source], receive_time[flows.target])
-    priority: FloatArray = flows.size / flows.size[flow].max() * ends / ends[flow].max()
+    sent = np.bincount(flows.source[flow], flows.size[flow], fabric.leaves)
+    received = np.bincount(flows.target[flow], flows.size[flow], fabric.leaves)
+    send_time = sent / np.maximum(fabric.up_total.sum(axis=1), _TINY)
+    receive_time = received / np.maximum(fabric.down_total.sum(axis=1), _TINY)
+
+    leaf_time = np.maximum(send_time[flows.source], receive_time[flows.target])
+    priority: FloatArray = flows.size / flows.size[flow].max() * leaf_time / leaf_time[flow].max()
     return priority

@@ -1,6 +1,8 @@
-"""Ruin and recreate (Schrimpf et al. 2000) to reduce the equal subflows within a fixed time.
+"""Ruin and recreate (Schrimpf et al. 2000) to reduce the number of subflows within a fixed time.
 
-Flows are removed, and reinserted greedily with as few subflows as fit. Solutions are compared
+On a two-tier fabric, each flow is split into equal subflows. A move removes some flows, and
+reinserts each with the fewest subflows that fit into the free capacity of the links. Best fit
+takes the fullest paths that suffice, and worst fit the emptiest. Solutions are compared
 lexicographically by `Rank`.
 """
 
@@ -18,6 +20,7 @@ from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.heuristics.list_scheduling import independent_batches
 from planner.solvers.flow_splitting.common.search_state import count_subflows
 from planner.solvers.flow_splitting.common.subflows import concatenate_by_flow, max_link_time
+from planner.solvers.flow_splitting.common.trees import spans
 from planner.solvers.flow_splitting.search.fabric.equal.insertion import (
     insert_batch,
     insert_flows,
@@ -28,8 +31,9 @@ from planner.solvers.flow_splitting.search.fabric.equal.insertion import (
     squeaky_wheel,
 )
 
+# The limits below are tuning values.
 MAX_FLOW_SWEEPS = 60
-"""Most sweeps that reinsert every flow singly."""
+"""Most moves that reinsert every flow singly."""
 MAX_LEAF_REINSERTIONS = 300
 """Most moves that reinsert all flows of a few leaves."""
 WORST_FIT_PERIOD = 4
@@ -44,6 +48,7 @@ class Rank(NamedTuple):
     subflows: int
     split_flows: int
     max_subflows: int
+    """The most subflows of one flow."""
 
 
 def reduce_subflows(
@@ -51,30 +56,34 @@ def reduce_subflows(
 ) -> Iterator[Routed]:
     """Yield solutions within `time`, each of a better rank than `best` and those before it.
 
-    First all flows are inserted from scratch; then each is reinserted singly, in random order; then
-    all flows of a few random leaves, the split ones first. Equal ranks are accepted, to cross
-    plateaus.
+    The search has three phases: it inserts all flows from scratch, then reinserts single flows, and
+    then reinserts all flows of a few random leaves.
     """
-    rng, rank = run.rng("equal parts"), rank_of(fabric, flows, best, time)
-    for inserted in squeaky_wheel(fabric, flows, time, rng, run):
-        if (new_rank := rank_of(fabric, flows, inserted, time)) < rank:
-            yield inserted
-            best, rank = inserted, new_rank
-    # No moves are made on a step so large that the work limit allows only one round.
-    trials = rounds_for(fabric, flows) - 1
-    moves = [_reinsert_each_flow] * min(MAX_FLOW_SWEEPS, 2 * trials) + [
-        _reinsert_some_leaves
-    ] * min(MAX_LEAF_REINSERTIONS, 8 * trials)
-    for number, move in enumerate(moves):
-        if rank.split_flows == 0 or run.stopping() is not None:
-            return
-        candidate = move(
-            fabric, flows, best, time, rng, run, best_fit=number % WORST_FIT_PERIOD > 0
-        )
-        if (new_rank := rank_of(fabric, flows, candidate, time)) < rank:
+    rng = run.rng("equal parts")
+    best_rank = rank_of(fabric, flows, best, time)
+
+    for candidate in squeaky_wheel(fabric, flows, time, rng, run):
+        rank = rank_of(fabric, flows, candidate, time)
+        if rank < best_rank:
             yield candidate
-        if new_rank <= rank:
-            best, rank = candidate, new_rank
+            best, best_rank = candidate, rank
+
+    # No moves are made on a step so large that the work limit allows only one round.
+    spare_rounds = rounds_for(fabric, flows) - 1
+    flow_sweeps = [_reinsert_each_flow] * min(MAX_FLOW_SWEEPS, 2 * spare_rounds)
+    leaf_moves = [_reinsert_some_leaves] * min(MAX_LEAF_REINSERTIONS, 8 * spare_rounds)
+
+    for number, move in enumerate(flow_sweeps + leaf_moves):
+        if best_rank.split_flows == 0 or run.stopping() is not None:
+            return
+
+        best_fit = number % WORST_FIT_PERIOD > 0
+        candidate = move(fabric, flows, best, time, rng, run, best_fit=best_fit)
+        rank = rank_of(fabric, flows, candidate, time)
+        if rank < best_rank:
+            yield candidate
+        if rank <= best_rank:  # Equal ranks are accepted, to cross plateaus.
+            best, best_rank = candidate, rank
 
 
 def _reinsert_each_flow(
@@ -87,26 +96,30 @@ def _reinsert_each_flow(
     *,
     best_fit: bool,
 ) -> Routed:
-    """Remove and reinsert one flow after another, which never adds subflows."""
+    """Remove and reinsert one flow after another in random order, which never adds subflows."""
     residual = residual_capacity(fabric, flows, subflows, time)
-    count = np.bincount(subflows.flow, minlength=len(flows))
-    subflows = concatenate_by_flow([subflows])
-    first = np.cumsum(count) - count
-    order = rng.permutation(np.flatnonzero(count))
-    candidate = []
+    subflows = concatenate_by_flow([subflows])  # Sorts them by flow.
+    subflow_count = np.bincount(subflows.flow, minlength=len(flows))
+    first_subflow = np.cumsum(subflow_count) - subflow_count
+    order = rng.permutation(np.flatnonzero(subflow_count))
+
+    # Flows that share no leaf do not affect each other, so they are handled together.
+    new_subflows = []
     for batch in independent_batches(flows.source[order], flows.target[order], fabric.leaves):
         flow = order[batch]
-        entry = np.repeat(first[flow] - np.cumsum(count[flow]) + count[flow], count[flow])
-        old = subflows.take(entry + np.arange(len(entry)))
-        release(flows, old, residual)
+        _, removed_index = spans(first_subflow[flow], subflow_count[flow])
+        removed = subflows.take(removed_index)
+        release(flows, removed, residual)
         inserted, is_placed = insert_batch(flows, flow, residual, best_fit=best_fit)
-        # Rounding errors may keep a flow from fitting where it was.
-        kept = old.take(np.flatnonzero(np.isin(old.flow, flow[~is_placed])))
-        reserve(flows, kept, residual)
-        candidate += [inserted, kept]
+
+        # Rounding errors may keep a flow from fitting where it was; it then keeps its subflows.
+        restored = removed.take(np.flatnonzero(np.isin(removed.flow, flow[~is_placed])))
+        reserve(flows, restored, residual)
+        new_subflows += [inserted, restored]
         if run.stopping() is not None:
             return subflows
-    return concatenate_by_flow(candidate)
+
+    return concatenate_by_flow(new_subflows)
 
 
 def _reinsert_some_leaves(
@@ -119,28 +132,34 @@ def _reinsert_some_leaves(
     *,
     best_fit: bool,
 ) -> Routed:
-    """Remove and reinsert the flows at both ends of a split flow, and at up to two more leaves."""
-    count = np.bincount(subflows.flow, minlength=len(flows))
-    split = np.flatnonzero(count > 1)
-    seed = rng.choice(split)
-    others = rng.permutation(fabric.leaves)[: int(rng.integers(0, 3))]
-    is_removed = np.isin(flows.source, [flows.source[seed], *others])
-    is_removed |= np.isin(flows.target, [flows.target[seed], *others])
-    removed = np.flatnonzero(is_removed & (count > 0))
-    kept = subflows.take(np.flatnonzero(~is_removed[subflows.flow]))
-    priority: FloatArray = np.where(
-        count[removed] > 1, flows.size[removed] / flows.size[removed].max(), 0.0
-    )
+    """Reinsert the flows at both ends of a random split flow, and at up to two more leaves.
+
+    Returns `subflows` unchanged if a flow does not fit.
+    """
+    subflow_count = np.bincount(subflows.flow, minlength=len(flows))
+    split_flow = rng.choice(np.flatnonzero(subflow_count > 1))
+    other_leaves = rng.permutation(fabric.leaves)[: int(rng.integers(0, 3))]
+
+    is_removed = np.isin(flows.source, [flows.source[split_flow], *other_leaves])
+    is_removed |= np.isin(flows.target, [flows.target[split_flow], *other_leaves])
+    removed = np.flatnonzero(is_removed & (subflow_count > 0))
+    remaining = subflows.take(np.flatnonzero(~is_removed[subflows.flow]))
+
+    # The order is random, but large split flows tend to come first.
+    relative_size = flows.size[removed] / flows.size[removed].max()
+    priority: FloatArray = np.where(subflow_count[removed] > 1, relative_size, 0.0)
     order: IntArray = removed[np.argsort(-priority - rng.random(len(removed)), kind="stable")]
-    residual = residual_capacity(fabric, flows, kept, time)
+
+    residual = residual_capacity(fabric, flows, remaining, time)
     inserted, failed = insert_flows(flows, order, residual, run, best_fit=best_fit)
-    return subflows if len(failed) else concatenate_by_flow([kept, inserted])
+    if len(failed):
+        return subflows
+    return concatenate_by_flow([remaining, inserted])
 
 
-def rank_of(fabric: Fabric, flows: Flows, subflows: Routed, lower_bound: float) -> Rank:
-    """Return the rank of a plan where nothing is gained below the time `lower_bound`."""
+def rank_of(fabric: Fabric, flows: Flows, subflows: Routed, target_time: float) -> Rank:
+    """Return the rank of a solution; all solutions that meet `target_time` are equally fast."""
     time = max_link_time(fabric, flows, subflows)
-    return Rank(
-        lower_bound if time <= lower_bound * (1 + COMBINATORIAL) else time,
-        *count_subflows(subflows.flow),
-    )
+    if time <= target_time * (1 + COMBINATORIAL):
+        time = target_time
+    return Rank(time, *count_subflows(subflows.flow))

@@ -1,21 +1,24 @@
-"""CP-SAT model of unsplittable flows on two tiers, minimising the time of the busiest link.
+"""The method `exact`: a CP-SAT model of unsplittable flows on two tiers.
 
-Identical flows form a class, and n(class, spine) counts those that take a spine:
+Flows with the same leaves and size form a class. A choice is a class with a spine that it can use,
+and the variable n(class, spine) counts the flows that make this choice:
 
     minimise    time
     subject to  sum over spines of n(class, spine) = flows of the class
                 sum over classes of size * n(class, spine) <= time * rate    (each link)
 
-With parallel links, each count is divided among the lanes, separately up and down. Sizes and rates
-are scaled to integers, interchangeable spines are ordered to break symmetry, and the incumbent is
-the hint.
+Where a leaf has parallel links (lanes) to a spine, further variables divide n among the lanes,
+separately upwards and downwards. Sizes and rates are scaled to integers, interchangeable spines are
+ordered to break symmetry, and the best heuristic solution is the solver's hint.
 """
 
 import itertools
+from collections import defaultdict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower
@@ -45,9 +48,9 @@ if TYPE_CHECKING:
     from ortools.sat.python.cp_model import CpModel
 
 MAX_CHOICES = 200_000
-"""Most choices of flow and spine in a step."""
-LaneVariables = dict[int, list[tuple[int, Any]]]
-"""For choices with parallel links: (lane, variable) of each."""
+"""Most choices in a step; a tuning value."""
+LaneVariables = dict[int, dict[int, Any]]
+"""Variable[choice][lane] that counts the flows on a lane, for the choices with several lanes."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -59,10 +62,10 @@ class AssignmentModel:
     classes: FlowClasses
     choices: SpineChoices
     counts: list[Any]
-    """Variable of each choice: how many flows of the class take the spine."""
-    lanes: tuple[LaneVariables, LaneVariables]
-    """The division of the counts among parallel links, up and down."""
-    twins: list[IntArray]
+    """The variable n of each choice."""
+    up_lanes: LaneVariables
+    down_lanes: LaneVariables
+    identical_spines: list[IntArray]
     """Groups of interchangeable spines."""
 
 
@@ -79,10 +82,11 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 
 def solve_by_cpsat(state: FabricState) -> None:
-    """Solve the model of one step, within its share of the remaining time."""
+    """Solve the model of one step, and submit every solution and bound to its state."""
     from planner.solvers.engines.cpsat import solve_cpsat
 
-    run, remaining = state.run, state.run.remaining()
+    run = state.run
+    remaining = run.remaining()
     built = build_model(group_flows(state.flows), state.fabric, state.bound)
     if built is None:
         return
@@ -92,6 +96,7 @@ def solve_by_cpsat(state: FabricState) -> None:
         state.submit_subflows(read_subflows(built, state.fabric, values))
 
     def on_bound(bound: float) -> None:
+        # `shrink` and `lower` keep the bound valid despite rounded rates and arithmetic.
         state.submit_solver_bound(lower(bound * built.scale.shrink, 4), "CP-SAT")
 
     outcome = solve_cpsat(
@@ -102,10 +107,12 @@ def solve_by_cpsat(state: FabricState) -> None:
         on_bound=on_bound,
         options={} if remaining is None else {"max_time_in_seconds": remaining * state.time_share},
     )
+
     state.record(outcome)
     state.is_deterministic &= run.budget.workers == 1
     if outcome.stopped_by == "interrupt" and run.stopping() is None and remaining is not None:
         state.stopped_by = "time"  # Only the step's share has run out, not the run's time.
+
     if outcome.values is not None:
         on_solution(outcome.values)
     if outcome.bound is not None:
@@ -113,7 +120,7 @@ def solve_by_cpsat(state: FabricState) -> None:
 
 
 def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> AssignmentModel | None:
-    """Build the model that minimises the time, or `None` where the numbers grow too large.
+    """Build the model, or return `None` if the scaled numbers would overflow CP-SAT's integers.
 
     `lower_bound` is a time below which nothing is gained: a bound, or the NIC time.
     """
@@ -122,118 +129,128 @@ def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> Ass
     scale = find_scale(classes, fabric)
     if scale is None:
         return None
-    choices, model = spine_choices(classes, fabric), cp_model.CpModel()
-    counts = assignment_block(model, classes, choices)
-    cutoff = int(classes.count @ scale.size) * scale.multiple
-    lowest = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), cutoff)
-    time = model.new_int_var(lowest, cutoff, "time")
-    lanes = []
-    for end, rate, links in (
+
+    model = cp_model.CpModel()
+    choices = spine_choices(classes, fabric)
+    counts = add_assignment(model, classes, choices)
+
+    # No link is slower than one of rate 1 with all flows. The margins absorb rounding errors.
+    max_time = int(classes.count @ scale.size) * scale.multiple
+    min_time = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), max_time)
+    time = model.new_int_var(min_time, max_time, "time")
+
+    lane_variables = []
+    for leaf, rate, scaled_rate in (
         (classes.source, fabric.up, scale.up),
         (classes.target, fabric.down, scale.down),
     ):
-        lane_counts = lane_block(
-            model, classes, choices, counts, rate[end[choices.flow_class], choices.spine] > 0
-        )
-        capacity_block(
-            model,
-            link_terms(classes, choices, counts, (end, rate), lane_counts),
-            scale,
-            links,
-            time,
-        )
-        lanes.append(lane_counts)
-    twins = interchangeable_spines(fabric, classes.pinned)
-    symmetry_block(model, classes, choices, counts, twins)
+        is_working = _working_lanes(choices, leaf, rate)
+        lanes = add_lanes(model, classes, choices, counts, is_working)
+        loads = link_loads(choices, leaf, scale.size, counts, lanes, is_working)
+        add_capacities(model, loads, scale.multiple, scaled_rate, time)
+        lane_variables.append(lanes)
+    up_lanes, down_lanes = lane_variables
+
+    identical_spines = interchangeable_spines(fabric, classes.pinned)
+    add_symmetry_breaking(model, classes, choices, counts, identical_spines)
+
     model.minimize(time)
-    return AssignmentModel(model, scale, classes, choices, counts, (lanes[0], lanes[1]), twins)
+    return AssignmentModel(
+        model, scale, classes, choices, counts, up_lanes, down_lanes, identical_spines
+    )
 
 
-def assignment_block(model: "CpModel", classes: FlowClasses, choices: SpineChoices) -> list[Any]:
-    """Every flow takes one spine: the counts of a class sum to its flows."""
-    counts = [
-        model.new_int_var(0, int(classes.count[flow_class]), f"count[{flow_class},{spine}]")
-        for flow_class, spine in zip(
-            choices.flow_class.tolist(), choices.spine.tolist(), strict=True
-        )
-    ]
-    first = np.searchsorted(choices.flow_class, np.arange(len(classes) + 1)).tolist()
+def _working_lanes(choices: SpineChoices, leaf: IntArray, rate: FloatArray) -> NDArray[np.bool_]:
+    """Mark the working [choice, lane], from leaf[class] and rate[leaf, spine, lane] of one side."""
+    is_working: NDArray[np.bool_] = rate[leaf[choices.flow_class], choices.spine] > 0
+    return is_working
+
+
+def add_assignment(model: "CpModel", classes: FlowClasses, choices: SpineChoices) -> list[Any]:
+    """Add and return the variable n of each choice, so that every flow takes one spine."""
+    counts = []
+    for flow_class, spine in zip(choices.flow_class.tolist(), choices.spine.tolist(), strict=True):
+        class_size = int(classes.count[flow_class])
+        counts.append(model.new_int_var(0, class_size, f"count[{flow_class},{spine}]"))
+
+    first_choice = np.searchsorted(choices.flow_class, np.arange(len(classes) + 1)).tolist()
     for flow_class, flows in enumerate(classes.count.tolist()):
-        model.add(sum(counts[first[flow_class] : first[flow_class + 1]]) == flows)
+        model.add(sum(counts[first_choice[flow_class] : first_choice[flow_class + 1]]) == flows)
     return counts
 
 
-def lane_block(
+def add_lanes(
     model: "CpModel",
     classes: FlowClasses,
     choices: SpineChoices,
     counts: list[Any],
-    present: "np.ndarray[Any, Any]",
+    is_working: NDArray[np.bool_],
 ) -> LaneVariables:
-    """Where there are parallel links, every flow takes one of them: `present[choice, lane]`."""
-    lane_counts: LaneVariables = {}
-    for choice in np.flatnonzero(present.sum(axis=1) > 1).tolist():
-        flows = int(classes.count[choices.flow_class[choice]])
-        lane_counts[choice] = [
-            (lane, model.new_int_var(0, flows, f"lane[{choice},{lane}]"))
-            for lane in np.flatnonzero(present[choice]).tolist()
-        ]
-        model.add(sum(variable for _, variable in lane_counts[choice]) == counts[choice])
-    return lane_counts
+    """Add and return the variables that divide a choice's flows among several working lanes."""
+    lanes: LaneVariables = {}
+    for choice in np.flatnonzero(is_working.sum(axis=1) > 1).tolist():
+        class_size = int(classes.count[choices.flow_class[choice]])
+        lanes[choice] = {
+            lane: model.new_int_var(0, class_size, f"lane[{choice},{lane}]")
+            for lane in np.flatnonzero(is_working[choice]).tolist()
+        }
+        model.add(sum(lanes[choice].values()) == counts[choice])
+    return lanes
 
 
-def link_terms(
-    classes: FlowClasses,
+def link_loads(
     choices: SpineChoices,
+    leaf: IntArray,
+    size: IntArray,
     counts: list[Any],
-    side: tuple[IntArray, FloatArray],
-    lane_counts: LaneVariables,
-) -> dict[tuple[int, int, int], list[tuple[int, Any]]]:
-    """Return (class, variable) of all counts on each link (leaf, spine, lane) of one side."""
-    end, rate = side
-    leaf, flow_class = end[choices.flow_class].tolist(), choices.flow_class.tolist()
-    first_lane = (rate[end[choices.flow_class], choices.spine] > 0).argmax(axis=1).tolist()
-    by_link: dict[tuple[int, int, int], list[tuple[int, Any]]] = {}
+    lanes: LaneVariables,
+    is_working: NDArray[np.bool_],
+) -> dict[tuple[int, int, int], list[Any]]:
+    """Return the terms size * variable in the load of each link (leaf, spine, lane) of one side.
+
+    `leaf` and the integer `size` are given by class.
+    """
+    leaf_of_choice = leaf[choices.flow_class].tolist()
+    size_of_choice = size[choices.flow_class].tolist()
+    first_lane = is_working.argmax(axis=1).tolist()
+
+    loads: dict[tuple[int, int, int], list[Any]] = defaultdict(list)
     for choice, spine in enumerate(choices.spine.tolist()):
-        for lane, variable in lane_counts.get(choice, [(first_lane[choice], counts[choice])]):
-            by_link.setdefault((leaf[choice], spine, lane), []).append(
-                (flow_class[choice], variable)
-            )
-    return by_link
+        # A choice with a single lane puts all its flows there.
+        count_by_lane = lanes.get(choice, {first_lane[choice]: counts[choice]})
+        for lane, count in count_by_lane.items():
+            loads[leaf_of_choice[choice], spine, lane].append(size_of_choice[choice] * count)
+    return loads
 
 
-def capacity_block(
+def add_capacities(
     model: "CpModel",
-    loads: dict[tuple[int, int, int], list[tuple[int, Any]]],
-    scale: IntegerScale,
-    links: IntArray,
+    loads: dict[tuple[int, int, int], list[Any]],
+    common_multiple: int,
+    rate: IntArray,
     time: Any,
 ) -> None:
-    """No link is busy for longer than `time`."""
-    size = scale.size.tolist()
-    for link, load in loads.items():
-        total = sum(size[flow_class] * variable for flow_class, variable in load)
-        model.add(total * (scale.multiple // int(links[link])) <= time)
+    """Require load / rate <= time on each link; a common multiple of the rates scales the time."""
+    for link, terms in loads.items():
+        model.add(sum(terms) * (common_multiple // int(rate[link])) <= time)
 
 
-def symmetry_block(
+def add_symmetry_breaking(
     model: "CpModel",
     classes: FlowClasses,
     choices: SpineChoices,
     counts: list[Any],
-    twins: list[IntArray],
+    identical_spines: list[IntArray],
 ) -> None:
     """Order interchangeable spines by the number of flows that the busiest leaf sends them."""
-    of_busiest_leaf = classes.source[choices.flow_class] == busiest_leaf(classes)
-    for spines in twins:
-        sums = [
-            sum(
-                counts[choice]
-                for choice in np.flatnonzero(of_busiest_leaf & (choices.spine == spine))
-            )
-            for spine in spines.tolist()
-        ]
-        for before, after in itertools.pairwise(sums):
+    is_from_busiest_leaf = classes.source[choices.flow_class] == busiest_leaf(classes)
+    for spines in identical_spines:
+        flows_by_spine = []
+        for spine in spines.tolist():
+            selected = np.flatnonzero(is_from_busiest_leaf & (choices.spine == spine))
+            flows_by_spine.append(sum(counts[choice] for choice in selected))
+
+        for before, after in itertools.pairwise(flows_by_spine):
             model.add(before >= after)
 
 
@@ -243,33 +260,40 @@ def busiest_leaf(classes: FlowClasses) -> int:
 
 
 def read_subflows(built: AssignmentModel, fabric: Fabric, values: FloatArray) -> Routed:
-    """Return the subflows of a solution, `values` being those of the model's variables."""
-    counts = _values(values, built.counts)
-    lanes = []
-    sides = ((built.classes.source, fabric.up), (built.classes.target, fabric.down))
-    for (end, rate), lane_counts in zip(sides, built.lanes, strict=True):
-        first_lane = (rate[end[built.choices.flow_class], built.choices.spine] > 0).argmax(axis=1)
-        lane = np.repeat(first_lane, counts)
-        start = np.cumsum(counts) - counts
-        for choice, options in lane_counts.items():
-            numbers = _values(values, [variable for _, variable in options])
-            assigned = np.repeat([number for number, _ in options], numbers)
-            lane[start[choice] : start[choice] + len(assigned)] = assigned
-        lanes.append(lane)
-    return subflows_of_counts(fabric, built.classes, built.choices, counts, lanes)
+    """Return the routed flows of a solution, given the value of each variable by its index."""
+    # The flows are listed choice by choice.
+    counts = _integer_values(values, built.counts)
+    first_flow = np.cumsum(counts) - counts
+
+    up_and_down = []
+    for leaf, rate, lanes in (
+        (built.classes.source, fabric.up, built.up_lanes),
+        (built.classes.target, fabric.down, built.down_lanes),
+    ):
+        first_lane = _working_lanes(built.choices, leaf, rate).argmax(axis=1)
+        lane_of_flow = np.repeat(first_lane, counts)
+        for choice, variable_by_lane in lanes.items():
+            flows_by_lane = _integer_values(values, list(variable_by_lane.values()))
+            assigned = np.repeat(list(variable_by_lane), flows_by_lane)
+            lane_of_flow[first_flow[choice] : first_flow[choice] + len(assigned)] = assigned
+        up_and_down.append(lane_of_flow)
+
+    return subflows_of_counts(fabric, built.classes, built.choices, counts, up_and_down)
 
 
 def add_hint(built: AssignmentModel, fabric: Fabric, subflows: Routed) -> None:
-    """Hint a solution, with interchangeable spines permuted to satisfy `symmetry_block`."""
-    table = counts_of_subflows(built.classes, fabric, subflows)
-    of_busiest_leaf = table[built.classes.source == busiest_leaf(built.classes)].sum(axis=0)
-    for spines in built.twins:
-        table[:, spines] = table[:, spines[np.argsort(-of_busiest_leaf[spines], kind="stable")]]
-    counts = table[built.choices.flow_class, built.choices.spine].tolist()
+    """Hint a solution, with interchangeable spines permuted into the order that the model needs."""
+    flow_count = counts_of_subflows(built.classes, fabric, subflows)  # By [class, spine].
+    from_busiest_leaf = flow_count[built.classes.source == busiest_leaf(built.classes)].sum(axis=0)
+    for spines in built.identical_spines:
+        fullest_first = spines[np.argsort(-from_busiest_leaf[spines], kind="stable")]
+        flow_count[:, spines] = flow_count[:, fullest_first]
+
+    counts = flow_count[built.choices.flow_class, built.choices.spine].tolist()
     for variable, count in zip(built.counts, counts, strict=True):
         built.model.add_hint(variable, count)
 
 
-def _values(values: FloatArray, variables: list[object]) -> IntArray:
-    index = [variable.index for variable in variables]  # type: ignore[attr-defined]
+def _integer_values(values: FloatArray, variables: list[Any]) -> IntArray:
+    index = [variable.index for variable in variables]
     return np.rint(values[index]).astype(np.int64)

@@ -36,21 +36,23 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 
 def solve_by_milp(state: FabricState) -> None:
-    """Solve the MILP of one step with the run's `backend`."""
+    """Solve the MILP of one step from its best solution, and submit the result and the bound."""
     from planner.solvers.engines.pulp_engine import solve_pulp
 
     backend = str(state.run.options.get("backend", "highs"))
     program = build_fabric_ilp(group_flows(state.flows), state.fabric, state.bound)
     hint = _hint(program, state.best)
     outcome = solve_pulp(program.problem, run=state.run, backend=backend, hint=hint)
+
     state.record(outcome)
     if outcome.values is not None:
         state.submit_subflows(subflows_of_ilp(program))
     if outcome.bound is not None:
+        # The program measures time in units of `reference`.
         state.submit_milp_bound(outcome.bound * program.reference, backend)
 
 
 def _hint(program: FabricIlp, subflows: Routed) -> dict[str, float]:
-    """Return unsplit flows as values of the shares."""
-    table = counts_of_subflows(program.classes, program.fabric, subflows)
-    return {variable.name: float(table[choice]) for choice, variable in program.shares.items()}
+    """Return, by variable name, how many flows of each class take each spine in a solution."""
+    flow_count = counts_of_subflows(program.classes, program.fabric, subflows)
+    return {variable.name: float(flow_count[choice]) for choice, variable in program.shares.items()}

@@ -1,7 +1,11 @@
-"""The stages that `exact` and `milp` share: those of `routing`, then an enumeration bound.
+"""The search that the methods `exact` and `milp` share, for unsplittable flows on two tiers.
 
-Both methods route unsplittable flows on two tiers. They differ only in their last stage, the
-integer program, which runs on the steps whose gap is still open.
+Both run the heuristics of `routing`, try the previous plan if there is one, and enumerate the plans
+of very small steps. They differ only in their last stage, the integer program, which runs on the
+steps that are still slower than their lower bound.
+
+The size of that program is its number of choices: the pairs of a flow class (flows with the same
+leaves and size) and a spine that the class can use.
 """
 
 from collections.abc import Callable
@@ -27,13 +31,16 @@ def refuses(instance: FlowSplitting, max_choices: int) -> str | None:
     reason = cannot_list(instance)
     if reason is not None:
         return reason
+
     view = instance.view
     if view.splitting != "whole":
         return "it routes unsplittable flows; set `workload.splitting` to `whole`, or use `routing`"
+
     for step in view.steps:
         if view.fabric is None or not crosses_fabric(step.traffic):
             continue
-        if (count := _count_choices_up_to(view.fabric, step, max_choices)) > max_choices:
+        count = _count_choices_up_to(view.fabric, step, max_choices)
+        if count > max_choices:
             return (
                 f"step `{step.label}` has at least {count} choices of flow and spine, more than "
                 f"{max_choices}; use `routing`"
@@ -42,18 +49,22 @@ def refuses(instance: FlowSplitting, max_choices: int) -> str | None:
 
 
 def _count_choices_up_to(fabric: Fabric, step: Step, max_choices: int) -> int:
-    """Count the pairs of flow class and spine; above the limit, a lower bound is enough."""
-    if (count := fewest_choices(step.traffic, fabric)) > max_choices:
-        return count
-    # Grouping is slow, and a prefix of the flows may already exceed the limit.
+    """Return the number of choices of a step, or a lower bound on it that exceeds `max_choices`."""
+    lower_bound = fewest_choices(step.traffic, fabric)
+    if lower_bound > max_choices:
+        return lower_bound
+
+    # Grouping is slow, and the first few flows may already exceed the limit.
     flows = step.flows
-    if (count := count_choices(group_flows(flows, max_choices), fabric)) > max_choices:
-        return count
+    lower_bound = count_choices(group_flows(flows, max_choices), fabric)
+    if lower_bound > max_choices:
+        return lower_bound
+
     return count_choices(group_flows(flows), fabric)
 
 
 def solve_unsplittable(view: View, run: Run, exact_stage: Callable[[FabricState], None]) -> Answer:
-    """Return the best plan of unsplittable flows, with `exact_stage` as the last stage."""
+    """Return the best plan of unsplittable flows; `exact_stage` solves one step's program."""
     search = routing.RoutingState.start_search(view, run)
     search.run_stages(routing.ROUTING_STAGES)
     submit_plan(search.states, run.previous)
