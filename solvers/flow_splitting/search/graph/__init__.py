@@ -7,6 +7,7 @@ Read `state` first, then the stages of a method and the algorithms that they cal
     equal_paths      path_set, equal_routing, equal_heuristics, equal_milp
     greedy_paths     rerouting
 
-`clos` and `clos_routing` are the fast path for switched fabrics. `demand`, `paths_plan` and
+`clos` and `clos_routing` are the fast path for switched fabrics. On a WAN, `latency` and
+`min_cost_flow` then minimise excess traffic and latency. `demand`, `paths_plan` and
 `common/trees.py` hold the shared data structures.
 """

@@ -1,8 +1,12 @@
 """Recognises a Clos network in a graph, lists its shortest paths, and finds a bottleneck cut.
 
-Hosts with a single link are contracted into their switches. All shortest paths between the
-communicating switches are then enumerated, one hop at a time. The most loaded cut around a switch
-or a pod gives a lower bound, which routing on those paths usually meets.
+A host is a node with a single link, and all other nodes are switches. An access arc joins a host to
+its switch, and a trunk arc joins two switches. `as_clos` works in three steps:
+
+1. Hosts are contracted into their switches, so that flows run between pairs of switches.
+2. All minimum-hop paths of these pairs are enumerated, one hop at a time.
+3. The most loaded cut around a switch or a pod is found. It gives a lower bound, which routing on
+   those paths usually meets.
 """
 
 from dataclasses import dataclass, replace
@@ -21,9 +25,9 @@ from planner.solvers.flow_splitting.common.trees import Paths, spans
 MAX_HOPS = 6
 """Most arcs between two switches of a fabric: up and down four tiers."""
 MAX_PATHS = 2_000_000
-"""Most shortest paths that are listed."""
+"""Most shortest paths that are listed, which limits the memory."""
 MAX_TABLE_ENTRIES = 30_000_000
-"""Most pairs of a receiving switch and an arc."""
+"""Most pairs of a receiving switch and a trunk arc, which limits the memory."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -32,38 +36,50 @@ class Clos:
 
     network: ArcNetwork
     flows: Flows
-    """All flows, with a host that has a single link replaced by its switch."""
-    access: IntArray
-    """Arc[flow, end] from the source to its switch and to the target; -1 where there is none."""
+    """All flows, with each host replaced by its switch."""
+    source_arc: IntArray
+    """The access arc on which each flow leaves its source; -1 if it has none."""
+    target_arc: IntArray
+    """The access arc on which each flow reaches its target; -1 if it has none."""
     pair: IntArray
-    """Pair of switches[flow of `flows.crosses`]."""
+    """The pair of switches of each flow between different switches (`flows.crosses`)."""
     start: IntArray
-    """First row of `table` of each pair; one entry more than there are pairs."""
+    """The first row of each pair in `table`, followed by the number of rows."""
     table: IntArray
-    """Arc[path, hop]; -1 after the end of a path."""
+    """Arc[path, hop] of all shortest paths; -1 after the end of a path."""
     cut: FloatArray
     """Length[arc]: 1 on the busiest cut around a switch or a pod, else 0."""
 
     def paths(self, rows: IntArray) -> Paths:
-        """Return some rows of `table`."""
+        """Return the paths in some rows of `table`."""
         arcs = self.table[rows]
-        return Paths(np.append(0, np.cumsum((arcs >= 0).sum(axis=1))), arcs[arcs >= 0])
+        hop_count = (arcs >= 0).sum(axis=1)
+        return Paths(np.append(0, np.cumsum(hop_count)), arcs[arcs >= 0])
 
     def with_hosts(self, flow: IntArray, paths: Paths) -> tuple[IntArray, Paths]:
-        """Extend a path per entry of `flow` to the hosts, and add the flows within a switch."""
-        is_local = (self.flows.source == self.flows.target) & (self.access >= 0).any(axis=1)
+        """Add the access arcs to paths between switches, where flow[path] owns each path.
+
+        The result also has a path for each flow that uses only access arcs; these come last.
+        """
+        has_access_arc = (self.source_arc >= 0) | (self.target_arc >= 0)
+        is_local = (self.flows.source == self.flows.target) & has_access_arc
         flow = np.append(flow, np.flatnonzero(is_local))
-        entry = np.arange(len(flow))
-        owner = np.concatenate([entry, paths.owner, entry])
-        arcs = np.concatenate([self.access[flow, 0], paths.arcs, self.access[flow, 1]])
-        owner, arcs = owner[arcs >= 0], arcs[arcs >= 0]
-        start = np.append(0, np.cumsum(np.bincount(owner, minlength=len(flow))))
-        return flow, Paths(start, arcs[np.argsort(owner, kind="stable")])
+
+        # List all first, middle and last arcs. A stable sort by path then puts them in order.
+        path = np.arange(len(flow))
+        path_of_arc = np.concatenate([path, paths.owner, path])
+        arcs = np.concatenate([self.source_arc[flow], paths.arcs, self.target_arc[flow]])
+        exists = arcs >= 0
+        path_of_arc, arcs = path_of_arc[exists], arcs[exists]
+
+        start = np.append(0, np.cumsum(np.bincount(path_of_arc, minlength=len(flow))))
+        return flow, Paths(start, arcs[np.argsort(path_of_arc, kind="stable")])
 
     def plan(self, flow: IntArray, size: FloatArray, paths: Paths) -> ExplicitPathsPlan:
         """Return the plan with size[path] of flow[path] on paths between switches."""
         flow, paths = self.with_hosts(flow, paths)
-        return paths.plan(flow, np.append(size, self.flows.size[flow[len(size) :]]))
+        local_flows = flow[len(size) :]
+        return paths.plan(flow, np.append(size, self.flows.size[local_flows]))
 
 
 def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
@@ -73,101 +89,155 @@ def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     Every flow must have a path.
     """
     tail, head, nodes = network.tail, network.head, network.nodes
+
+    # Contract the hosts. They count as typical if most flows start or end at one.
     is_host = _hosts(network)
-    access = np.full((len(flows), 2), -1)
-    for end, (node, arc_end) in enumerate(((flows.source, tail), (flows.target, head))):
-        arc_of = np.full(nodes, -1)
-        arc_of[arc_end[is_host[arc_end]]] = np.flatnonzero(is_host[arc_end])
-        access[flows.crosses, end] = arc_of[node[flows.crosses]]
-    has_hosts = 2 * (access >= 0).any(axis=1).sum() > len(flows.crosses)
-    contracted = replace(
+    source_arc = _access_arcs(flows, flows.source, tail, is_host)
+    target_arc = _access_arcs(flows, flows.target, head, is_host)
+    has_hosts = 2 * ((source_arc >= 0) | (target_arc >= 0)).sum() > len(flows.crosses)
+    switch_flows = replace(
         flows,
-        source=np.where(access[:, 0] >= 0, head[access[:, 0]], flows.source),
-        target=np.where(access[:, 1] >= 0, tail[access[:, 1]], flows.target),
+        source=np.where(source_arc >= 0, head[source_arc], flows.source),
+        target=np.where(target_arc >= 0, tail[target_arc], flows.target),
     )
-    source, target, _ = contracted.crossing
-    keys, pair = np.unique(source * nodes + target, return_inverse=True)
-    targets, row = np.unique(keys % nodes, return_inverse=True)
+
+    # Number the communicating pairs of switches, and their distinct targets.
+    source, target, _ = switch_flows.crossing
+    pair_keys, pair_of_flow = np.unique(source * nodes + target, return_inverse=True)
+    pair_source, pair_target = np.divmod(pair_keys, nodes)
+    targets, target_of_pair = np.unique(pair_target, return_inverse=True)
     trunk = np.flatnonzero(~is_host[tail] & ~is_host[head])
-    if not len(keys) or len(targets) * len(trunk) > MAX_TABLE_ENTRIES:
+    if not len(pair_keys) or len(targets) * len(trunk) > MAX_TABLE_ENTRIES:
         return None
+
+    # Hops[target, node] are the distances from the targets in the reversed graph.
     trunk = trunk[np.argsort(tail[trunk], kind="stable")]
     hops = distances(replace(network, tail=head, head=tail), targets, np.ones(len(tail)))
     tail_hops, head_hops = hops[:, tail[trunk]], hops[:, head[trunk]]
+
+    # In a network of tiers, no arc joins two switches at the same distance from a target.
     has_tiers = not ((tail_hops == head_hops) & np.isfinite(tail_hops)).any()
-    if not (has_hosts or has_tiers) or hops[row, keys // nodes].max() > MAX_HOPS:
+    if not (has_hosts or has_tiers) or hops[target_of_pair, pair_source].max() > MAX_HOPS:
         return None
-    leads_to, arc = np.nonzero((tail_hops == head_hops + 1) & np.isfinite(tail_hops))
-    paths = _shortest_paths(network, row * nodes + keys // nodes, leads_to, trunk[arc])
-    if paths is None or (not has_hosts and len(paths[1]) < 2 * len(keys)):
+
+    # Shortest paths consist of the arcs that lead one hop closer to their target.
+    arc_target, position = np.nonzero((tail_hops == head_hops + 1) & np.isfinite(tail_hops))
+    paths = _shortest_paths(network, pair_source, target_of_pair, trunk[position], arc_target)
+    if paths is None:
         return None
-    return Clos(
-        network, contracted, access, pair, *paths, _busiest_cut(network, contracted, is_host)
-    )
+    start, table = paths
+    if not has_hosts and len(table) < 2 * len(pair_keys):
+        return None
+
+    cut = _busiest_cut(network, switch_flows, is_host)
+    return Clos(network, switch_flows, source_arc, target_arc, pair_of_flow, start, table, cut)
 
 
 def _hosts(network: ArcNetwork) -> NDArray[np.bool_]:
     """Mark the nodes with one neighbour and at most one arc each way, except isolated pairs."""
     tail, head, nodes = network.tail, network.head, network.nodes
-    ends = np.unique(np.append(tail * nodes + head, head * nodes + tail))
-    node, neighbour = np.divmod(ends, nodes)
+    adjacent_pairs = np.unique(np.append(tail * nodes + head, head * nodes + tail))
+    node, neighbour = np.divmod(adjacent_pairs, nodes)
+
     is_host: NDArray[np.bool_] = np.bincount(node, minlength=nodes) == 1
-    for end in (tail, head):
-        is_host &= np.bincount(end, minlength=nodes) <= 1
+    for arc_end in (tail, head):
+        is_host &= np.bincount(arc_end, minlength=nodes) <= 1
+
+    # Two nodes that are linked only to each other have no switch.
     is_host[node[is_host[neighbour]]] = False
     return is_host
 
 
+def _access_arcs(
+    flows: Flows, flow_end: IntArray, arc_end: IntArray, is_host: NDArray[np.bool_]
+) -> IntArray:
+    """Return each flow's access arc at one end, or -1: pass sources and tails, or the opposite."""
+    access_arcs = np.flatnonzero(is_host[arc_end])
+    arc_of_node = np.full(len(is_host), -1)
+    arc_of_node[arc_end[access_arcs]] = access_arcs
+
+    arc_of_flow = np.full(len(flows), -1)
+    arc_of_flow[flows.crosses] = arc_of_node[flow_end[flows.crosses]]
+    return arc_of_flow
+
+
 def _shortest_paths(
-    network: ArcNetwork, place: IntArray, leads_to: IntArray, arc: IntArray
+    network: ArcNetwork, source: IntArray, target: IntArray, arc: IntArray, arc_target: IntArray
 ) -> tuple[IntArray, IntArray] | None:
     """Return `Clos.start` and `Clos.table`, or `None` where there are too many paths.
 
     Parameters
     ----------
-    place
-        Row of the target * nodes + source, for each pair.
-    leads_to, arc
-        Each arc that leads closer to a target, with the row of that; by row, then by tail.
+    source, target
+        By pair: its source node, and the position of its target among the distinct targets.
+    arc, arc_target
+        Every arc that leads closer to a target, with that target's position. They are sorted by
+        target, and then by the arc's tail.
     """
-    nodes, pairs = network.nodes, len(place)
-    leaves = leads_to * nodes + network.tail[arc]
-    pair, table = np.arange(pairs), np.zeros((pairs, 0), np.int64)
+    arc_key = arc_target * network.nodes + network.tail[arc]
+
+    # Each pair starts with an empty path. Every pass branches all partial paths by one hop.
+    pair = np.arange(len(source))
+    last_node = source
+    table = np.zeros((len(source), 0), np.int64)
     while True:
-        first = np.searchsorted(leaves, place)
-        count = np.searchsorted(leaves, place, side="right") - first
-        if not count.any():
-            return np.searchsorted(pair, np.arange(pairs + 1)), table
-        if count.sum() > MAX_PATHS:
+        path_key = target[pair] * network.nodes + last_node
+        first_branch = np.searchsorted(arc_key, path_key)
+        branch_count = np.searchsorted(arc_key, path_key, side="right") - first_branch
+        if not branch_count.any():
+            return np.searchsorted(pair, np.arange(len(source) + 1)), table
+        if branch_count.sum() > MAX_PATHS:
             return None
-        # A complete path is padded with arc -1.
-        old, index = spans(np.where(count > 0, first, -1), np.maximum(count, 1))
-        step = np.append(arc, -1)[index]
-        place = np.where(step >= 0, place[old] // nodes * nodes + network.head[step], place[old])
-        pair, table = pair[old], np.column_stack([table[old], step])
+
+        # A complete path has no branch, and is padded with arc -1.
+        first_branch = np.where(branch_count > 0, first_branch, -1)
+        parent, branch = spans(first_branch, np.maximum(branch_count, 1))
+        next_arc = np.append(arc, -1)[branch]
+
+        pair = pair[parent]
+        last_node = np.where(next_arc >= 0, network.head[next_arc], last_node[parent])
+        table = np.column_stack([table[parent], next_arc])
 
 
 def _busiest_cut(network: ArcNetwork, flows: Flows, is_host: NDArray[np.bool_]) -> FloatArray:
-    """Return 1 for the arcs of the switch or pod cut with the highest demand over capacity.
+    """Return 1 for the arcs of the switch or pod cut with the highest demand over capacity."""
+    tail, head, nodes = network.tail, network.head, network.nodes
+    source, target, size = flows.crossing
+    is_trunk = ~is_host[tail] & ~is_host[head]
 
-    A pod is a connected component of the leaves and their neighbouring switches.
+    highest_time = 0.0
+    in_cut = is_trunk
+    for group in (np.arange(nodes), _pods(network, flows, is_host)):  # Group[node].
+        is_between_groups = is_trunk & (group[tail] != group[head])
+        cut_rate = np.where(is_between_groups, network.rate, 0.0)
+        cut_size = np.where(group[source] != group[target], size, 0.0)
+
+        # Check the traffic that leaves each group, and then the traffic that enters it.
+        for flow_end, arc_end in ((source, tail), (target, head)):
+            rate = sum_by(group[arc_end], cut_rate, nodes)
+            time = sum_by(group[flow_end], cut_size, nodes) / np.where(rate > 0, rate, np.inf)
+            if time.max() > highest_time:
+                highest_time = time.max()
+                in_cut = is_between_groups & (group[arc_end] == time.argmax())
+
+    return in_cut.astype(float)
+
+
+def _pods(network: ArcNetwork, flows: Flows, is_host: NDArray[np.bool_]) -> IntArray:
+    """Return pod[node]: the connected components of the arcs that touch a leaf.
+
+    A leaf is a switch that has a host, or at which a flow starts or ends.
     """
     from scipy.sparse import csr_array
     from scipy.sparse.csgraph import connected_components
 
     tail, head, nodes = network.tail, network.head, network.nodes
-    source, target, size = flows.crossing
-    is_trunk = ~is_host[tail] & ~is_host[head]
+    source, target, _ = flows.crossing
     is_leaf = np.isin(np.arange(nodes), np.concatenate([source, target, head[is_host[tail]]]))
-    is_low = is_leaf[tail] | is_leaf[head]
-    low = csr_array((np.ones(is_low.sum()), (tail[is_low], head[is_low])), shape=(nodes, nodes))
-    longest, cut = 0.0, is_trunk
-    for group in (np.arange(nodes), connected_components(low, directed=False)[1]):
-        is_across = is_trunk & (group[tail] != group[head])
-        across = np.where(group[source] != group[target], size, 0.0)
-        for flow_end, arc_end in ((source, tail), (target, head)):
-            rate = sum_by(group[arc_end], np.where(is_across, network.rate, 0.0), nodes)
-            time = sum_by(group[flow_end], across, nodes) / np.where(rate > 0, rate, np.inf)
-            if time.max() > longest:
-                longest, cut = time.max(), is_across & (group[arc_end] == time.argmax())
-    return cut.astype(float)
+
+    at_leaf = is_leaf[tail] | is_leaf[head]
+    graph = csr_array(
+        (np.ones(at_leaf.sum()), (tail[at_leaf], head[at_leaf])), shape=(nodes, nodes)
+    )
+    _, pod = connected_components(graph, directed=False)
+    return np.asarray(pod)

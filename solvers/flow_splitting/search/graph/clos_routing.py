@@ -1,8 +1,13 @@
 """Greedy shortest-path routing in a Clos network, repaired by ejection chains.
 
-A target time gives each arc a capacity. Flows are routed largest first, each on its least utilised
-shortest path. Overloads are then pushed along alternating paths, as in bipartite edge colouring. If
-some remain, `split` divides the flows that cause them. No LP is solved.
+A target time gives each arc the capacity rate * time. An item is a flow between two switches or,
+on request, all flows of such a pair. Paths are rows of `Clos.table`, which lists the arcs of every
+shortest path. No LP is solved:
+
+1. Items are routed largest first, each on its least utilised shortest path.
+2. Items leave overloaded arcs and may displace others in turn, which pushes an overload along an
+   alternating path, as in bipartite edge colouring.
+3. If overloads remain, `split` divides the flows that cause them.
 """
 
 from collections import defaultdict, deque
@@ -18,203 +23,301 @@ from planner.solvers.flow_splitting.search.graph.clos import Clos
 
 SLACK = 1e-11
 """Relative excess over the time that counts as none: bounds are rounded down."""
-PATIENCE = 2
-"""Moves in a row without gain, per flow, at which a repair ends."""
-RETRIES = 10
-"""Further placements that are tried for equal subflows."""
-MAX_EQUAL_SUBFLOWS = 64
-"""Most equal subflows of a flow."""
 _OVERLOAD_TOLERANCE = 1e-9
 """Relative difference of two sums of overloads that is rounding error."""
 
+# The limits below are tuning values.
+PATIENCE = 2
+"""Moves in a row without gain, per item, at which a repair ends."""
+RETRIES = 10
+"""Further repairs after which equal splitting is tried again."""
+MAX_EQUAL_SUBFLOWS = 64
+"""Most equal subflows of a flow."""
+
 
 class ClosRouting:
-    """One shortest path per item: a flow between two switches, or all flows of such a pair."""
+    """One shortest path per item, chosen on construction so that few arcs need more than `time`.
+
+    With `by_pair`, an item comprises all flows between two switches.
+    """
 
     def __init__(self, clos: Clos, time: float, run: Run, *, by_pair: bool = False) -> None:
-        """Place the items, largest first, and move those on arcs that need more than `time`."""
-        self._clos, self._run = clos, run
+        self._clos = clos
+        self._run = run
         self._rng = run.rng("clos routing")
-        _, _, size = clos.flows.crossing
-        self._item = clos.pair if by_pair else np.arange(len(size))
-        self._size = sum_by(self._item, size, int(self._item.max()) + 1)
-        pair = np.arange(len(self._size)) if by_pair else clos.pair
-        self._first, self._end = clos.start[pair], clos.start[pair + 1]
-        # The last entry is for arc -1, which is never full.
+
+        _, _, flow_size = clos.flows.crossing
+        self._item_of_flow = clos.pair if by_pair else np.arange(len(flow_size))
+        self._size = sum_by(self._item_of_flow, flow_size, int(self._item_of_flow.max()) + 1)
+
+        # An item may take the paths from `_first_path` up to, but excluding, `_end_path`.
+        pair_of_item = np.arange(len(self._size)) if by_pair else clos.pair
+        self._first_path = clos.start[pair_of_item]
+        self._end_path = clos.start[pair_of_item + 1]
+        self._path = self._first_path.copy()
+        """The current path of each item."""
+        self._fixed_items: set[int] = set()
+
+        # Short paths are padded with arc -1, so a last entry stands for an arc that is never full.
         self._capacity = np.append(clos.network.rate * time * (1 + SLACK), np.inf)
         self._load = np.zeros(len(self._capacity))
-        self._row = self._first.copy()
-        self._pinned: set[int] = set()
-        self._pin_within_pods()
-        for item in np.argsort(-self._size, kind="stable").tolist():
-            if item in self._pinned:
-                continue
-            if run.stopping() is None:
-                paths = self._paths(item)
-                utilisation = (self._load[paths] + self._size[item]) / self._capacity[paths]
-                # The sum decides where a common bottleneck makes paths equally busy.
-                self._row[item] += np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
-            self._load[clos.table[self._row[item]]] += self._size[item]
+
+        self._fix_items_within_pods()
+        self._place_greedily()
         self._repair()
 
     @property
-    def rows(self) -> IntArray:
-        """Row of `Clos.table`[flow between two switches]."""
-        return self._row[self._item]
+    def path_of_flow(self) -> IntArray:
+        """The row of `Clos.table` that each flow between two switches takes."""
+        return self._path[self._item_of_flow]
 
     def unsplit_plan(self) -> ExplicitPathsPlan:
         """Return the plan with one path per flow, even if it misses the target time."""
         flows = self._clos.flows
-        return self._clos.plan(
-            flows.crosses, flows.size[flows.crosses], self._clos.paths(self.rows)
-        )
+        paths = self._clos.paths(self.path_of_flow)
+        return self._clos.plan(flows.crosses, flows.size[flows.crosses], paths)
 
     def split(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
-        """Return a plan within the time, with excess flows split; `None` if that fails."""
-        if len(self._size) < len(self._item):
+        """Return a plan within the time, in which flows on overloaded arcs are split.
+
+        `is_equal` asks for subflows of equal size. Returns `None` if the flows do not fit, or if
+        an item comprises several flows.
+        """
+        if len(self._size) < len(self._item_of_flow):
             return None
-        plan = self._split_excess(is_equal=is_equal)
+
         # If free splitting fails, the LP takes over. Equal splitting retries other placements.
-        for _ in range(RETRIES if is_equal else 0):
-            if plan is None:
+        plan = self._split_excess(is_equal=is_equal)
+        if is_equal:
+            for _ in range(RETRIES):
+                if plan is not None:
+                    break
                 self._repair()
                 plan = self._split_excess(is_equal=True)
         return plan
 
-    def _split_excess(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
-        table, load, excess = self._clos.table, self._load.copy(), []
-        overloads = (load > self._capacity)[table[self._row]].sum(axis=1)
-        for item in np.lexsort((self._size, -overloads))[: np.count_nonzero(overloads)].tolist():
-            arcs = table[self._row[item]]
-            if (load[arcs] > self._capacity[arcs]).any():
-                load[arcs] -= self._size[item]
-                excess.append(item)
-        unsplit = zip(self._row.tolist(), self._size.tolist(), strict=True)
-        subflows = [{row: size} for row, size in unsplit]
-        for item in excess:
-            subflows[item] = (self._split_equally if is_equal else self._split_freely)(item, load)
-            if not subflows[item] or self._run.stopping() is not None:
-                return None
-        subflows = [subflows[item] for item in self._item.tolist()]
-        flow = np.repeat(self._clos.flows.crosses, list(map(len, subflows)))
-        rows = np.array([row for size_by_row in subflows for row in size_by_row])
-        size = np.array([size for size_by_row in subflows for size in size_by_row.values()])
-        return self._clos.plan(flow, size, self._clos.paths(rows))
+    def _candidates(self, item: int) -> IntArray:
+        """Return arc[candidate, hop] of the paths that an item may take."""
+        return self._clos.table[self._first_path[item] : self._end_path[item]]
 
-    def _paths(self, item: int) -> IntArray:
-        """Return arc[path, hop] of the paths of an item."""
-        return self._clos.table[self._first[item] : self._end[item]]
+    def _fix_items_within_pods(self) -> None:
+        """Fix items that stay in their pod on the middle switches that have lost uplinks.
 
-    def _split_freely(self, item: int, load: FloatArray) -> dict[int, float]:
-        """Add an item to `load`, widest path first; return size by row, nothing if it fails."""
-        paths, remaining, subflows = self._paths(item), self._size[item], {}
-        while remaining > 0:
-            residual = (self._capacity[paths] / (1 + SLACK) - load[paths]).min(axis=1)
-            path = int(residual.argmax())
-            if residual[path] < NEGLIGIBLE * self._size[item]:
-                return {}
-            # A remainder that is only rounding error stays in this subflow.
-            size = (
-                remaining
-                if remaining < residual[path] + NEGLIGIBLE * self._size[item]
-                else residual[path]
-            )
-            subflows[self._first[item] + path] = size
-            load[paths[path]] += size
-            remaining -= size
-        return subflows
-
-    def _split_equally(self, item: int, load: FloatArray) -> dict[int, float]:
-        """Add an item to `load` in the fewest equal subflows that fit; return size by row."""
-        paths = self._paths(item)
-        for count in range(1, min(MAX_EQUAL_SUBFLOWS, len(paths)) + 1):
-            trial, size = load.copy(), self._size[item] / count
-            taken: list[int] = []
-            while len(taken) < count:
-                utilisation = ((trial[paths] + size) / self._capacity[paths]).max(axis=1)
-                utilisation[taken] = np.inf
-                if utilisation.min() > 1:
-                    break
-                taken.append(int(utilisation.argmin()))
-                trial[paths[taken[-1]]] += size
-            else:
-                load[:] = trial
-                return {self._first[item] + path: size for path in taken}
-        return {}
-
-    def _pin_within_pods(self) -> None:
-        """Fix items that stay in their pod on the switches that have lost uplinks.
-
-        At full load nothing else can use the links into those, and single moves do not find that.
+        Traffic between pods cannot fill the links into such a switch, so at full load these items
+        have to. Single moves do not find that arrangement.
         """
-        table, network = self._clos.table, self._clos.network
-        if table.shape[1] <= 2:
+        table = self._clos.table
+        network = self._clos.network
+        if table.shape[1] <= 2:  # Two tiers have no pods.
             return
-        uplinks = np.unique(table[table[:, 2] >= 0, 1])
-        upwards = sum_by(network.tail[uplinks], self._capacity[uplinks], network.nodes)
-        for item in np.flatnonzero((table[self._first] >= 0).sum(axis=1) == 2).tolist():
-            paths, size = self._paths(item), self._size[item]
-            switch = network.head[paths[:, 0]]
-            fits = (self._load[paths] + size <= self._capacity[paths]).all(axis=1)
-            lost = np.where(fits, upwards[switch].max() - upwards[switch], 0.0)
-            if lost.max() > size / 2:
-                path = int(lost.argmax())
-                self._pinned.add(item)
-                self._row[item] += path
-                self._load[paths[path]] += size
-                upwards[switch[path]] += size
+
+        # Paths between pods have more than two hops, and leave the middle switch on their second.
+        # A switch's throughput is the capacity of these uplinks, plus the items fixed on it.
+        leaves_pod = table[:, 2] >= 0
+        uplinks = np.unique(table[leaves_pod, 1])
+        throughput = sum_by(network.tail[uplinks], self._capacity[uplinks], network.nodes)
+
+        hop_count = (table[self._first_path] >= 0).sum(axis=1)
+        for item in np.flatnonzero(hop_count == 2).tolist():
+            candidates = self._candidates(item)
+            size = self._size[item]
+            middle_switch = network.head[candidates[:, 0]]
+            fits = (self._load[candidates] + size <= self._capacity[candidates]).all(axis=1)
+            deficit = np.where(
+                fits, throughput[middle_switch].max() - throughput[middle_switch], 0.0
+            )
+
+            if deficit.max() > size / 2:
+                best = int(deficit.argmax())
+                self._fixed_items.add(item)
+                self._path[item] += best
+                self._load[candidates[best]] += size
+                throughput[middle_switch[best]] += size
+
+    def _place_greedily(self) -> None:
+        """Place the items that are not fixed, largest first; after a stop, on their first paths."""
+        for item in np.argsort(-self._size, kind="stable").tolist():
+            if item in self._fixed_items:
+                continue
+
+            if self._run.stopping() is None:
+                candidates = self._candidates(item)
+                utilisation = (self._load[candidates] + self._size[item]) / self._capacity[
+                    candidates
+                ]
+                # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
+                best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
+                self._path[item] += best
+            self._load[self._clos.table[self._path[item]]] += self._size[item]
 
     def _repair(self) -> None:
         """Remove overloads: first those at the leaves, then those further up."""
         table = self._clos.table
-        is_outer = np.zeros(len(self._load))
-        is_outer[table[:, 0]] = 1.0
-        is_outer[table[np.arange(len(table)), (table >= 0).sum(axis=1) - 1]] = 1.0
-        self._displace(is_outer)
-        if table.shape[1] > 2:
-            self._displace(1 + table.shape[1] * is_outer)
+        max_hops = table.shape[1]
+        last_hop = (table >= 0).sum(axis=1) - 1
+
+        # At first, only the arcs at either end of a path have a weight.
+        leaf_weight = np.zeros(len(self._load))
+        leaf_weight[table[:, 0]] = 1.0
+        leaf_weight[table[np.arange(len(table)), last_hop]] = 1.0
+        self._displace(leaf_weight)
+
+        # Then all arcs count, but an arc at a leaf outweighs all inner arcs of a path.
+        if max_hops > 2:
+            self._displace(1 + max_hops * leaf_weight)
 
     def _displace(self, weight: FloatArray) -> None:
-        """Move the oldest item off each overloaded arc, to where overloads weigh least.
+        """Move the oldest item off each overloaded arc, to the path with the least overload.
 
-        A move that only shifts an overload displaces the next item, as along an alternating path
-        of an edge colouring. The placement with the least overload by weight[arc] is kept.
+        A move that only shifts an overload displaces the next item. The placement with the least
+        sum of weight[arc] * overload is kept.
         """
-        load, capacity = self._load, self._capacity
-        users: defaultdict[int, list[int]] = defaultdict(list)
-        for item, arcs in enumerate(self._clos.table[self._row].tolist()):
-            for arc in arcs if item not in self._pinned else ():
-                users[arc].append(item)
-        waiting = deque(np.flatnonzero((load > capacity) & (weight > 0)).tolist())
-        least_overload, stalled = weight @ np.maximum(load - capacity, 0.0), 0
-        best = self._row.copy(), load.copy()
-        while waiting and stalled < PATIENCE * len(self._row) and self._run.stopping() is None:
-            overloaded = waiting.popleft()
-            if load[overloaded] <= capacity[overloaded] or not users[overloaded]:
-                continue
-            item = users[overloaded][0]
-            for arc in self._clos.table[self._row[item]].tolist():
-                users[arc].remove(item)
-            for arc in self._move(item, overloaded, weight):
-                users[arc].append(item)
-                if weight[arc] and load[arc] > capacity[arc] and arc not in waiting:
-                    waiting.append(arc)
-            if load[overloaded] > capacity[overloaded] and overloaded not in waiting:
-                waiting.append(overloaded)
-            overload = weight @ np.maximum(load - capacity, 0.0)
-            stalled = 0 if overload < least_overload * (1 - _OVERLOAD_TOLERANCE) else stalled + 1
-            if overload <= least_overload * (1 + _OVERLOAD_TOLERANCE):
-                least_overload, best = overload, (self._row.copy(), load.copy())
-        self._row, self._load = best
+        table = self._clos.table
+        load = self._load
+        capacity = self._capacity
 
-    def _move(self, item: int, overloaded: int, weight: FloatArray) -> list[int]:
-        """Put an item on the path whose overloads weigh least, and return its arcs."""
-        paths, size, load = self._paths(item), self._size[item], self._load
-        load[self._clos.table[self._row[item]]] -= size
-        excess = np.ceil(np.maximum(load[paths] + size - self._capacity[paths], 0.0) / size)
-        # Costs are integers, so this fraction only breaks ties, in favour of leaving the arc.
-        ties = ((paths == overloaded).any(axis=1) + self._rng.random(len(paths))) / 2
-        path = ((weight[paths] * excess).sum(axis=1) + ties).argmin()
-        self._row[item] = self._first[item] + path
-        load[paths[path]] += size
-        return list(paths[path].tolist())
+        # The movable items on each arc, in their order of arrival.
+        items_on: defaultdict[int, list[int]] = defaultdict(list)
+        for item, arcs in enumerate(table[self._path].tolist()):
+            if item not in self._fixed_items:
+                for arc in arcs:
+                    items_on[arc].append(item)
+
+        queue = deque(np.flatnonzero((load > capacity) & (weight > 0)).tolist())
+        best_overload = weight @ np.maximum(load - capacity, 0.0)
+        best_placement = self._path.copy(), load.copy()
+        stalled_moves = 0
+
+        while queue and stalled_moves < PATIENCE * len(self._path) and self._run.stopping() is None:
+            overloaded_arc = queue.popleft()
+            if load[overloaded_arc] <= capacity[overloaded_arc] or not items_on[overloaded_arc]:
+                continue
+
+            # Move one item, and queue the arcs that are overloaded afterwards.
+            item = items_on[overloaded_arc][0]
+            for arc in table[self._path[item]].tolist():
+                items_on[arc].remove(item)
+            for arc in self._move(item, overloaded_arc, weight):
+                items_on[arc].append(item)
+                if weight[arc] > 0 and load[arc] > capacity[arc] and arc not in queue:
+                    queue.append(arc)
+            if load[overloaded_arc] > capacity[overloaded_arc] and overloaded_arc not in queue:
+                queue.append(overloaded_arc)
+
+            # An equally good placement replaces the best one, but is no progress.
+            overload = weight @ np.maximum(load - capacity, 0.0)
+            is_progress = overload < best_overload * (1 - _OVERLOAD_TOLERANCE)
+            stalled_moves = 0 if is_progress else stalled_moves + 1
+            if overload <= best_overload * (1 + _OVERLOAD_TOLERANCE):
+                best_overload = overload
+                best_placement = self._path.copy(), load.copy()
+
+        self._path, self._load = best_placement
+
+    def _move(self, item: int, overloaded_arc: int, weight: FloatArray) -> list[int]:
+        """Put an item on the path with the least weighted overload, and return that path's arcs."""
+        candidates = self._candidates(item)
+        size = self._size[item]
+        load = self._load
+        load[self._clos.table[self._path[item]]] -= size
+
+        # Overloads are rounded up to multiples of the item's size, so that costs are integers.
+        excess = np.ceil(
+            np.maximum(load[candidates] + size - self._capacity[candidates], 0.0) / size
+        )
+        cost = (weight[candidates] * excess).sum(axis=1)
+
+        # A fraction below one breaks ties: in favour of leaving the arc, and then at random.
+        stay_penalty = np.where((candidates == overloaded_arc).any(axis=1), 1.0, 0.0)
+        tie_break = (stay_penalty + self._rng.random(len(candidates))) / 2
+        best = (cost + tie_break).argmin()
+
+        self._path[item] = self._first_path[item] + best
+        load[candidates[best]] += size
+        return list(candidates[best].tolist())
+
+    def _split_excess(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
+        """Take items off the overloaded arcs, and split them over the free capacity."""
+        load = self._load.copy()
+        removed_items = self._remove_excess(load)
+
+        # The subflows of each item, as their size by path.
+        unsplit = zip(self._path.tolist(), self._size.tolist(), strict=True)
+        subflows = [{path: size} for path, size in unsplit]
+        split_item = self._split_equally if is_equal else self._split_freely
+        for item in removed_items:
+            subflows[item] = split_item(item, load)
+            if not subflows[item] or self._run.stopping() is not None:
+                return None
+
+        subflow_counts = []
+        paths: list[int] = []
+        sizes: list[float] = []
+        for item in self._item_of_flow.tolist():
+            subflow_counts.append(len(subflows[item]))
+            paths.extend(subflows[item].keys())
+            sizes.extend(subflows[item].values())
+
+        flow = np.repeat(self._clos.flows.crosses, subflow_counts)
+        return self._clos.plan(flow, np.array(sizes), self._clos.paths(np.array(paths)))
+
+    def _remove_excess(self, load: FloatArray) -> list[int]:
+        """Take items off load[arc] until no arc is overloaded, and return them."""
+        table = self._clos.table
+
+        # Items that cross the most overloads leave first, and among these the smallest.
+        overloaded_arcs = (load > self._capacity)[table[self._path]].sum(axis=1)
+        order = np.lexsort((self._size, -overloaded_arcs))[: np.count_nonzero(overloaded_arcs)]
+
+        removed_items = []
+        for item in order.tolist():
+            arcs = table[self._path[item]]
+            if (load[arcs] > self._capacity[arcs]).any():
+                load[arcs] -= self._size[item]
+                removed_items.append(item)
+        return removed_items
+
+    def _split_freely(self, item: int, load: FloatArray) -> dict[int, float]:
+        """Add an item to `load`, widest path first; return size by path, or {} if it fails."""
+        candidates = self._candidates(item)
+        negligible = NEGLIGIBLE * self._size[item]
+        remaining = self._size[item]
+
+        subflows = {}
+        while remaining > 0:
+            width = (self._capacity[candidates] / (1 + SLACK) - load[candidates]).min(axis=1)
+            widest = int(width.argmax())
+            if width[widest] < negligible:
+                return {}
+
+            # A remainder that is only rounding error stays in this subflow.
+            size = remaining if remaining < width[widest] + negligible else width[widest]
+            subflows[self._first_path[item] + widest] = size
+            load[candidates[widest]] += size
+            remaining -= size
+        return subflows
+
+    def _split_equally(self, item: int, load: FloatArray) -> dict[int, float]:
+        """Add an item to `load` in the fewest equal subflows; return size by path, or {}."""
+        candidates = self._candidates(item)
+        for count in range(1, min(MAX_EQUAL_SUBFLOWS, len(candidates)) + 1):
+            size = self._size[item] / count
+            trial_load = load.copy()
+
+            # Each subflow takes the least utilised path that the item does not use yet.
+            chosen: list[int] = []
+            while len(chosen) < count:
+                utilisation = ((trial_load[candidates] + size) / self._capacity[candidates]).max(
+                    axis=1
+                )
+                utilisation[chosen] = np.inf
+                if utilisation.min() > 1:
+                    break
+                best = int(utilisation.argmin())
+                chosen.append(best)
+                trial_load[candidates[best]] += size
+
+            if len(chosen) == count:
+                load[:] = trial_load
+                return {self._first_path[item] + candidate: size for candidate in chosen}
+        return {}

@@ -1,14 +1,17 @@
 """Path column generation for minimum-congestion multi-commodity flow (Ford and Fulkerson 1958).
 
-The restricted master is the flow LP on the paths known so far. Each commodity has a first path, and
-x is the share of it that is moved to one of its later paths:
+A commodity is a group of flows with the same ends. It starts on a first path, and x is the share of
+it that moves to one of its added paths. The restricted master LP minimises the highest utilisation
+u on the paths known so far:
 
     minimise    u
     subject to  load of the first paths + change of load by all x <= u * rate    (each arc)
-                sum of x <= 1                        (each commodity with later paths)
+                sum of x <= 1                        (each commodity with added paths)
 
-A commodity that is never rerouted thus needs neither a row nor a column. Pricing finds shortest
-paths with the duals of the arcs as lengths, and those lengths also give a lower bound.
+A commodity that is never rerouted thus needs neither a row nor a column. `PathMaster` is this LP,
+and `PathGeneration` alternates between solving it and pricing. Pricing finds shortest paths with
+the duals of the arcs as lengths. Those lengths also prove the lower bound
+u >= sum(amount * distance) / sum(length * rate).
 """
 
 from collections.abc import Iterator, Mapping
@@ -22,40 +25,49 @@ from planner.solvers.contract import Run, StopReason
 from planner.solvers.flow_splitting.common.trees import Paths, concatenate_paths, spans
 from planner.solvers.flow_splitting.search.graph.demand import Commodities
 
-SIMPLEX_COLUMNS = 8_000
-"""Paths up to which warm-started simplex is faster than the interior-point method."""
-_OPTIONS = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 1e-9}
-_PRIMAL = {"simplex_strategy": 4}
-"""New columns keep the previous basis feasible, so the primal simplex method continues from it."""
-_SHARPNESS = 10.0
-"""Exponent of the initial arc lengths, which grow with utilisation."""
-_LOWER, _BASIC = 0, 1
-"""Basis status codes of HiGHS."""
 CLOSED_GAP = 1e-10
 """Relative gap at which the LP counts as solved."""
+_MIN_GAIN = 1e-13
+"""Reduced cost, relative to the utilisation, that counts as rounding error."""
+
+# The limits in this block are tuning values.
+SIMPLEX_COLUMNS = 8_000
+"""Paths up to which warm-started simplex is faster than the interior-point method."""
 VERTEX_GAP = 1e-5
 """Relative gap below which the master is solved to a vertex."""
 MIN_BATCH = 1_000
 """Most paths added in a round, or twice the number of arcs if that is more."""
 MAX_CLOS_BATCH = 50_000
-"""Most shortest paths of a fabric added in a round."""
-_MIN_GAIN = 1e-13
+"""Most minimum-hop paths of a Clos network added in a round."""
+_SHARPNESS = 10.0
+"""Exponent of the initial arc lengths, which grow with utilisation."""
+
+_OPTIONS = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 1e-9}
+_PRIMAL_SIMPLEX = {"simplex_strategy": 4}
+_AT_LOWER_BOUND, _BASIC = 0, 1
+"""Basis status codes of HiGHS."""
+_HASH_MULTIPLIER = np.int64(0x5851F42D4C957F2D)
+"""A large odd number, which spreads the commodities over all 64-bit keys."""
 
 
 class PathGeneration:
-    """The master with the best bound known; `rounds` improves both."""
+    """The loop of column generation: the master, and the best bound with its arc lengths."""
 
     def __init__(self, commodities: Commodities, bound: float, length: FloatArray) -> None:
-        """Start from the first paths, a known bound, and the best lengths known."""
+        """Start from the first paths, a known bound, and the best length[arc] known."""
         self.master = PathMaster(commodities)
         self.bound = bound
         self.length = length
         self._commodities = commodities
-        self._batch = max(MIN_BATCH, 2 * len(length))
-        # A path is hashed as the sum of random integers, which is exact in floating point.
+        self._max_new_paths = max(MIN_BATCH, 2 * len(length))
+
+        # Known paths are recognised by a hash: the sum of a random integer per arc. It is computed
+        # like a path length, and is exact in floating point.
         self._arc_hash = np.random.default_rng(0).integers(1, 2**40, len(length)).astype(float)
         all_commodities = np.arange(len(commodities.amount))
-        self._known = self._keys(all_commodities, commodities.first.lengths(self._arc_hash))
+        self._known_keys = _path_keys(
+            all_commodities, commodities.first_paths.lengths(self._arc_hash)
+        )
 
     @property
     def gap(self) -> float:
@@ -63,241 +75,318 @@ class PathGeneration:
         return self.master.value / self.bound - 1
 
     def rounds(self, run: Run, gap: float = CLOSED_GAP) -> Iterator[None]:
-        """Add paths and solve the master until the gap is closed or a limit is reached."""
+        """Add paths and solve the master, yielding after each round.
+
+        The rounds end with a vertex solution within `gap`, when no path improves a vertex solution,
+        or when the run stops.
+        """
         while self.gap > gap or not self.master.is_vertex:
             if run.stopping() is not None:
                 return
-            is_new = self._price()
-            if not is_new and self.master.is_solved and self.master.is_vertex:
+
+            has_new_paths = self._price()
+            if not has_new_paths and self.master.is_solved and self.master.is_vertex:
                 return
-            is_last = not is_new or self.gap <= max(VERTEX_GAP, gap)
-            if not self.master.solve(run, lower_bound=self.bound, vertex=is_last):
+
+            is_nearly_done = not has_new_paths or self.gap <= max(VERTEX_GAP, gap)
+            if not self.master.solve(run, lower_bound=self.bound, vertex=is_nearly_done):
                 return
             yield
 
     def update_bound(self, bound: float, length: FloatArray) -> None:
         """Keep a bound and its lengths if it is the best so far."""
         if bound > self.bound:
-            self.bound, self.length = bound, length
+            self.bound = bound
+            self.length = length
 
     def _price(self) -> bool:
         """Add the paths with the most negative reduced cost; return whether any is new."""
-        master, commodities, demand = self.master, self._commodities, self._commodities.demand
+        master = self.master
+        commodities = self._commodities
         length = master.length
-        if not length.any():
-            # The LP has reached the bound, so all duals are zero.
+        if not length.any():  # The LP has reached the bound, so all duals are zero.
             return False
-        distance, trees = demand.trees(length)
-        exact = trees.lengths(length)
-        self.update_bound(demand.bound(exact.reshape(distance.shape), length), length)
-        saved = commodities.first.lengths(length) - exact[commodities.cell]
-        gain = commodities.amount * (saved - master.commodity_dual)
-        selected = np.flatnonzero(gain > _MIN_GAIN * master.value)
-        if self._add_shortest(selected):
-            return True
-        keys = self._keys(selected, trees.lengths(self._arc_hash)[commodities.cell[selected]])
-        is_new = ~np.isin(keys, self._known)
-        selected, keys = selected[is_new], keys[is_new]
-        if len(selected) > self._batch:
-            best = np.argpartition(-gain[selected], self._batch)[: self._batch]
-            selected, keys = selected[best], keys[best]
-        if len(selected):
-            self._known = np.concatenate([self._known, keys])
-            master.add(selected, trees.paths(commodities.cell[selected]))
-        return len(selected) > 0
 
-    def _add_shortest(self, selected: IntArray) -> bool:
+        # Dijkstra's algorithm runs on slightly raised lengths, so the distances are summed again.
+        raised_distance, trees = commodities.demand.trees(length)
+        distance = trees.lengths(length)
+        bound = commodities.demand.bound(distance.reshape(raised_distance.shape), length)
+        self.update_bound(bound, length)
+
+        # `gain` is the negated reduced cost of each commodity's shortest path.
+        saving = commodities.first_paths.lengths(length) - distance[commodities.cell]
+        gain = commodities.amount * (saving - master.commodity_dual)
+        improvable = np.flatnonzero(gain > _MIN_GAIN * master.value)
+        if self._add_clos_paths(improvable):
+            return True
+
+        keys = _path_keys(improvable, trees.lengths(self._arc_hash)[commodities.cell[improvable]])
+        is_new = ~np.isin(keys, self._known_keys)
+        entering, keys = improvable[is_new], keys[is_new]
+        if not len(entering):
+            return False
+
+        if len(entering) > self._max_new_paths:
+            best = np.argpartition(-gain[entering], self._max_new_paths)[: self._max_new_paths]
+            entering, keys = entering[best], keys[best]
+        self._known_keys = np.concatenate([self._known_keys, keys])
+        master.add(entering, trees.paths(commodities.cell[entering]))
+        return True
+
+    def _add_clos_paths(self, improvable: IntArray) -> bool:
         """On a Clos network, add all minimum-hop paths of commodities; return whether any is new.
 
-        Detours are thus tried last. Before there are duals, the commodities on overloaded arcs are
-        selected.
+        Detours are thus tried last.
         """
-        master, commodities, clos = self.master, self._commodities, self._commodities.clos
+        master = self.master
+        commodities = self._commodities
+        clos = commodities.clos
         if clos is None:
             return False
-        if not len(master.commodity):
-            is_over = master.first_load > self.bound * (1 + CLOSED_GAP) * clos.network.rate
-            selected = np.flatnonzero(commodities.first.lengths(is_over.astype(float)))
-        pair = np.zeros(len(commodities.amount), np.int64)
-        pair[commodities.of_flow] = clos.pair
-        entry, rows = spans(clos.start[pair[selected]], np.diff(clos.start)[pair[selected]])
-        keys = self._keys(selected[entry], clos.paths(rows).lengths(self._arc_hash))
-        new = np.flatnonzero(~np.isin(keys, self._known))[:MAX_CLOS_BATCH]
-        if len(new):
-            self._known = np.concatenate([self._known, keys[new]])
-            master.add(selected[entry[new]], clos.paths(rows[new]))
-        return len(new) > 0
 
-    def _keys(self, commodity: IntArray, path_hash: FloatArray) -> IntArray:
-        """Return a hash of each pair of commodity and path."""
-        keys: IntArray = commodity * np.int64(0x5851F42D4C957F2D) + path_hash.astype(np.int64)
-        return keys
+        if not len(master.commodity):
+            # There are no true duals yet, so take the commodities that cross an overloaded arc.
+            is_overloaded = master.first_load > self.bound * (1 + CLOSED_GAP) * clos.network.rate
+            improvable = np.flatnonzero(
+                commodities.first_paths.lengths(is_overloaded.astype(float))
+            )
+
+        # List each commodity with every path of its pair of switches.
+        pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
+        pair_of_commodity[commodities.of_flow] = clos.pair
+        pair = pair_of_commodity[improvable]
+        position, path = spans(clos.start[pair], np.diff(clos.start)[pair])
+        commodity = improvable[position]
+
+        keys = _path_keys(commodity, clos.paths(path).lengths(self._arc_hash))
+        new = np.flatnonzero(~np.isin(keys, self._known_keys))[:MAX_CLOS_BATCH]
+        if not len(new):
+            return False
+
+        self._known_keys = np.concatenate([self._known_keys, keys[new]])
+        master.add(commodity[new], clos.paths(path[new]))
+        return True
+
+
+def _path_keys(commodity: IntArray, path_hash: FloatArray) -> IntArray:
+    """Return a hash of each pair of commodity and path."""
+    keys: IntArray = commodity * _HASH_MULTIPLIER + path_hash.astype(np.int64)
+    return keys
 
 
 class PathMaster:
-    """The restricted master LP: the later paths of the commodities, and their optimal shares."""
+    """The restricted master LP: the added paths of the commodities, and their optimal shares.
+
+    Its columns are u and then x for each added path. Its rows are the arcs, and then the
+    commodities with added paths.
+    """
 
     def __init__(self, commodities: Commodities) -> None:
-        self.commodities, self.demand = commodities, commodities.demand
-        rate, first = self.demand.network.rate, commodities.first
-        self.first_load = sum_by(first.arcs, commodities.amount[first.owner], len(rate))
-        self._unit = float((self.first_load / rate).max())
-        self.value = self._unit
-        """The highest utilisation of an arc."""
-        self.commodity = np.zeros(0, np.int64)
-        """Commodity[later path]."""
+        self.commodities = commodities
+        self.demand = commodities.demand
+        rate = self.demand.network.rate
+        first_paths = commodities.first_paths
+
+        self.first_load = sum_by(first_paths.arcs, commodities.amount[first_paths.owner], len(rate))
+        """Load[arc] if every commodity stays on its first path."""
+        self._reference = float((self.first_load / rate).max())
+        """The unit of utilisation in the LP, which keeps its coefficients near one."""
+        self.value = self._reference
+        """The highest utilisation of an arc under the current shares."""
+
         self.paths = Paths(np.zeros(1, np.int64), np.zeros(0, np.int64))
+        """The added paths."""
+        self.commodity = np.zeros(0, np.int64)
+        """Commodity[added path]."""
         self.share = np.zeros(0)
+        """The variable x[added path]."""
+        self._replaced_paths = self.paths
+        """For each added path, the first path of its commodity."""
+        self._commodity_row = np.full(len(commodities.amount), -1, np.int64)
+        """The position of each commodity's row after those of the arcs; -1 if it has none."""
+        self._commodity_row_count = 0
+
         self.length = np.exp(_SHARPNESS * (self._first_utilisation() - 1)) / rate
+        """Dual length[arc] per unit of traffic: a guess until the LP is solved."""
         self.length /= self.length @ rate
-        """Dual length of an arc per unit of traffic: a guess until the LP is solved."""
         self.commodity_dual = np.zeros(len(commodities.amount))
         """Dual of each commodity's row: its saving over the first path, per unit of traffic."""
+
         self.is_solved = False
         """Whether shares and duals are those of the LP on all paths so far."""
         self.stopped_by: StopReason | None = None
         self.backends: Mapping[str, str] = {}
-        self._first = self.paths
-        self._row = np.full(len(commodities.amount), -1, np.int64)
-        self._rows = 0
         self._basis: Any = None
 
     @property
     def is_vertex(self) -> bool:
-        """Whether the shares are a vertex of the LP, which splits few pairs."""
+        """Whether the shares are a vertex of the LP, which splits few commodities."""
         return self._basis is not None or not len(self.commodity)
 
     def add(self, commodity: IntArray, paths: Paths) -> None:
-        """Let commodities use further paths."""
-        fresh = commodity[self._row[commodity] < 0]
-        fresh = fresh[rank_by(fresh) == 0]
-        self._row[fresh] = self._rows + np.arange(len(fresh))
-        self._rows += len(fresh)
+        """Add a column for each path, which belongs to commodity[path]."""
+        # A commodity gets its row with its first added path.
+        without_row = commodity[self._commodity_row[commodity] < 0]
+        without_row = without_row[rank_by(without_row) == 0]  # Drops the repeats.
+        self._commodity_row[without_row] = self._commodity_row_count + np.arange(len(without_row))
+        self._commodity_row_count += len(without_row)
+
+        replaced_paths = self.commodities.first_paths.take(commodity)
         self.commodity = np.concatenate([self.commodity, commodity])
         self.paths = concatenate_paths([self.paths, paths])
-        self._first = concatenate_paths([self._first, self.commodities.first.take(commodity)])
+        self._replaced_paths = concatenate_paths([self._replaced_paths, replaced_paths])
         self.share = np.concatenate([self.share, np.zeros(len(commodity))])
         self.is_solved = False
+
+        # The basis stays feasible if the new columns are zero and the new rows are slack.
         if self._basis is not None:
             from planner.solvers.engines.outcome import Basis
 
-            columns = np.full(len(commodity), _LOWER, np.int8)
-            rows = np.full(len(fresh), _BASIC, np.int8)
+            column_status = np.full(len(commodity), _AT_LOWER_BOUND, np.int8)
+            row_status = np.full(len(without_row), _BASIC, np.int8)
             self._basis = Basis(
-                np.concatenate([self._basis.columns, columns]),
-                np.concatenate([self._basis.rows, rows]),
+                np.concatenate([self._basis.columns, column_status]),
+                np.concatenate([self._basis.rows, row_status]),
             )
 
     def solve(self, run: Run, *, lower_bound: float = 0.0, vertex: bool = False) -> bool:
-        """Find the best shares of the paths; `False` if a limit ended that.
+        """Find the best shares of the paths; return `False` if the solver gave no solution.
 
         Parameters
         ----------
         lower_bound
-            A proven bound; arcs that no shares lift to it do not count.
+            A proven bound on the utilisation. Arcs that cannot reach it are left out.
         vertex
-            Move to a vertex of the LP even where that takes long.
+            Whether to move to a vertex of the LP even where that takes long.
         """
         from planner.solvers.engines.highs import solve_lp
 
-        matrix, count = self._matrix(lower_bound), len(self.commodity)
-        arcs = len(self.demand.network.rate)
-        cost = np.zeros(count + 1)
+        column_count = len(self.commodity) + 1
+        cost = np.zeros(column_count)
         cost[0] = 1.0
-        lowest = np.zeros(count + 1)
+        column_lower = np.zeros(column_count)
         if self.commodities.clos is not None:
             # The links of hosts are not in the LP; going below their time only splits more flows.
-            lowest[0] = lower_bound / self._unit
-        # A fabric starts so near its optimum that the simplex method wins at any size.
-        suits_simplex = count <= SIMPLEX_COLUMNS or self.commodities.clos is not None
-        if vertex or suits_simplex:
-            settings: dict[str, Any] = {"method": "simplex", "basis": self._basis}
-            options = _OPTIONS | (_PRIMAL if self._basis is not None else {})
-            if self._basis is None and not suits_simplex:
-                settings = {"method": "ipm"}
-        else:
-            settings, options = {"method": "ipm", "crossover": False}, _OPTIONS
+            column_lower[0] = lower_bound / self._reference
+
+        row_upper = np.concatenate([-self._first_utilisation(), np.ones(self._commodity_row_count)])
         outcome = solve_lp(
             cost,
-            matrix,
-            np.full(arcs + self._rows, -np.inf),
-            np.concatenate([-self._first_utilisation(), np.ones(self._rows)]),
-            lowest,
-            np.full(count + 1, np.inf),
+            self._matrix(lower_bound),
+            np.full(len(row_upper), -np.inf),
+            row_upper,
+            column_lower,
+            np.full(column_count, np.inf),
             run=run,
-            options=options,
-            **settings,
+            **self._solver_settings(vertex=vertex),
         )
-        self.stopped_by, self.backends = outcome.stopped_by, outcome.backends
+        self.stopped_by = outcome.stopped_by
+        self.backends = outcome.backends
         if outcome.values is None or outcome.duals is None:
             return False
+
         self._basis = outcome.basis
         self._read_shares(outcome.values[1:])
         self._read_duals(np.maximum(-outcome.duals, 0.0))
         self.is_solved = True
         return True
 
+    def _solver_settings(self, *, vertex: bool) -> dict[str, Any]:
+        """Choose between the simplex method and the interior-point method (`ipm`)."""
+        # A Clos network starts so near its optimum that the simplex method wins at any size.
+        suits_simplex = len(self.commodity) <= SIMPLEX_COLUMNS or self.commodities.clos is not None
+        if not suits_simplex and not vertex:
+            return {"method": "ipm", "crossover": False, "options": _OPTIONS}
+
+        if self._basis is not None:
+            # The previous basis is still feasible, so the primal simplex method continues from it.
+            return {
+                "method": "simplex",
+                "basis": self._basis,
+                "options": _OPTIONS | _PRIMAL_SIMPLEX,
+            }
+        if suits_simplex:
+            return {"method": "simplex", "basis": None, "options": _OPTIONS}
+        return {"method": "ipm", "options": _OPTIONS}
+
     def sizes(self) -> tuple[FloatArray, FloatArray]:
-        """Return the amounts on the first path of each commodity and on each later path."""
+        """Return the traffic on the first path of each commodity, and on each added path."""
         amount = self.commodities.amount
         return amount * (1 - self._moved_share()), amount[self.commodity] * self.share
 
     def _first_utilisation(self) -> FloatArray:
-        """Return the utilisation of each arc by the first paths, relative to the highest."""
-        return self.first_load / self.demand.network.rate / self._unit
+        """Return the utilisation of each arc by the first paths, in the unit of the LP."""
+        return self.first_load / self.demand.network.rate / self._reference
 
     def _matrix(self, lower_bound: float) -> Any:
-        """Return the matrix, with only `u` in the rows of arcs that cannot reach `lower_bound`.
-
-        Fast arcs beside slow ones would bring entries too small for the tolerances of a solver.
-        """
+        """Return the constraint matrix, in compressed sparse column form."""
         from scipy.sparse import csc_array
 
-        rate, count = self.demand.network.rate, len(self.commodity)
-        arcs = len(rate)
+        rate = self.demand.network.rate
+        arc_count = len(rate)
+        path_count = len(self.commodity)
+        row_count = arc_count + self._commodity_row_count
         amount = self.commodities.amount[self.commodity]
-        rows = [np.arange(arcs)]
-        columns = [np.zeros(arcs, np.int64)]
-        values = [-np.ones(arcs)]
-        for sign, paths in ((1.0, self.paths), (-1.0, self._first)):
+
+        # u is in the row of every arc.
+        rows = [np.arange(arc_count)]
+        columns = [np.zeros(arc_count, np.int64)]
+        values = [-np.ones(arc_count)]
+
+        # Each x loads the arcs of its path, and unloads those of its commodity's first path.
+        for sign, paths in ((1.0, self.paths), (-1.0, self._replaced_paths)):
             rows.append(paths.arcs)
             columns.append(paths.owner + 1)
-            values.append(sign * amount[paths.owner] / rate[paths.arcs] / self._unit)
-        rows.append(arcs + self._row[self.commodity])
-        columns.append(np.arange(count) + 1)
-        values.append(np.ones(count))
+            values.append(sign * amount[paths.owner] / rate[paths.arcs] / self._reference)
+
+        # Each x is in the row of its commodity.
+        rows.append(arc_count + self._commodity_row[self.commodity])
+        columns.append(np.arange(path_count) + 1)
+        values.append(np.ones(path_count))
+
         entries = np.concatenate(values), (np.concatenate(rows), np.concatenate(columns))
-        matrix = csc_array(entries, shape=(arcs + self._rows, count + 1))
-        max_load = sum_by(matrix.indices, np.maximum(matrix.data, 0.0), arcs + self._rows)
-        max_load[:arcs] += self._first_utilisation()
-        max_load[arcs:] = np.inf
-        is_idle = max_load[matrix.indices] * self._unit < lower_bound
-        is_idle[: matrix.indptr[1]] = False
-        matrix.data[is_idle] = 0.0
+        matrix = csc_array(entries, shape=(row_count, path_count + 1))
+
+        # Fast arcs beside slow ones bring entries too small for the tolerances of a solver. So the
+        # row of an arc keeps only u if no shares can raise its utilisation to the lower bound.
+        max_utilisation = sum_by(matrix.indices, np.maximum(matrix.data, 0.0), row_count)
+        max_utilisation[:arc_count] += self._first_utilisation()
+        max_utilisation[arc_count:] = np.inf
+        is_redundant = max_utilisation[matrix.indices] * self._reference < lower_bound
+        is_redundant[: matrix.indptr[1]] = False  # The entries of u.
+        matrix.data[is_redundant] = 0.0
         matrix.eliminate_zeros()
         return matrix
 
     def _read_shares(self, share: FloatArray) -> None:
-        before, self.share = self.share, np.clip(share, 0.0, 1.0)
+        """Take the solver's shares, made exactly feasible, unless they are worse than the old."""
+        old_share = self.share
+        self.share = np.clip(share, 0.0, 1.0)
         self.share /= np.maximum(self._moved_share(), 1.0)[self.commodity]
-        value = self._value()
+
+        value = self._max_utilisation()
         if value > self.value * (1 + 1e-9):
-            self.share = before
+            self.share = old_share
         self.value = min(self.value, value)
 
-    def _value(self) -> float:
-        first, later = self.sizes()
-        arcs, start = len(self.demand.network.rate), self.commodities.first
-        load = sum_by(start.arcs, first[start.owner], arcs)
-        load += sum_by(self.paths.arcs, later[self.paths.owner], arcs)
-        return float((load / self.demand.network.rate).max(initial=0.0))
+    def _max_utilisation(self) -> float:
+        rate = self.demand.network.rate
+        first_paths = self.commodities.first_paths
+        on_first_path, on_added_path = self.sizes()
+
+        load = sum_by(first_paths.arcs, on_first_path[first_paths.owner], len(rate))
+        load += sum_by(self.paths.arcs, on_added_path[self.paths.owner], len(rate))
+        return float((load / rate).max(initial=0.0))
 
     def _moved_share(self) -> FloatArray:
+        """Return the share of each commodity that has left its first path."""
         return sum_by(self.commodity, self.share, len(self.commodities.amount))
 
     def _read_duals(self, duals: FloatArray) -> None:
+        """Convert the non-negative duals of all rows into values per unit of traffic."""
         rate = self.demand.network.rate
-        known = np.flatnonzero(self._row >= 0)
-        commodity_dual = duals[len(rate) :][self._row[known]] * self._unit
         self.length = duals[: len(rate)] / rate
-        self.commodity_dual[known] = commodity_dual / self.commodities.amount[known]
+
+        with_row = np.flatnonzero(self._commodity_row >= 0)
+        row_dual = duals[len(rate) :][self._commodity_row[with_row]] * self._reference
+        self.commodity_dual[with_row] = row_dual / self.commodities.amount[with_row]

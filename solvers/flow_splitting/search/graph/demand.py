@@ -1,8 +1,13 @@
 """The demand matrix of a graph, and the commodities that column generation starts from.
 
-Flows are summed by source and target, so that one shortest-path tree per source prices them all.
+Flows are summed into a matrix with a row per sending node and a column per target node, so that one
+shortest-path tree per row gives the distances of all flows. A flow that is pinned to a path gets a
+row of its own. A cell is an entry of the matrix, numbered row * nodes + target.
+
 For any arc lengths, sum(demand * distance) / sum(length * rate) is a lower bound on the maximum
 utilisation: the metric bound, from LP duality.
+
+Only the flows that leave their node count here; `flows.crosses` lists them.
 """
 
 from collections.abc import Sequence
@@ -20,50 +25,58 @@ from planner.solvers.flow_splitting.search.graph.clos import Clos
 
 @dataclass(frozen=True, eq=False)
 class Demand:
-    """The demand matrix, with one row per sending node."""
+    """The demand matrix, with one row per sending node and per pinned flow."""
 
     network: ArcNetwork
     sources: IntArray
-    """Node[row]: the nodes that send anything."""
+    """The sending node of each row."""
     amount: FloatArray
-    """Amount[row, node]."""
+    """Traffic[row, target node]."""
     pins: Pins | None = None
     pinned: Sequence[int] = ()
-    """Each pinned flow has one of the last rows to itself, in this order."""
+    """The pinned flows, in the order of their rows, which are the last ones."""
 
     def trees(self, length: FloatArray) -> tuple[FloatArray, Trees]:
-        """Return `shortest_trees` of all rows; the tree of a pinned flow is its path."""
+        """Return distance[row, node] and each row's shortest-path tree, for length[arc]."""
         distance, trees = shortest_trees(self.network, self.sources, length)
-        for row, flow in enumerate(self.pinned, start=len(self.sources) - len(self.pinned)):
+
+        # The tree of a pinned flow consists of its pinned path.
+        first_pinned_row = len(self.sources) - len(self.pinned)
+        for row, flow in enumerate(self.pinned, start=first_pinned_row):
             assert self.pins is not None
             arcs = self.pins.shortest(flow, length)
+            nodes_on_path = self.network.head[arcs]
             trees.into[row] = -1
-            trees.into[row, self.network.head[arcs]] = arcs
-            distance[row, self.network.head[arcs]] = np.cumsum(length[arcs])
+            trees.into[row, nodes_on_path] = arcs
+            distance[row, nodes_on_path] = np.cumsum(length[arcs])
+
         return distance, trees
 
     def bound(self, distance: FloatArray, length: FloatArray) -> float:
-        """Return the metric bound of distance[row, node] by length[arc], not rounded."""
-        reached = np.where(self.amount > 0, distance, 0.0)
-        return float((self.amount * reached).sum() / (length @ self.network.rate))
+        """Return the metric bound of length[arc], given the distance[row, node] under it."""
+        # Nodes without demand may be unreachable, and 0 * inf is undefined.
+        finite_distance = np.where(self.amount > 0, distance, 0.0)
+        return float((self.amount * finite_distance).sum() / (length @ self.network.rate))
 
 
 def demand_of(network: ArcNetwork, flows: Flows) -> Demand:
-    """Sum the flows of each pair of different nodes."""
+    """Return the demand matrix of the flows."""
     crossing = flows.crosses
-    sources, row, pinned = _rows(network, flows)
+    sources, row, pinned = _assign_rows(network, flows)
     cell = row * network.nodes + flows.target[crossing]
     amount = sum_by(cell, flows.size[crossing], len(sources), network.nodes)
     return Demand(network, sources, amount, flows.pins, pinned)
 
 
-def _rows(network: ArcNetwork, flows: Flows) -> tuple[IntArray, IntArray, list[int]]:
-    """Return node[row], row[flow of `flows.crosses`], and the pinned flows of the last rows."""
+def _assign_rows(network: ArcNetwork, flows: Flows) -> tuple[IntArray, IntArray, list[int]]:
+    """Return each row's source node, the row of each flow that leaves it, and the pinned flows."""
     crossing = flows.crosses
     is_pinned = np.isin(crossing, [] if flows.pins is None else list(flows.pins.hops))
-    owner = np.where(is_pinned, network.nodes + crossing, flows.source[crossing])
-    _, first, row = np.unique(owner, return_index=True, return_inverse=True)
-    return flows.source[crossing[first]], row, crossing[is_pinned].tolist()
+
+    # A pinned flow's key is unique and exceeds every node, so its row comes after the nodes' rows.
+    row_key = np.where(is_pinned, network.nodes + crossing, flows.source[crossing])
+    _, first_of_row, row = np.unique(row_key, return_index=True, return_inverse=True)
+    return flows.source[crossing[first_of_row]], row, crossing[is_pinned].tolist()
 
 
 @dataclass(frozen=True, eq=False)
@@ -73,37 +86,42 @@ class Commodities:
     demand: Demand
     flows: Flows
     of_flow: IntArray
-    """Commodity[flow of `flows.crosses`]."""
+    """The commodity of each flow in `flows.crosses`."""
     cell: IntArray
-    """The flat index of each commodity in `Demand.amount`."""
+    """The cell of each commodity in the demand matrix."""
     amount: FloatArray
-    first: Paths
+    """The total size of each commodity's flows."""
+    first_paths: Paths
     """The path that each commodity starts on."""
     clos: Clos | None = None
-    """The fabric, where `flows` are those between its switches."""
+    """The Clos network, if the graph is one; `flows` then run between its switches."""
 
 
 def commodities_on_trees(demand: Demand, flows: Flows, trees: Trees) -> Commodities:
-    """Return a commodity per pair of nodes, on the tree of its source."""
-    cell, of_flow = np.unique(_cells(demand, flows), return_inverse=True)
+    """Return a commodity per cell with traffic, which starts on the tree of its row."""
+    cell, of_flow = np.unique(_cells_of_flows(demand, flows), return_inverse=True)
     amount = demand.amount.ravel()[cell]
     return Commodities(demand, flows, of_flow, cell, amount, trees.paths(cell))
 
 
-def commodities_on_clos(clos: Clos, rows: IntArray) -> Commodities:
-    """Return a commodity per path in use, from the row of `clos.table` that each flow takes."""
-    flows, demand = clos.flows, demand_of(clos.network, clos.flows)
-    used, example, of_flow = np.unique(rows, return_index=True, return_inverse=True)
-    cell = _cells(demand, flows)[example]
-    amount = sum_by(of_flow, flows.size[flows.crosses], len(used))
-    return Commodities(demand, flows, of_flow, cell, amount, clos.paths(used), clos)
+def commodities_on_clos(clos: Clos, path_of_flow: IntArray) -> Commodities:
+    """Return a commodity per path in use, given each flow's path as a row of `clos.table`."""
+    flows = clos.flows
+    demand = demand_of(clos.network, flows)
 
-
-def _cells(demand: Demand, flows: Flows) -> IntArray:
-    source, target, _ = flows.crossing
-    row = (
-        _rows(demand.network, flows)[1]
-        if demand.pinned
-        else np.searchsorted(demand.sources, source)
+    used_paths, first_flow, of_flow = np.unique(
+        path_of_flow, return_index=True, return_inverse=True
     )
+    cell = _cells_of_flows(demand, flows)[first_flow]
+    amount = sum_by(of_flow, flows.size[flows.crosses], len(used_paths))
+    return Commodities(demand, flows, of_flow, cell, amount, clos.paths(used_paths), clos)
+
+
+def _cells_of_flows(demand: Demand, flows: Flows) -> IntArray:
+    """Return the cell of each flow in `flows.crosses`."""
+    source, target, _ = flows.crossing
+    if demand.pinned:
+        _, row, _ = _assign_rows(demand.network, flows)
+    else:
+        row = np.searchsorted(demand.sources, source)
     return row * demand.network.nodes + target

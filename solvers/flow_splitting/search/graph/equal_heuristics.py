@@ -1,7 +1,9 @@
 """Heuristics for equal splits on a graph: greedy insertion, bisection, and ruin and recreate.
 
-All of them modify an `EqualSplitRouting` in place. Under a target utilisation, a flow gets the
-fewest subflows that fit, and flows that did not fit go first in the next round.
+Each flow is split equally over some of its candidate paths, and the objective is the highest
+utilisation (load over rate) of any arc. All heuristics modify an `EqualSplitRouting` in place.
+`routing.chosen[flow]` numbers the candidates that a flow uses, and `routing.put(flow, ())` removes
+a flow.
 """
 
 from collections.abc import Iterator
@@ -15,56 +17,67 @@ from planner.solvers.flow_splitting.search.graph.equal_routing import (
 )
 from planner.solvers.flow_splitting.search.graph.rerouting import flows_to_remove
 
+# The limits below are tuning values.
 MAX_ROUNDS = 5
-"""Rounds of insertion for one target."""
+"""Most rounds of insertion for one target utilisation."""
 BISECTION_TOLERANCE = 2e-3
 """Relative width of the interval at which bisection ends."""
 MAX_REMOVED_FLOWS = 30
-"""Most flows that are removed at a time."""
+"""Limit on the flows that ruin and recreate removes at a time."""
 
 
 def split_greedily(routing: EqualSplitRouting, run: Run) -> None:
     """Split every flow, largest first, so that its bottleneck is least utilised.
 
-    Once the run stops, the remaining flows take their first path unsplit.
+    Once the run stops, the remaining flows take their first candidate path unsplit.
     """
     for flow in routing.flows.largest_first:
-        routing.put(flow, (0,) if run.stopping() is not None else routing.best_split(flow)[1])
+        if run.stopping() is None:
+            routing.place(flow)
+        else:
+            routing.put(flow, (0,))
 
 
 def bisect_on_utilisation(routing: EqualSplitRouting, lower_bound: float, run: Run) -> None:
     """Bisect on the target utilisation, trying `lower_bound` first; keep the best routing."""
     low = lower_bound
     high = routing.utilisation()
-    target = lower_bound * (2 - IMPROVEMENT_FACTOR)
-    best = routing.chosen.copy()
+    best_splits = routing.chosen.copy()
+
+    target = lower_bound * (2 - IMPROVEMENT_FACTOR)  # Just above the bound, for rounding errors.
     while high > low * (1 + BISECTION_TOLERANCE) and run.stopping() is None:
-        if _insert(routing, target, run):
-            high, best = routing.utilisation(), routing.chosen.copy()
+        if _insert_all(routing, target, run):
+            high = routing.utilisation()
+            best_splits = routing.chosen.copy()
         else:
             low = target
         target = (low + high) / 2
-    routing.restore(best)
+
+    routing.restore(best_splits)
 
 
-def _insert(routing: EqualSplitRouting, target: float, run: Run) -> bool:
-    """Reinsert all flows within a target utilisation; return whether all of them fit."""
+def _insert_all(routing: EqualSplitRouting, target: float, run: Run) -> bool:
+    """Reinsert all flows with the fewest subflows that keep `target`; return whether all fit."""
     order = routing.flows.largest_first
     for _ in range(MAX_ROUNDS):
         for flow in order:
             routing.put(flow, ())
+
         failed = []
         for flow in order:
             if run.stopping() is not None:
                 return False
-            chosen = routing.fewest_within(flow, target)
-            routing.put(flow, chosen)
-            if not chosen:
+            split = routing.fewest_within(flow, target)
+            routing.put(flow, split)
+            if not split:
                 failed.append(flow)
         if not failed:
             return True
+
+        # Flows that did not fit go first in the next round.
         failed_set = set(failed)
         order = failed + [flow for flow in order if flow not in failed_set]
+
     return False
 
 
@@ -76,36 +89,50 @@ def recreate(
     This is ruin and recreate (Schrimpf et al. 2000). It yields after each improvement, and leaves
     the best routing in place.
     """
-    best, kept, failed = routing.utilisation(), routing.chosen.copy(), 0
-    while best > lower_bound and failed < tries and run.stopping() is None:
-        on_bottleneck = routing.users_of_busiest(rng)
+    best_utilisation = routing.utilisation()
+    best_splits = routing.chosen.copy()
+    failed_tries = 0
+
+    while best_utilisation > lower_bound and failed_tries < tries and run.stopping() is None:
+        on_bottleneck = routing.flows_of_busiest(rng)
         flows = flows_to_remove(on_bottleneck, routing.flows.largest_first, MAX_REMOVED_FLOWS, rng)
-        before = [routing.chosen[flow] for flow in flows]
+        old_splits = [routing.chosen[flow] for flow in flows]
         for flow in flows:
             routing.put(flow, ())
         for flow in flows:
-            routing.put(flow, routing.best_split(flow)[1])
-        failed += 1
-        value = routing.utilisation()
-        if value > best / IMPROVEMENT_FACTOR:
+            routing.place(flow)
+
+        # A worse routing is undone. An equally good one stays, but counts as a failed attempt.
+        failed_tries += 1
+        utilisation = routing.utilisation()
+        if utilisation > best_utilisation / IMPROVEMENT_FACTOR:
             for flow in flows:
                 routing.put(flow, ())
-            for flow, chosen in zip(flows, before, strict=True):
-                routing.put(flow, chosen)
-        elif value < best * IMPROVEMENT_FACTOR:
+            for flow, split in zip(flows, old_splits, strict=True):
+                routing.put(flow, split)
+        elif utilisation < best_utilisation * IMPROVEMENT_FACTOR:
             routing.relieve(lower_bound, run)
-            best, kept, failed = routing.utilisation(), routing.chosen.copy(), 0
+            best_utilisation = routing.utilisation()
+            best_splits = routing.chosen.copy()
+            failed_tries = 0
             yield
-    routing.restore(kept)
+
+    routing.restore(best_splits)
 
 
 def reduce_subflows(routing: EqualSplitRouting, run: Run) -> None:
     """Give each split flow the fewest subflows that keep the maximum utilisation."""
     limit = routing.utilisation()
-    for flow in sorted(routing.flows.largest_first, key=lambda flow: -len(routing.chosen[flow])):
-        if len(routing.chosen[flow]) < 2 or run.stopping() is not None:
+    most_split_first = sorted(
+        routing.flows.largest_first, key=lambda flow: -len(routing.chosen[flow])
+    )
+
+    for flow in most_split_first:
+        old_split = routing.chosen[flow]
+        if len(old_split) < 2 or run.stopping() is not None:
             return
-        old = routing.chosen[flow]
+
         routing.put(flow, ())
-        fewer = routing.fewest_within(flow, limit)
-        routing.put(flow, fewer if 0 < len(fewer) < len(old) else old)
+        new_split = routing.fewest_within(flow, limit)
+        has_fewer_subflows = 0 < len(new_split) < len(old_split)
+        routing.put(flow, new_split if has_fewer_subflows else old_split)

@@ -1,15 +1,19 @@
-"""MILP for the best equal splits of a graph's flows over given paths.
+"""MILP for the best equal splits of a graph's flows over given candidate paths.
 
-Identical flows form a class c. Of these, n(c, k) are split into k subflows, and x(c, k, p) of those
-flows have a subflow on path p:
+Flows with the same ends and size form a class c. Of these, n(c, k) are split into k subflows, and
+x(c, k, p) of those flows have a subflow on path p. The highest utilisation of an arc is u:
 
     minimise    u
-    subject to  sum over k of n(c, k) = flows of the class
-                sum over p of x(c, k, p) = k n(c, k),   x(c, k, p) <= n(c, k)
-                sum of size / k * x(c, k, p) over the paths through an arc <= u * rate
+    subject to  sum over k of n(c, k) = flows of the class                          (class rows)
+                sum over p of x(c, k, p) = k n(c, k)                                (subflow rows)
+                x(c, k, p) <= n(c, k)                                               (distinct rows)
+                sum of size / k * x(c, k, p) over the paths on an arc <= u * rate   (capacity rows)
 
-Assigning the subflows to the flows cyclically, path by path, gives no flow a path twice.
+A pair (c, k) is called an option. Any solution can be realised: assigning an option's subflows to
+its flows cyclically, path by path, gives no flow a path twice.
 """
+
+from typing import Any
 
 import numpy as np
 
@@ -19,73 +23,69 @@ from planner.models.base.rounding import COMBINATORIAL, lower
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome
 from planner.solvers.flow_splitting.common.flow_classes import FlowClasses, group_flows
+from planner.solvers.flow_splitting.common.trees import Paths
 from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplitRouting, PathChoice
 
 MAX_VARIABLES = 4_000
-"""Most variables of a program."""
+"""Most variables of a program; a tuning value."""
 MAX_NODES = 2_000
-"""Nodes of the search tree where the run has no time limit."""
+"""Most nodes of the branch-and-bound tree where the run has no time limit; a tuning value."""
 
 
 class EqualSplitMilp:
-    """The integer program of a graph; the utilisation is in units of `reference`."""
+    """The program over the candidate paths of a routing, which is also the solver's start.
 
-    def __init__(self, routing: EqualSplitRouting, reference: float) -> None:
-        self._routing, self._reference = routing, reference
+    Its columns are u, then n by option, then x by option and path. The unit of u is `lower_bound`,
+    a proven bound on the utilisation, so u is at least 1.
+    """
+
+    def __init__(self, routing: EqualSplitRouting, lower_bound: float) -> None:
+        self._routing = routing
+        self._lower_bound = lower_bound
+        self._rate = routing.paths.network.rate
+
         self._classes: FlowClasses = group_flows(routing.flows)
-        first = np.cumsum(self._classes.count) - self._classes.count
-        self._pair: IntArray = routing.paths.pair[self._classes.flow[first]]
-        number = np.array([len(paths) for paths in routing.paths.paths], dtype=np.int64)
-        self._paths: IntArray = number[self._pair]
-        """Paths of each class."""
-        self._class = np.repeat(np.arange(len(self._classes)), self._paths)
-        """Class[entry]: an entry is a class with a number of subflows."""
-        self._subflows = rank_by(self._class) + 1
-        """Subflows[entry]."""
+        self._first_flow = np.cumsum(self._classes.count) - self._classes.count
+        """Where each class begins in `_classes.flow`."""
+        pair_of_class = routing.paths.pair[self._classes.flow[self._first_flow]]
+        self._candidates = [routing.paths.paths[pair] for pair in pair_of_class.tolist()]
+        """The candidate paths of each class."""
+        self._path_count: IntArray = np.array(list(map(len, self._candidates)), dtype=np.int64)
+
+        # A class with P paths has the options k = 1, ..., P.
+        self._option_class = np.repeat(np.arange(len(self._classes)), self._path_count)
+        self._option_k = rank_by(self._option_class) + 1
 
     @property
     def columns(self) -> int:
         """The number of variables."""
-        return int((self._paths * (self._paths + 1)).sum()) + 1
+        return int((self._path_count * (self._path_count + 1)).sum()) + 1
 
     def solve(self, run: Run) -> Outcome:
-        """Solve the MILP, warm-started from the routing. The columns are u, then n, then x."""
-        from scipy.sparse import csc_array
-
+        """Solve the MILP with HiGHS."""
         from planner.solvers.engines.highs import solve_linear
         from planner.solvers.engines.linear import make_linear
 
-        entries, classes = len(self._class), len(self._classes)
-        of_entry = np.repeat(np.arange(entries), self._paths[self._class])
-        path = rank_by(of_entry)
-        n_column, x_column = 1 + np.arange(entries), 1 + entries + np.arange(len(path))
-        arcs = len(self._routing.paths.network.rate)
-        total_row = classes
-        distinct_row = classes + entries
-        capacity_row = classes + entries + len(path)
-        rows, columns, values = self._loads(of_entry, path)
-        blocks = [
-            (self._class, n_column, np.ones(entries)),
-            (total_row + of_entry, x_column, np.ones(len(path))),
-            (total_row + np.arange(entries), n_column, -self._subflows.astype(float)),
-            (distinct_row + np.arange(len(path)), x_column, np.ones(len(path))),
-            (distinct_row + np.arange(len(path)), n_column[of_entry], -np.ones(len(path))),
-            (capacity_row + rows, x_column[columns], values),
-            (capacity_row + np.arange(arcs), np.zeros(arcs, dtype=np.int64), -np.ones(arcs)),
-        ]
-        row, column, value = (np.concatenate(arrays) for arrays in zip(*blocks, strict=True))
-        shape = (capacity_row + arcs, 1 + entries + len(path))
-        count = self._classes.count.astype(float)
-        row_lower = np.concatenate([count, np.zeros(entries), np.full(len(path) + arcs, -np.inf)])
-        row_upper = np.concatenate([count, np.zeros(entries + len(path) + arcs)])
-        upper = np.concatenate([[np.inf], count[self._class], count[self._class[of_entry]]])
-        cost, integral = np.zeros(shape[1]), np.ones(shape[1], dtype=bool)
-        cost[0], integral[0] = 1.0, False
-        column_lower = np.zeros(shape[1])
-        column_lower[0] = 1.0
-        matrix = csc_array((value, (row, column)), shape=shape)
+        option_count = len(self._option_class)
+        option_of_x = np.repeat(np.arange(option_count), self._path_count[self._option_class])
+        matrix = self._matrix(option_of_x)
+
+        # Class rows and subflow rows are equations; the other rows are at most zero.
+        class_size = self._classes.count.astype(float)
+        inequalities = len(option_of_x) + len(self._rate)
+        row_lower = np.concatenate(
+            [class_size, np.zeros(option_count), np.full(inequalities, -np.inf)]
+        )
+        row_upper = np.concatenate([class_size, np.zeros(option_count + inequalities)])
+
+        max_n = class_size[self._option_class]
+        column_upper = np.concatenate([[np.inf], max_n, max_n[option_of_x]])
+        is_u = np.arange(self.columns) == 0
+        column_lower = np.where(is_u, 1.0, 0.0)
+        cost = np.where(is_u, 1.0, 0.0)
+
         return solve_linear(
-            make_linear(cost, matrix, row_lower, row_upper, column_lower, upper, integral),
+            make_linear(cost, matrix, row_lower, row_upper, column_lower, column_upper, ~is_u),
             run=run,
             hint=self._hint(),
             options={"mip_max_nodes": MAX_NODES} if run.budget.time_limit is None else None,
@@ -95,47 +95,90 @@ class EqualSplitMilp:
         """Return the utilisation below which the solver excludes every plan over these paths."""
         if outcome.bound is None:
             return None
+
         # The solver satisfies its rows only to a tolerance.
-        return lower(outcome.bound * self._reference) * (1 - COMBINATORIAL)
+        return lower(outcome.bound * self._lower_bound) * (1 - COMBINATORIAL)
 
     def splits(self, values: FloatArray) -> list[PathChoice]:
-        """Return the paths of each flow in a solution."""
+        """Return the candidate paths that each flow uses, given the values of all columns."""
+        first_x_column = 1 + len(self._option_class)
+        n_values = np.rint(values[1:first_x_column]).astype(int)
+
         chosen: list[PathChoice] = [()] * len(self._routing.chosen)
-        flows = np.rint(values[1 : 1 + len(self._class)]).astype(int)
-        column = 1 + len(self._class)
-        start = (np.cumsum(self._classes.count) - self._classes.count).tolist()
-        for flow_class, number in zip(self._class.tolist(), flows.tolist(), strict=True):
-            paths = int(self._paths[flow_class])
-            taken = np.rint(values[column : column + paths]).astype(int)
-            column += paths
-            subflow_paths = np.repeat(np.arange(paths), taken)
-            for member in range(number):
-                flow = int(self._classes.flow[start[flow_class] + member])
-                chosen[flow] = tuple(sorted(subflow_paths[member::number].tolist()))
-            start[flow_class] += number
+        next_flow = self._first_flow.tolist()
+        column = first_x_column
+        for flow_class, n in zip(self._option_class.tolist(), n_values.tolist(), strict=True):
+            path_count = int(self._path_count[flow_class])
+            x_values = np.rint(values[column : column + path_count]).astype(int)
+            column += path_count
+
+            # The subflows are listed path by path, and each of the n flows takes every n-th.
+            subflow_paths = np.repeat(np.arange(path_count), x_values)
+            for member in range(n):
+                flow = int(self._classes.flow[next_flow[flow_class] + member])
+                chosen[flow] = tuple(sorted(subflow_paths[member::n].tolist()))
+            next_flow[flow_class] += n
+
         return chosen
 
-    def _hint(self) -> FloatArray:
-        class_of = np.repeat(np.arange(len(self._classes)), self._classes.count)
-        first = np.cumsum(self._paths) - self._paths
-        flows = np.zeros(len(self._class))
-        taken = [np.zeros(int(self._paths[flow_class])) for flow_class in self._class.tolist()]
-        for flow_class, flow in zip(class_of.tolist(), self._classes.flow.tolist(), strict=True):
-            chosen = self._routing.chosen[flow]
-            entry = int(first[flow_class]) + len(chosen) - 1
-            flows[entry] += 1
-            taken[entry][list(chosen)] += 1
-        return np.concatenate([[self._routing.utilisation() / self._reference], flows, *taken])
+    def _matrix(self, option_of_x: IntArray) -> Any:
+        """Return the constraint matrix, with its rows in the order of the module's docstring."""
+        from scipy.sparse import csc_array
 
-    def _loads(self, of_entry: IntArray, path: IntArray) -> tuple[IntArray, IntArray, FloatArray]:
-        """Return (arc, subflow, scaled utilisation), one per arc of a subflow."""
-        routes = [
-            self._routing.paths.paths[pair][number]
-            for pair, number in zip(
-                self._pair[self._class[of_entry]].tolist(), path.tolist(), strict=True
-            )
+        option_count = len(self._option_class)
+        x_count = len(option_of_x)
+        arc_count = len(self._rate)
+
+        u_column = np.zeros(arc_count, dtype=np.int64)
+        n_column = 1 + np.arange(option_count)
+        x_column = 1 + option_count + np.arange(x_count)
+
+        subflow_row = len(self._classes) + np.arange(option_count)
+        distinct_row = len(self._classes) + option_count + np.arange(x_count)
+        first_capacity_row = len(self._classes) + option_count + x_count
+        capacity_row = first_capacity_row + np.arange(arc_count)
+
+        # Each block lists rows, columns and coefficients.
+        arc, x, utilisation = self._arc_utilisations(option_of_x)
+        blocks = [
+            (self._option_class, n_column, np.ones(option_count)),
+            (subflow_row[option_of_x], x_column, np.ones(x_count)),
+            (subflow_row, n_column, -self._option_k.astype(float)),
+            (distinct_row, x_column, np.ones(x_count)),
+            (distinct_row, n_column[option_of_x], -np.ones(x_count)),
+            (capacity_row[arc], x_column[x], utilisation),
+            (capacity_row, u_column, -np.ones(arc_count)),
         ]
-        subflow = np.repeat(np.arange(len(path)), [len(route) for route in routes])
-        arc = np.array([arc for route in routes for arc in route], dtype=np.int64)
-        size = (self._classes.size[self._class] / self._subflows)[of_entry[subflow]]
-        return arc, subflow, size / self._routing.paths.network.rate[arc] / self._reference
+        row, column, value = (np.concatenate(arrays) for arrays in zip(*blocks, strict=True))
+        return csc_array(
+            (value, (row, column)), shape=(first_capacity_row + arc_count, self.columns)
+        )
+
+    def _arc_utilisations(self, option_of_x: IntArray) -> tuple[IntArray, IntArray, FloatArray]:
+        """Return the entries of x in the capacity rows: arc, x, and one subflow's utilisation."""
+        path_of_x = []
+        for flow_class in self._option_class.tolist():
+            path_of_x += self._candidates[flow_class]
+        paths = Paths.from_lists(path_of_x)
+
+        arc, x = paths.arcs, paths.owner
+        subflow_size = self._classes.size[self._option_class] / self._option_k
+        return arc, x, subflow_size[option_of_x[x]] / self._rate[arc] / self._lower_bound
+
+    def _hint(self) -> FloatArray:
+        """Return the values of all columns under the routing."""
+        class_of_flow = np.repeat(np.arange(len(self._classes)), self._classes.count)
+        first_option = np.cumsum(self._path_count) - self._path_count
+
+        n_values = np.zeros(len(self._option_class))
+        x_values = [np.zeros(count) for count in self._path_count[self._option_class].tolist()]
+        for flow_class, flow in zip(
+            class_of_flow.tolist(), self._classes.flow.tolist(), strict=True
+        ):
+            chosen = self._routing.chosen[flow]
+            option = int(first_option[flow_class]) + len(chosen) - 1
+            n_values[option] += 1
+            x_values[option][list(chosen)] += 1
+
+        u_value = self._routing.utilisation() / self._lower_bound
+        return np.concatenate([[u_value], n_values, *x_values])

@@ -1,9 +1,16 @@
 """Equal splits on a graph: insertion and local search over candidate paths, and a MILP if small.
 
-A flow may be split into k equal subflows on k different paths. The candidates are the paths of the
-multi-commodity flow LP, which also gives the bound. On small graphs they are all simple paths, so
-that the MILP finds the optimum. Every unsplit routing is an equal split, so the search starts with
-the heuristics of `exact_paths`. The other stages modify one working solution, `state.equal_splits`.
+A flow may be split into k equal subflows on k different paths. The objective is the highest
+utilisation (load over rate) of any arc. `EQUAL_PATH_STAGES` run in order on each step of the
+workload, until it meets its lower bound:
+
+1. Every unsplit routing is an equal split, so the heuristics of `exact_paths` come first. Between
+   them, the multi-commodity flow LP gives the bound.
+2. Each flow gets candidate paths: those of the LP or, on small graphs, all simple paths.
+3. Greedy splitting, bisection, a MILP, and ruin and recreate choose among the candidates. They all
+   modify one working solution, `state.equal_splits`. With all simple paths, the MILP is exact.
+
+`SUBFLOW_STAGES` then reduce the number of subflows and, on a WAN, the latency.
 """
 
 import math
@@ -30,6 +37,7 @@ from planner.solvers.flow_splitting.search.graph.path_set import PathSet
 from planner.solvers.flow_splitting.search.graph.rerouting import PATIENCE
 from planner.solvers.flow_splitting.search.graph.state import GraphState, in_any_step, solve_steps
 
+# The shares below are tuning values.
 LP_TIME_SHARE = 0.4
 """Share of the remaining time for the flow LP."""
 RECREATE_TIME_SHARE = 0.9
@@ -44,9 +52,12 @@ def refuses(view: View) -> str | None:
         return "it plans general graphs; use `equal_search` for leaf-spine fabrics"
     if view.splitting != "equal":
         return "it splits flows equally; use `multi_commodity` or `exact_paths`"
+
     flows = view.steps[0].flows
     if len(flows) > MAX_FLOWS:
         return f"it splits flows one by one, and {len(flows)} flows exceed its limit of {MAX_FLOWS}"
+
+    # The flow LP keeps a shortest-path tree and the arc flows for each sending node.
     entries = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if entries > MAX_TABLE_ENTRIES:
         return f"it would need tables of {entries} entries, more than {MAX_TABLE_ENTRIES}"
@@ -66,21 +77,24 @@ def bound_by_lp(state: GraphState) -> None:
 
 
 def split_over_lp_paths(state: GraphState) -> None:
-    """Split the flows greedily over the paths of the LP."""
-    paths = PathSet(state.network, state.flows)
-    paths.complete()
-    if not paths.is_complete:
+    """Collect the candidate paths, and split the flows greedily over them."""
+    candidates = PathSet(state.network, state.flows)
+    candidates.complete()
+    if not candidates.is_complete:
         assert state.master is not None
-        paths.add_master(state.master)
-    state.equal_splits = EqualSplitRouting(state.flows, paths)
+        candidates.add_master(state.master)
+
+    state.equal_splits = EqualSplitRouting(state.flows, candidates)
     equal_heuristics.split_greedily(state.equal_splits, state.run)
     state.submit_plan(state.equal_splits.plan())
 
 
 def bisect_by_insertion(state: GraphState) -> None:
     """Insert all flows within lower utilisations, relieving the busiest arc before and after."""
-    routing, target = state.equal_splits, state.bound * (1 + COMBINATORIAL)
+    routing = state.equal_splits
     assert routing is not None
+
+    target = _target(state)
     routing.relieve(target, state.run)
     equal_heuristics.bisect_on_utilisation(routing, state.bound, state.run)
     routing.relieve(target, state.run)
@@ -89,48 +103,57 @@ def bisect_by_insertion(state: GraphState) -> None:
 
 def split_single_paths(state: GraphState) -> None:
     """Continue from the unsplit routing if it is the better one, splitting its busiest flows."""
-    unsplit, routing = state.single_paths, state.equal_splits
+    unsplit = state.single_paths
+    routing = state.equal_splits
     assert routing is not None
     if unsplit.utilisation() >= routing.utilisation():
         return
 
+    # Each flow's single path becomes one of its candidates, and the only one that it uses.
     chosen = routing.chosen.copy()
     for flow in state.flows.largest_first:
         chosen[flow] = (routing.paths.include(flow, unsplit.paths[flow]),)
 
-    # The old routing has cached the candidate paths, to which these were added.
+    # A new routing is needed, since the old one has cached the candidates without these paths.
     state.equal_splits = EqualSplitRouting(state.flows, routing.paths)
     state.equal_splits.restore(chosen)
-    state.equal_splits.relieve(state.bound * (1 + COMBINATORIAL), state.run)
+    state.equal_splits.relieve(_target(state), state.run)
     state.submit_plan(state.equal_splits.plan())
 
 
 def solve_milp_if_small(state: GraphState) -> None:
-    """Find the best splits over the candidate paths; over all paths, that is also a bound."""
+    """Find the best splits over the candidate paths, if the MILP is small."""
     routing = state.equal_splits
     assert routing is not None
     program = EqualSplitMilp(routing, state.bound)
     if program.columns > MAX_VARIABLES:
         return
+
     outcome = program.solve(state.run)
     state.record(outcome)
     if outcome.values is not None:
-        old_utilisation, old_splits = routing.utilisation(), routing.chosen
+        old_utilisation = routing.utilisation()
+        old_splits = routing.chosen
         routing.restore(program.splits(outcome.values))
         if routing.utilisation() > old_utilisation:
             routing.restore(old_splits)
         state.submit_plan(routing.plan())
-    if routing.paths.is_complete and (bound := program.bound(outcome)) is not None:
-        state.submit_solver_bound(bound, "HiGHS")
+
+    # The solver's bound holds for all plans only if the candidates are all simple paths.
+    if routing.paths.is_complete:
+        bound = program.bound(outcome)
+        if bound is not None:
+            state.submit_solver_bound(bound, "HiGHS")
 
 
 def ruin_and_recreate(state: GraphState) -> None:
     """Remove and reinsert random sets of flows: for most of the time limit, or until it stalls."""
-    routing, target = state.equal_splits, state.bound * (1 + COMBINATORIAL)
+    routing = state.equal_splits
     assert routing is not None
+
     tries = PATIENCE if state.run.budget.time_limit is None else math.inf
     run = state.run.part(RECREATE_TIME_SHARE)
-    for _ in equal_heuristics.recreate(routing, target, run, run.rng("equal paths"), tries):
+    for _ in equal_heuristics.recreate(routing, _target(state), run, run.rng("equal paths"), tries):
         state.submit_plan(routing.plan())
     state.stopped_by = state.stopped_by or run.stopping()
 
@@ -140,6 +163,11 @@ def merge_subflows(state: GraphState) -> None:
     if state.equal_splits is not None:
         equal_heuristics.reduce_subflows(state.equal_splits, state.run)
         state.submit_plan(state.equal_splits.plan())
+
+
+def _target(state: GraphState) -> float:
+    """Return the utilisation at which a search may end: the bound, plus rounding errors."""
+    return state.bound * (1 + COMBINATORIAL)
 
 
 EQUAL_PATH_STAGES = (

@@ -1,8 +1,9 @@
 """A mutable routing of equally split flows on a graph, with greedy choice of a flow's split.
 
 Each flow uses a subset of its candidate paths, with an equal share on each, and arc loads are
-updated incrementally. To split a flow k ways, the k paths with the least utilised bottlenecks are
-taken; all k are evaluated at once.
+updated incrementally. The utilisation of an arc is its load over its rate, and the bottleneck of a
+path is its most utilised arc. To split a flow k ways, the k paths with the least utilised
+bottlenecks are taken; all values of k are evaluated at once.
 """
 
 from dataclasses import dataclass
@@ -20,28 +21,32 @@ from planner.solvers.flow_splitting.search.graph.path_set import PathSet
 IMPROVEMENT_FACTOR = 1 - 1e-12
 """A utilisation must fall below this factor to be better by more than rounding error."""
 PathChoice = tuple[int, ...]
-"""The candidate paths that a flow uses; empty while the flow is removed."""
+"""A split: the numbers of the candidate paths that a flow uses; empty while it is removed."""
 
 
 @dataclass(frozen=True, eq=False)
 class _PathIncidence:
-    """The paths of one pair of nodes."""
+    """The candidate paths of one pair of nodes, as a path-arc incidence matrix."""
 
     arcs: IntArray
-    """The arcs of any of them."""
+    """The arcs that lie on any of the paths."""
     rate: FloatArray
-    table: FloatArray
-    """1 where a path (row) has an arc (column)."""
+    """The rate of each of these arcs."""
+    matrix: FloatArray
+    """By [path, position in `arcs`]: 1 if the path has the arc, and else 0."""
 
 
 class EqualSplitRouting:
-    """How each flow is split, and the load of each arc."""
+    """How each flow is split over the candidates in `paths`, and the load of each arc."""
 
     def __init__(self, flows: Flows, paths: PathSet) -> None:
-        self.flows, self.paths = flows, paths
+        self.flows = flows
+        self.paths = paths
         self._rate = paths.network.rate
-        self._incidences: dict[int, _PathIncidence] = {}
+        self._incidence_by_pair: dict[int, _PathIncidence] = {}
+
         self.chosen: list[PathChoice] = [()] * len(flows)
+        """The split of each flow."""
         self._load: FloatArray = np.zeros(len(self._rate))
 
     def utilisation(self) -> float:
@@ -49,7 +54,7 @@ class EqualSplitRouting:
         return float((self._load / self._rate).max(initial=0.0))
 
     def restore(self, chosen: list[PathChoice]) -> None:
-        """Return to an earlier choice of paths for all flows."""
+        """Replace the splits of all flows, and recompute the loads."""
         self._load[:] = 0.0
         self.chosen = [()] * len(chosen)
         for flow in self.flows.largest_first:
@@ -57,96 +62,111 @@ class EqualSplitRouting:
 
     def put(self, flow: int, chosen: PathChoice) -> None:
         """Split a flow over the chosen paths, or remove it if there are none."""
-        incidence, size = self._incidence_of(flow), float(self.flows.size[flow])
-        for paths, sign in ((self.chosen[flow], -1), (chosen, 1)):
-            if paths:
-                share = incidence.table[list(paths)].sum(axis=0) * (sign * size / len(paths))
-                self._load[incidence.arcs] += share
+        incidence = self._incidence_of(flow)
+        size = float(self.flows.size[flow])
+
+        # Take the old subflows off their arcs, and add the new ones.
+        for split, amount in ((self.chosen[flow], -size), (chosen, size)):
+            if split:
+                subflows_on_arc = incidence.matrix[list(split)].sum(axis=0)
+                self._load[incidence.arcs] += subflows_on_arc * (amount / len(split))
         self.chosen[flow] = chosen
 
-    def best_split(self, flow: int) -> tuple[float, PathChoice]:
-        """Return the least bottleneck utilisation for a removed flow, and the split that has it.
+    def place(self, flow: int) -> None:
+        """Give a removed flow its best split."""
+        _, split = self.best_split(flow)
+        self.put(flow, split)
 
-        Ties go to the fewest subflows.
-        """
-        utilisation, picked = self._evaluate_splits(flow)
+    def best_split(self, flow: int) -> tuple[float, PathChoice]:
+        """Return the least bottleneck utilisation for a removed flow, and the split that has it."""
+        utilisation, is_picked = self._evaluate_splits(flow)
+
+        # `argmax` finds the first of the best splits, which has the fewest subflows.
         best = int(np.argmax(utilisation <= utilisation.min() / IMPROVEMENT_FACTOR))
-        return float(utilisation[best]), _chosen(picked[best])
+        return float(utilisation[best]), _as_split(is_picked[best])
 
     def fewest_within(self, flow: int, limit: float) -> PathChoice:
-        """Return the split of fewest subflows that keeps all arcs within `limit`, or ()."""
-        utilisation, picked = self._evaluate_splits(flow)
-        fits = np.flatnonzero(utilisation <= limit)
-        return _chosen(picked[fits[0]]) if len(fits) else ()
+        """Return a removed flow's smallest split within the utilisation `limit`; () if none is."""
+        utilisation, is_picked = self._evaluate_splits(flow)
+        fitting = np.flatnonzero(utilisation <= limit)
+        return _as_split(is_picked[fitting[0]]) if len(fitting) else ()
 
-    def users_of_busiest(self, rng: np.random.Generator | None = None) -> list[int]:
-        """Return the flows with a subflow on the busiest arc, or on one drawn from the busiest."""
+    def flows_of_busiest(self, rng: np.random.Generator | None = None) -> list[int]:
+        """Return the flows with a subflow on the busiest arc; `rng` breaks ties between arcs."""
         utilisation = self._load / self._rate
-        arc = int(utilisation.argmax())
-        if rng is not None:
-            arc = int(
-                rng.choice(np.flatnonzero(utilisation >= utilisation.max() * IMPROVEMENT_FACTOR))
-            )
+        if rng is None:
+            arc = int(utilisation.argmax())
+        else:
+            busiest_arcs = np.flatnonzero(utilisation >= utilisation.max() * IMPROVEMENT_FACTOR)
+            arc = int(rng.choice(busiest_arcs))
         return [flow for flow in self.flows.largest_first if self._uses(flow, arc)]
 
     def relieve(self, lower_bound: float, run: Run) -> None:
         """Re-split flows of the busiest arc until that fails or `lower_bound` is reached."""
         while self.utilisation() > lower_bound and run.stopping() is None:
             limit = self.utilisation() * IMPROVEMENT_FACTOR
-            if not any(self._resplit(flow, limit) for flow in self.users_of_busiest()):
+
+            # `any` stops at the first flow that gets a better split.
+            if not any(self._resplit(flow, limit) for flow in self.flows_of_busiest()):
                 return
 
     def _resplit(self, flow: int, limit: float) -> bool:
         """Re-split a flow so that all its arcs stay below `limit`; return whether that worked."""
-        old = self.chosen[flow]
+        old_split = self.chosen[flow]
         self.put(flow, ())
-        utilisation, chosen = self.best_split(flow)
-        self.put(flow, chosen if utilisation < limit else old)
-        return utilisation < limit
+
+        utilisation, new_split = self.best_split(flow)
+        is_better = utilisation < limit
+        self.put(flow, new_split if is_better else old_split)
+        return is_better
 
     def _uses(self, flow: int, arc: int) -> bool:
-        paths = self.paths.paths[self.paths.pair[flow]]
-        return any(arc in paths[number] for number in self.chosen[flow])
+        candidates = self.paths.paths[self.paths.pair[flow]]
+        return any(arc in candidates[number] for number in self.chosen[flow])
 
     def _evaluate_splits(self, flow: int) -> tuple[FloatArray, NDArray[np.bool_]]:
-        """Return the bottleneck utilisation[k - 1] and picked[k - 1, path] of each k-way split."""
-        incidence, size = self._incidence_of(flow), float(self.flows.size[flow])
+        """Return the bottleneck utilisation[k - 1] and is_picked[k - 1, path] of k-way splits."""
+        incidence = self._incidence_of(flow)
         load = self._load[incidence.arcs]
-        subflows = np.arange(1, len(incidence.table) + 1)
-        of_arc = (load + size / subflows[:, None]) / incidence.rate
-        of_path = (of_arc[:, None, :] * incidence.table).max(axis=2)
-        order = np.argsort(of_path, axis=1, kind="stable")
-        picked = np.empty(order.shape, dtype=bool)
-        np.put_along_axis(picked, order, subflows[None, :] <= subflows[:, None], axis=1)
-        taken = picked.astype(float) @ incidence.table
-        utilisation = (load + size / subflows[:, None] * taken) / incidence.rate
-        return np.where(taken > 0, utilisation, 0.0).max(axis=1), picked
+        k = np.arange(1, len(incidence.matrix) + 1)
+        subflow_size = float(self.flows.size[flow]) / k[:, None]
+
+        # Judge each path by its bottleneck with one subflow added, and pick the k best paths.
+        arc_utilisation = (load + subflow_size) / incidence.rate  # By [k - 1, arc].
+        path_utilisation = (arc_utilisation[:, None, :] * incidence.matrix).max(axis=2)
+        best_first = np.argsort(path_utilisation, axis=1, kind="stable")
+        is_picked = np.empty(best_first.shape, dtype=bool)
+        np.put_along_axis(is_picked, best_first, k[None, :] <= k[:, None], axis=1)
+
+        # The picked paths may share arcs, which then carry several subflows.
+        subflows_on_arc = is_picked.astype(float) @ incidence.matrix
+        utilisation = (load + subflow_size * subflows_on_arc) / incidence.rate
+        return np.where(subflows_on_arc > 0, utilisation, 0.0).max(axis=1), is_picked
 
     def _incidence_of(self, flow: int) -> _PathIncidence:
+        """Return the incidence matrix of a flow's candidates, which is built once per pair."""
         pair = int(self.paths.pair[flow])
-        if pair not in self._incidences:
-            paths = self.paths.paths[pair]
-            arcs = np.unique(np.concatenate([np.array(path) for path in paths]))
-            table = np.zeros((len(paths), len(arcs)))
-            for row, path in enumerate(paths):
-                table[row, np.searchsorted(arcs, path)] = 1.0
-            self._incidences[pair] = _PathIncidence(arcs, self._rate[arcs], table)
-        return self._incidences[pair]
+        if pair not in self._incidence_by_pair:
+            candidates = self.paths.paths[pair]
+            arcs = np.unique(np.concatenate([np.array(path) for path in candidates]))
+            matrix = np.zeros((len(candidates), len(arcs)))
+            for row, path in enumerate(candidates):
+                matrix[row, np.searchsorted(arcs, path)] = 1.0
+            self._incidence_by_pair[pair] = _PathIncidence(arcs, self._rate[arcs], matrix)
+        return self._incidence_by_pair[pair]
 
     def plan(self) -> ExplicitPathsPlan:
         """Return the subflows of all flows as a plan."""
-        crossing = self.flows.crosses
-        count = np.array([len(self.chosen[flow]) for flow in crossing.tolist()], dtype=np.int64)
-        paths = [
-            self.paths.paths[pair][number]
-            for flow, pair in zip(
-                crossing.tolist(), self.paths.pair[crossing].tolist(), strict=True
-            )
-            for number in self.chosen[flow]
-        ]
-        size = np.repeat(self.flows.size[crossing] / count, count)
-        return Paths.from_lists(paths).plan(np.repeat(crossing, count), size)
+        flows = self.flows.crosses
+        subflow_paths = []
+        for flow, pair in zip(flows.tolist(), self.paths.pair[flows].tolist(), strict=True):
+            for number in self.chosen[flow]:
+                subflow_paths.append(self.paths.paths[pair][number])
+
+        count = np.array([len(self.chosen[flow]) for flow in flows.tolist()], dtype=np.int64)
+        size = np.repeat(self.flows.size[flows] / count, count)
+        return Paths.from_lists(subflow_paths).plan(np.repeat(flows, count), size)
 
 
-def _chosen(picked: NDArray[np.bool_]) -> PathChoice:
-    return tuple(np.flatnonzero(picked).tolist())
+def _as_split(is_picked: NDArray[np.bool_]) -> PathChoice:
+    return tuple(np.flatnonzero(is_picked).tolist())

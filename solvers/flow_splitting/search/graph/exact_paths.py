@@ -1,8 +1,16 @@
 """Unsplittable flows on a graph: local search, LP rounding, and a MILP on small instances.
 
-The objective is the maximum arc utilisation, and the multi-commodity flow LP bounds it. Each
-heuristic builds one path per flow, which is improved by rerouting the flows of the busiest arc.
-The best routing is kept in `state.single_paths`, where ruin and recreate and the MILP start.
+Each flow takes one path, and the objective is the highest utilisation (load over rate) of any arc.
+The stages below run on each step of the workload until it meets its lower bound:
+
+1. `route_initially` builds a greedy routing.
+2. The multi-commodity flow LP gives a bound, and its solution is rounded to a second routing. Every
+   routing is improved by moving flows off its busiest arc.
+3. Enumeration bounds very small steps, ruin and recreate improves the best routing, and a MILP
+   solves small steps exactly.
+
+The best routing is kept in `state.single_paths`. A graph that is a Clos network is first routed on
+its shortest paths only, which is faster.
 """
 
 import math
@@ -34,14 +42,15 @@ from planner.solvers.flow_splitting.search.graph.state import (
     solve_steps,
 )
 
+# The limits below are tuning values.
 MAX_MILP_VARIABLES = 20_000
-"""Flow classes times arcs up to which the MILP is solved."""
+"""Classes of identical flows times arcs up to which the MILP is solved."""
 MAX_FLOWS = 50_000
 """Most flows that are routed one by one."""
 WIDE_GAP = 0.02
-"""Gap from which ruin and recreate also tries convex costs."""
+"""Relative gap from which ruin and recreate also tries convex arc costs."""
 CONVEX_PATIENCE = 800
-"""Failed attempts in a row after which that search ends."""
+"""Failed attempts in a row after which the search with convex costs ends."""
 DENSE_FLOWS_PER_PAIR = 50
 """Flows per pair of switches from which rounding the flow LP beats moving flows one by one."""
 
@@ -49,11 +58,11 @@ DENSE_FLOWS_PER_PAIR = 50
 @in_any_step
 def refuses(view: View) -> str | None:
     """Return why the method does not support a step, or `None`."""
-    network = view.network
-    if network is None:
+    if view.network is None:
         return "it plans general graphs; use `exact` for leaf-spine fabrics"
     if view.splitting != "whole":
         return "it gives every flow one path; use `multi_commodity`, or set `splitting` to `whole`"
+
     flows = len(view.steps[0].traffic)
     if flows > MAX_FLOWS:
         return f"it routes flow by flow, and {flows} flows are more than {MAX_FLOWS}"
@@ -68,10 +77,12 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 
 def _stages_for(state: GraphState) -> GraphStages:
-    return (route_initially, *(DENSE_STAGES if _is_dense(state) else SPARSE_STAGES), *FINAL_STAGES)
+    middle_stages = DENSE_STAGES if _is_dense(state) else SPARSE_STAGES
+    return (route_initially, *middle_stages, *FINAL_STAGES)
 
 
 def _is_dense(state: GraphState) -> bool:
+    """Return whether the graph is a Clos network with many flows per pair of switches."""
     clos = clos_of(state.view)
     return clos is not None and len(clos.pair) >= DENSE_FLOWS_PER_PAIR * len(clos.start)
 
@@ -82,6 +93,7 @@ def route_initially(state: GraphState) -> None:
     if routing is None:
         routing = SinglePathRouting(state.network, state.flows)
         routing.place_longest_first(state.run)
+
     state.single_paths = routing
     state.submit_plan(routing.plan())
 
@@ -93,54 +105,37 @@ def reroute_bottleneck(state: GraphState) -> None:
 
 def reroute_clos_at_bound(state: GraphState) -> None:
     """Route a Clos network again, now aiming at the bound of the LP."""
-    if (routing := _route_clos(state)) is not None:
+    routing = _route_clos(state)
+    if routing is not None:
         _improve_and_submit(state, routing)
 
 
 def round_flow_lp(state: GraphState) -> None:
     """Give each flow the path of its largest subflow in the solution of the LP."""
     if state.master is not None:
-        _improve_and_submit(state, _routing_of(state, *dominant_paths(state.master)))
+        flow, paths = dominant_paths(state.master)
+        _improve_and_submit(state, _routing_of(state, flow, paths))
 
 
 def ruin_and_recreate(state: GraphState) -> None:
     """Remove and reinsert random sets of flows until that stalls."""
     _recreate(state, PATIENCE, state.run.seed)
-    if _has_wide_gap(state) and not _is_small(state):
+
+    # Where no MILP follows, a wide gap is worth a longer search with convex arc costs.
+    if _has_wide_gap(state) and not _suits_milp(state):
         _recreate(state, CONVEX_PATIENCE, state.run.seed, is_convex=True)
         _improve_and_submit(state, state.single_paths.copy())
 
 
-def _has_wide_gap(state: GraphState) -> bool:
-    return state.objective > state.bound * (1 + WIDE_GAP)
-
-
-def _is_small(state: GraphState) -> bool:
-    return len(group_flows(state.flows)) * len(state.network.rate) <= MAX_MILP_VARIABLES
-
-
 def solve_milp_if_small(state: GraphState) -> None:
-    """Solve the MILP of a small step; on a larger one, ruin and recreate until the time limit."""
-    from planner.solvers.engines.pulp_engine import solve_pulp
-
-    run = state.run
-    if _is_small(state):
-        classes = group_flows(state.flows)
-        backend = str(run.options.get("backend", "highs"))
-        program = build_graph_ilp(state.network, classes, state.bound, state.flows.pins)
-        hint = hint_of(program, state.single_paths)
-        outcome = solve_pulp(program.problem, run=run, backend=backend, hint=hint)
-        state.record(outcome)
-        if outcome.values is not None:
-            routing = SinglePathRouting(state.network, state.flows)
-            put_solution(program, routing)
-            _improve_and_submit(state, routing)
-        if outcome.bound is not None:
-            state.submit_milp_bound(outcome.bound * program.reference, backend)
-        if outcome.stopped_by is None:
+    """Solve the MILP of a small step. Otherwise, spend any time limit on ruin and recreate."""
+    if _suits_milp(state):
+        has_finished = _solve_milp(state)
+        if has_finished:
             return
-    if run.budget.time_limit is not None:
-        _recreate(state, math.inf, run.seed + 1, is_convex=_has_wide_gap(state))
+
+    if state.run.budget.time_limit is not None:
+        _recreate(state, math.inf, state.run.seed + 1, is_convex=_has_wide_gap(state))
 
 
 SPARSE_STAGES = (
@@ -158,30 +153,64 @@ DENSE_STAGES = (
 FINAL_STAGES = (bound_by_enumeration, ruin_and_recreate, solve_milp_if_small)
 
 
+def _has_wide_gap(state: GraphState) -> bool:
+    return state.objective > state.bound * (1 + WIDE_GAP)
+
+
+def _suits_milp(state: GraphState) -> bool:
+    return len(group_flows(state.flows)) * len(state.network.rate) <= MAX_MILP_VARIABLES
+
+
+def _solve_milp(state: GraphState) -> bool:
+    """Submit the MILP's routing and bound; return whether it finished before any limit."""
+    from planner.solvers.engines.pulp_engine import solve_pulp
+
+    backend = str(state.run.options.get("backend", "highs"))
+    classes = group_flows(state.flows)
+    program = build_graph_ilp(state.network, classes, state.bound, state.flows.pins)
+    hint = hint_of(program, state.single_paths)
+    outcome = solve_pulp(program.problem, run=state.run, backend=backend, hint=hint)
+
+    state.record(outcome)
+    if outcome.values is not None:
+        routing = SinglePathRouting(state.network, state.flows)
+        put_solution(program, routing)
+        _improve_and_submit(state, routing)
+    if outcome.bound is not None:
+        state.submit_milp_bound(outcome.bound * program.reference, backend)
+    return outcome.stopped_by is None
+
+
 def _route_clos(state: GraphState, *, by_pair: bool = False) -> SinglePathRouting | None:
-    if (clos_routing := state.route_as_clos(state.run, by_pair=by_pair)) is None:
+    """Return a routing on shortest paths, or `None` if the graph is no Clos network."""
+    clos_routing = state.route_as_clos(state.run, by_pair=by_pair)
+    if clos_routing is None:
         return None
+
     plan = clos_routing.unsplit_plan()
     return _routing_of(state, plan.flow, Paths(plan.path_start, plan.arcs))
 
 
 def _routing_of(state: GraphState, flow: IntArray, paths: Paths) -> SinglePathRouting:
+    """Return the routing in which flow[i] takes path i."""
     # On a Clos network, no flow takes a detour to avoid links that are within the bound anyway.
-    routing = SinglePathRouting(
-        state.network, state.flows, state.bound if state.clos_routing else 0.0
-    )
-    for number, path in zip(flow.tolist(), paths.lists(), strict=True):
-        routing.put(number, path)
+    harmless_utilisation = state.bound if state.clos_routing else 0.0
+
+    routing = SinglePathRouting(state.network, state.flows, harmless_utilisation)
+    for flow_number, path in zip(flow.tolist(), paths.lists(), strict=True):
+        routing.put(flow_number, path)
     return routing
 
 
 def _improve_and_submit(state: GraphState, routing: SinglePathRouting) -> None:
+    """Relieve the busiest arc of a routing, and keep the result if it is the best so far."""
     routing.relieve(state.bound, state.run)
     state.single_paths = min(state.single_paths, routing, key=SinglePathRouting.utilisation)
     state.submit_plan(state.single_paths.plan())
 
 
 def _recreate(state: GraphState, tries: float, seed: int, *, is_convex: bool = False) -> None:
+    """Run ruin and recreate on the best routing, until `tries` attempts in a row fail."""
     target = state.bound * (1 + COMBINATORIAL)
     for routing in recreate(
         state.single_paths, target, state.run, seed=seed, tries=tries, is_convex=is_convex

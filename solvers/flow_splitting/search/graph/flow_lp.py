@@ -1,11 +1,17 @@
 """The multi-commodity flow LP of a graph, solved by flow deviation and column generation.
 
-The LP is the exact problem for splittable flows, and a relaxation otherwise. Column generation
-solves it; on dense demands, flow deviation first supplies a good plan and bound quickly.
+The LP minimises the highest arc utilisation. It is the exact problem for splittable flows, and a
+relaxation otherwise. It is solved in three steps:
+
+1. Every demand gets a first path.
+2. On dense demands, flow deviation (the Frank-Wolfe method) quickly finds a good plan and bound.
+3. Column generation adds paths to a restricted master LP until the gap is closed.
+
+Lower bounds are passed around as arc lengths, from which the state computes the metric bound
+sum(demand * distance) / sum(length * rate).
 """
 
 import functools
-import itertools
 from collections.abc import Callable, Iterator
 
 import numpy as np
@@ -29,6 +35,7 @@ from planner.solvers.flow_splitting.search.graph.flow_deviation import (
 from planner.solvers.flow_splitting.search.graph.paths_plan import master_plan
 from planner.solvers.flow_splitting.search.graph.state import GraphState, StepPlan, clos_of
 
+# The limits below are tuning values.
 MIN_DEVIATION_DEMANDS_PER_ARC = 10
 """Demands per arc from which flow deviation runs before column generation."""
 MAX_PLAIN_START_ARCS = 200
@@ -39,70 +46,98 @@ REPORT_SECONDS = 0.5
 
 def bound_by_column_generation(state: GraphState, time_share: float = 1.0) -> None:
     """Submit the bound of the LP relaxation, and keep its paths in `state.master`."""
-    for _ in _iterate(state, state.run.part(time_share), CLOSED_GAP):
+    for _ in _solve_stepwise(state, state.run.part(time_share), CLOSED_GAP):
         pass
 
 
 def route_by_column_generation(state: GraphState) -> None:
-    """Solve the LP, and submit its solution as a plan."""
+    """Solve the LP, and submit its solution as a plan, with intermediate plans along the way."""
     run = state.run
+    initial_solution = state.solution
+    initial_objective = state.objective
+
     # Half of a requested gap is left for rounding errors.
     gap = run.budget.gap / 2 if run.budget.gap > CONTINUOUS else CLOSED_GAP
-    incumbent = state.solution, state.objective
+
     next_report = 0.0
-    for build_plan, length in _iterate(state, run, gap):
+    for build_plan, length in _solve_stepwise(state, run, gap):
         if run.elapsed() >= next_report:
             state.submit_plan(build_plan())
             state.submit_lengths(length)
             next_report = run.elapsed() + REPORT_SECONDS
-    # Which intermediate plans were built depends on the clock, so they do not compete in the end.
-    state.solution, state.objective = incumbent
+
+    # Which intermediate plans were built depends on the clock. To keep the result reproducible,
+    # only the last iteration's plan competes with the initial solution.
+    state.solution = initial_solution
+    state.objective = initial_objective
     state.submit_plan(build_plan())
 
 
-def _iterate(
+def _solve_stepwise(
     state: GraphState, run: Run, gap: float
 ) -> Iterator[tuple[Callable[[], StepPlan], FloatArray]]:
-    """Solve the LP to `gap`; after each iteration, yield the best plan's builder and lengths."""
+    """Solve the LP to within `gap`, and submit its final bound.
+
+    After each iteration, yields a function that builds the current plan, and the arc lengths of the
+    best bound. It yields at least once.
+    """
     generation, trees = _start(state)
     master = state.master = generation.master
-    build_paths = functools.partial(master_plan, master)
-    yield build_paths, generation.length
+    build_master_plan = functools.partial(master_plan, master)
+    yield build_master_plan, generation.length
+
     deviation = None
     if trees is not None and generation.gap > gap and _suits_deviation(state.view, master.demand):
         deviation = FlowDeviation(master.demand, trees, generation.bound, generation.length)
-        for _ in itertools.takewhile(lambda _: run.stopping() is None, deviation.sweeps()):
+        for _ in deviation.sweeps():
+            if run.stopping() is not None:
+                break
             yield deviation.plan, deviation.length
         generation.update_bound(deviation.bound, deviation.length)
-    # The extra iteration chooses the final plan, even if no round is completed.
-    for _ in itertools.chain(generation.rounds(run, gap), [None]):
+
+    def best_plan_builder() -> Callable[[], StepPlan]:
+        # The plan of flow deviation lists no paths, so it serves only while the master lags behind.
         if deviation is not None and deviation.value < master.value and generation.gap > gap:
-            yield deviation.plan, generation.length
-        else:
-            yield build_paths, generation.length
+            return deviation.plan
+        return build_master_plan
+
+    for _ in generation.rounds(run, gap):
+        yield best_plan_builder(), generation.length
+
+    # The final plan is chosen even if no round was completed.
+    yield best_plan_builder(), generation.length
+
     state.backends |= master.backends
     state.stopped_by = master.stopped_by
     state.submit_lengths(generation.length)
 
 
 def _start(state: GraphState) -> tuple[PathGeneration, Trees | None]:
-    """Start from the routing of a Clos network, or else from a shortest-path tree per source."""
+    """Set up column generation, and return it with the tree of first paths of each source.
+
+    A Clos network starts from its greedy routing instead, and has no trees.
+    """
     length = 1 / state.network.rate
-    if state.clos_routing is not None and (clos := clos_of(state.view)) is not None:
-        return PathGeneration(
-            commodities_on_clos(clos, state.clos_routing.rows), state.bound, length
-        ), None
+    if state.clos_routing is not None:
+        clos = clos_of(state.view)
+        assert clos is not None
+        commodities = commodities_on_clos(clos, state.clos_routing.path_of_flow)
+        return PathGeneration(commodities, state.bound, length), None
+
     demand = demand_of(state.network, state.flows)
     distance, trees = demand.trees(length)
     bound = max(state.bound, demand.bound(distance, length))
     if len(length) > MAX_PLAIN_START_ARCS and state.view.pins is None:
         trees = best_response_trees(demand, trees)
-    return PathGeneration(commodities_on_trees(demand, state.flows, trees), bound, length), trees
+
+    commodities = commodities_on_trees(demand, state.flows, trees)
+    return PathGeneration(commodities, bound, length), trees
 
 
 def _suits_deviation(view: View, demand: Demand) -> bool:
     # Flow deviation gives amounts on arcs, not paths.
     if view.plan_form == "paths" or view.pins is not None:
         return False
-    demands = int(np.count_nonzero(demand.amount))
-    return demands >= MIN_DEVIATION_DEMANDS_PER_ARC * len(demand.network.rate)
+
+    demand_count = int(np.count_nonzero(demand.amount))
+    return demand_count >= MIN_DEVIATION_DEMANDS_PER_ARC * len(demand.network.rate)

@@ -1,7 +1,8 @@
 """Greedy routing on a graph: largest flow first, each on its least utilised path.
 
-This is the baseline `greedy_paths` and, with a short local search, the initial solution of the
-other graph methods. Plain shortest paths come first, as greedy routing is slow on large graphs.
+`solve` is the baseline `greedy_paths`. `report_initial_plan` adds a short local search, and gives
+the other graph methods a plan to report before they start. Both try plain shortest paths first, as
+greedy routing is slow on large graphs. No flow is split.
 """
 
 from dataclasses import replace
@@ -47,27 +48,35 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the better of shortest-path routing and greedy routing in each step."""
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
+
     run = _without_limit_if_small(instance.view, run)
     return solve_steps(instance.view, run, lambda _: (route_on_shortest_paths, route_greedily))
 
 
 def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
-    """Report an initial plan of unsplit flows, and return it if it meets the bound."""
+    """Report an initial plan of unsplit flows.
+
+    Returns the answer if it meets the bound. `None` means that the method still has to run.
+    """
     if is_infeasible(instance) or instance.view.network is None:
         return None
+
     search = start_search(instance.view, _without_limit_if_small(instance.view, run))
     search.run_stages([route_quickly])
     search.report()
-    # The LP for the least excess traffic and latency needs the method's worker.
+
+    # Splittable flows reach their least excess traffic and latency by an LP, which is left to the
+    # method's worker process.
     needs_lp = instance.view.splitting == "free" and any(map(has_path_costs, search.states))
     if search.open_steps() or needs_lp:
         return None
+
     search.run_stages([minimise_latency], where=has_path_costs)
     return search.answer()
 
 
 def route_greedily(state: GraphState) -> None:
-    """Route the largest flow first, each on the path whose bottleneck it loads least."""
+    """Route the largest flow first, each on the path whose busiest arc is then least utilised."""
     routing = SinglePathRouting(state.network, state.flows)
     routing.place_longest_first(state.run)
     state.submit_plan(routing.plan())
@@ -76,12 +85,17 @@ def route_greedily(state: GraphState) -> None:
 def route_quickly(state: GraphState) -> None:
     """Submit the best unsplit routing that takes only a few tenths of a second."""
     if clos_of(state.view) is not None:
-        start = state.clos_routing or state.route_as_clos(state.run.part(seconds=REROUTING_SECONDS))
-        assert start is not None
-        state.submit_plan(start.unsplit_plan())
+        clos_routing = state.clos_routing
+        if clos_routing is None:
+            clos_routing = state.route_as_clos(state.run.part(seconds=REROUTING_SECONDS))
+        assert clos_routing is not None
+        state.submit_plan(clos_routing.unsplit_plan())
         return
+
     route_on_shortest_paths(state)
-    if not state.is_closed and len(state.flows) * len(state.network.rate) <= MAX_QUICK_WORK:
+
+    is_small = len(state.flows) * len(state.network.rate) <= MAX_QUICK_WORK
+    if is_small and not state.is_closed:
         routing = SinglePathRouting(state.network, state.flows)
         routing.place_longest_first(state.run)
         routing.relieve(state.bound, state.run.part(seconds=REROUTING_SECONDS))
@@ -95,9 +109,11 @@ def _without_limit_if_small(view: View, run: Run) -> Run:
     """
     if view.network is None or run.remaining() is None:
         return run
-    flows = sum(len(step.traffic) for step in view.steps)
-    if flows * (len(view.network.rate) + FLOW_OVERHEAD_ARCS) > MAX_QUICK_WORK:
+
+    flow_count = sum(len(step.traffic) for step in view.steps)
+    if flow_count * (len(view.network.rate) + FLOW_OVERHEAD_ARCS) > MAX_QUICK_WORK:
         return run
+
     budget = replace(run.budget, time_limit=None)
     return Run(
         budget, seed=run.seed, listener=run.relay, elapsed=run.elapsed(), stop=run.stop_event

@@ -1,10 +1,15 @@
-"""Minimum-cost multi-commodity flow within a utilisation, by column generation with sifting.
+"""Minimum-cost multi-commodity flow within a given utilisation, by column generation with sifting.
 
-Nearly every commodity leaves its initial path, so a master with all known paths would have a row
-for each, and take minutes at 150 nodes. Each round therefore builds a small master. A commodity's
-first path is the one that carries most of it, and only the most promising others are columns.
+    minimise    sum over arcs of unit cost * load + EXCESS_COST * excess
+    subject to  load <= capacity + excess,   0 <= excess <= max_excess        (each arc)
 
-Above a utilisation of 1, an arc's traffic beyond its rate is a penalised variable of its own.
+An arc may have excess only if the utilisation is above 1; its capacity is then its rate.
+
+A commodity is a group of flows with the same ends. As in `PathMaster`, it has a first path, and the
+variables are the shares that move to its other paths. Here nearly every commodity leaves its
+initial path, so a master LP with all known paths would have a row for each, and take minutes at 150
+nodes. Each round therefore builds a small master (sifting): a commodity's first path is the one
+that carries most of it, and only the most promising other paths are columns.
 """
 
 from collections.abc import Iterator
@@ -16,17 +21,17 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.trees import Paths, concatenate_paths
+from planner.solvers.flow_splitting.common.trees import concatenate_paths
 from planner.solvers.flow_splitting.search.graph.column_generation import PathMaster
 from planner.solvers.flow_splitting.search.graph.demand import Commodities
-from planner.solvers.flow_splitting.search.graph.paths_plan import all_paths
+from planner.solvers.flow_splitting.search.graph.paths_plan import PathFlows, all_paths
 
 COST_GAP = 1e-3
-"""Relative gap at which the cost counts as least."""
+"""Relative gap at which the cost counts as minimal."""
 NEW_PATHS = 3_000
-"""Most paths that enter the master in a round."""
+"""Most paths that enter the master in a round; a tuning value."""
 IDLE_PATHS = 1_500
-"""Most paths without traffic that stay in it; they keep the duals from oscillating."""
+"""Most paths without traffic that stay in the master; they keep the duals from oscillating."""
 MAX_ROUNDS = 100
 """Limit on the work; a full matrix of demands between 150 nodes needs about 40 rounds."""
 EXCESS_COST = 1_000.0
@@ -48,44 +53,40 @@ class ArcCosts(NamedTuple):
         return EXCESS_COST * float((load - self.capacity).clip(0).sum())
 
 
-class PathFlows(NamedTuple):
-    """Paths with their commodities and their traffic."""
-
-    commodity: IntArray
-    size: FloatArray
-    paths: Paths
-
-
 class MinCostMaster(PathMaster):
-    """The restricted master with a fixed utilisation."""
+    """The restricted master LP that minimises the cost at a fixed utilisation."""
 
     def __init__(self, commodities: Commodities, known: PathFlows, utilisation: float) -> None:
         """Start from paths that can carry all commodities within the utilisation."""
+        # Sort the paths by commodity and then by traffic, so that each commodity's largest leads.
         order = np.lexsort((-known.size, known.commodity))
-        is_first = np.diff(known.commodity[order], prepend=-1) > 0
-        super().__init__(replace(commodities, first=known.paths.take(order[is_first])))
-        later = order[~is_first]
-        self.add(known.commodity[later], known.paths.take(later))
-        self.value = self._unit = utilisation
+        is_largest = np.diff(known.commodity[order], prepend=-1) > 0
+        super().__init__(replace(commodities, first_paths=known.paths.take(order[is_largest])))
+
+        other_paths = order[~is_largest]
+        self.add(known.commodity[other_paths], known.paths.take(other_paths))
+        self.value = self._reference = utilisation
 
     def minimise(self, costs: ArcCosts, run: Run) -> bool:
-        """Find the cheapest shares; `False` if the solver found none."""
+        """Find the cheapest shares and their duals; return `False` if the solver found none."""
         from scipy.sparse import eye_array, hstack
 
         from planner.solvers.engines.highs import solve_lp
 
-        amount = self.commodities.amount
-        # An arc's row and its excess are in units of its greatest allowed load.
-        max_load = self._unit * self.demand.network.rate
+        # The rows are the arcs, in units of their greatest allowed load, and then the commodities.
+        max_load = self._reference * self.demand.network.rate
         free_share = costs.capacity / max_load - self._first_utilisation()
-        row_upper = np.concatenate([free_share, np.ones(self._rows)])
+        row_upper = np.concatenate([free_share, np.ones(self._commodity_row_count)])
 
-        detour = self.paths.lengths(costs.unit) - self._first.lengths(costs.unit)
+        # The columns are the share of each added path, and then the excess of each arc.
+        amount = self.commodities.amount
+        detour = self.paths.lengths(costs.unit) - self._replaced_paths.lengths(costs.unit)
         path_columns = self._matrix(0.0)[:, 1:]  # Without the column of the utilisation.
         excess_columns = -eye_array(len(row_upper), len(max_load))
         column_cost = np.concatenate([detour * amount[self.commodity], EXCESS_COST * max_load])
         column_upper = np.concatenate([np.full(len(detour), np.inf), costs.max_excess / max_load])
 
+        # The costs are divided by the mean amount for the solver, and the duals are scaled back.
         outcome = solve_lp(
             column_cost / amount.mean(),
             hstack([path_columns, excess_columns], "csc"),
@@ -100,60 +101,72 @@ class MinCostMaster(PathMaster):
         self.backends = outcome.backends
         if outcome.values is None or outcome.duals is None:
             return False
+
         self.share = outcome.values[: len(detour)].clip(0.0, 1.0)
-        self._read_duals(np.maximum(-outcome.duals, 0.0) * amount.mean() / self._unit)
+        self._read_duals(np.maximum(-outcome.duals, 0.0) * amount.mean() / self._reference)
         return True
 
 
 def cheaper_flows(
     commodities: Commodities, known: PathFlows, costs: ArcCosts, utilisation: float, run: Run
 ) -> Iterator[PathMaster]:
-    """Yield solved masters of falling cost, from a flow that is within the utilisation."""
+    """Yield solved masters of falling cost, from a `known` flow that is within the utilisation."""
     demand = commodities.demand
     dual = np.zeros(len(costs.unit))
     bound = 0.0
+
     for _ in range(MAX_ROUNDS):
+        # Pricing: find each commodity's shortest path under cost plus dual.
         length = costs.unit + dual
         _, trees = demand.trees(length)
         distance = trees.lengths(length)[commodities.cell]
 
-        # This is the Lagrangian relaxation of the capacities.
+        # The Lagrangian relaxation of the capacities bounds the cost from below.
         capacity_value = dual @ costs.capacity + (dual - EXCESS_COST).clip(0) @ costs.max_excess
         bound = max(bound, float(commodities.amount @ distance - capacity_value))
+
+        # Without latencies, path costs only break ties, so the gap refers to the excess.
         load = sum_by(known.paths.arcs, known.size[known.paths.owner], len(length))
         path_cost = float(load @ costs.unit)
         penalty = costs.penalty(load)
-        # Without latencies, the cost of the paths only breaks ties.
         tolerance = COST_GAP * (path_cost if demand.network.latency.any() else penalty)
         if path_cost + penalty <= bound + tolerance or run.stopping():
             return
 
-        kept, entering = _sift(known, length, distance, commodities.amount)
+        staying, entering = _sift(known, length, distance, commodities.amount)
+        new_paths = trees.paths(commodities.cell[entering])
         columns = PathFlows(
-            np.concatenate([known.commodity[kept], entering]),
-            np.concatenate([known.size[kept], np.zeros(len(entering))]),
-            concatenate_paths([known.paths.take(kept), trees.paths(commodities.cell[entering])]),
+            commodity=np.concatenate([known.commodity[staying], entering]),
+            size=np.concatenate([known.size[staying], np.zeros(len(entering))]),
+            paths=concatenate_paths([known.paths.take(staying), new_paths]),
         )
         master = MinCostMaster(commodities, columns, utilisation)
         if not master.minimise(costs, run):
             return
+
         yield master
-        known = PathFlows(*all_paths(master))
+        known = all_paths(master)
         dual = master.length
 
 
 def _sift(
     known: PathFlows, length: FloatArray, distance: FloatArray, amount: FloatArray
 ) -> tuple[IntArray, IntArray]:
-    """Return the known paths that stay, and the commodities whose shortest path enters."""
+    """Return the known paths that stay in the master, and the commodities that get a new path.
+
+    `length` is by arc. `distance`, the length of the shortest path, and `amount` are by commodity.
+    """
     path_length = known.paths.lengths(length)
-    best_known = np.full(len(amount), np.inf)
-    np.minimum.at(best_known, known.commodity, path_length)
-    gain = amount * (best_known - distance)
-    improving = np.flatnonzero(best_known > distance * (1 + 1e-9))
-    entering = improving[np.argsort(-gain[improving], kind="stable")[:NEW_PATHS]]
-    # A large commodity with a nearly equal alternative is the cheapest way to free capacity.
-    loss = (path_length - best_known[known.commodity]) / amount[known.commodity]
+    shortest_known = np.full(len(amount), np.inf)
+    np.minimum.at(shortest_known, known.commodity, path_length)
+
+    gain = amount * (shortest_known - distance)
+    improvable = np.flatnonzero(shortest_known > distance * (1 + 1e-9))
+    entering = improvable[np.argsort(-gain[improvable], kind="stable")[:NEW_PATHS]]
+
+    # All paths with traffic stay. Among the idle paths, a nearly equal alternative of a large
+    # commodity is the cheapest way to free capacity.
+    detour_per_amount = (path_length - shortest_known[known.commodity]) / amount[known.commodity]
     idle = np.flatnonzero(known.size <= 0)
-    staying = idle[np.argsort(loss[idle], kind="stable")[:IDLE_PATHS]]
-    return np.concatenate([np.flatnonzero(known.size > 0), staying]), entering
+    best_idle = idle[np.argsort(detour_per_amount[idle], kind="stable")[:IDLE_PATHS]]
+    return np.concatenate([np.flatnonzero(known.size > 0), best_idle]), entering

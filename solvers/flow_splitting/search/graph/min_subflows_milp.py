@@ -1,13 +1,14 @@
 """Fixed-charge MILP for the fewest subflows on a graph at a given maximum utilisation.
 
-x is the share of a flow on a candidate path, and the binary y says whether the path is used:
+A vertex of the flow LP splits few flows, but not necessarily the fewest. Here, a choice is a flow
+with one of its candidate paths. x is the share of the flow on the path, and the binary y says
+whether the path is used:
 
     minimise    sum of y(flow, path)
     subject to  sum over paths of x(flow, path) = 1,   x(flow, path) <= y(flow, path)
                 sum of size * x(flow, path) over the paths through an arc <= utilisation * rate
 
-A vertex of the flow LP splits few flows, but not necessarily the fewest. After the MILP, an LP on
-the chosen paths recomputes the shares.
+After the MILP, an LP on the chosen paths recomputes the shares.
 """
 
 from typing import Any
@@ -28,9 +29,9 @@ from planner.solvers.flow_splitting.search.graph.paths_plan import utilisation
 MAX_PATH_CHOICES = 1_000
 """Most choices of a path for a flow; more take long, and seldom save a subflow."""
 MAX_NODES = 20
-"""Nodes of the search tree."""
+"""Most nodes of the branch-and-bound tree; a tuning value."""
 SLACK = 1e-9
-"""Relative excess over the utilisation that counts as none."""
+"""Relative excess over the utilisation that counts as rounding error."""
 
 
 def with_fewer_subflows(
@@ -38,27 +39,32 @@ def with_fewer_subflows(
 ) -> ExplicitPathsPlan:
     """Return a plan with the same utilisation and fewer subflows, or `plan` if none is found.
 
-    `min_subflows` is a lower bound, which counts only flows that leave their node.
+    The candidates are all simple paths if these are few, and otherwise the paths of the flow LP's
+    `master`. `min_subflows` is a lower bound, which counts only flows that leave their node.
     """
-    network, paths = master.demand.network, PathSet(master.demand.network, flows)
-    paths.complete()
-    if not paths.is_complete:
-        paths.add_master(master)
-    choices = [
-        (flow, path)
-        for flow in flows.crosses.tolist()
-        for path in paths.paths[int(paths.pair[flow])]
-    ]
+    network = master.demand.network
+    candidates = PathSet(network, flows)
+    candidates.complete()
+    if not candidates.is_complete:
+        candidates.add_master(master)
+
+    choices = []
+    for flow in flows.crosses.tolist():
+        choices += [(flow, path) for path in candidates.paths[int(candidates.pair[flow])]]
     if len(choices) > MAX_PATH_CHOICES:
         return plan
+
     program = _FixedChargeMilp(network, flows, choices, utilisation(network, plan))
-    taken = program.choose_paths(min_subflows, len(plan.flow) - 1, run)
-    fewer = None if taken is None else program.plan(taken, run)
-    return plan if fewer is None else fewer
+    is_chosen = program.choose_paths(min_subflows, len(plan.flow) - 1, run)
+    if is_chosen is None:
+        return plan
+
+    new_plan = program.plan(is_chosen, run)
+    return plan if new_plan is None else new_plan
 
 
 class _FixedChargeMilp:
-    """The program over given choices; loads are in units of the utilisation times the rates."""
+    """The program over given choices, each a pair of flow and path."""
 
     def __init__(
         self,
@@ -71,78 +77,114 @@ class _FixedChargeMilp:
 
         self.network = network
         self.flows = flows
-        self.choices = choices
         self.max_utilisation = max_utilisation
         self.flow: IntArray = np.array([flow for flow, _ in choices], dtype=np.int64)
-        column = np.repeat(np.arange(len(choices)), [len(path) for _, path in choices])
-        arc = np.array([arc for _, path in choices for arc in path], dtype=np.int64)
-        load = flows.size[self.flow[column]] / network.rate[arc] / max_utilisation
-        self.loads = csr_array((load, (arc, column)), shape=(len(network.rate), len(choices)))
+        """Flow[choice]."""
+        self.paths = Paths.from_lists([path for _, path in choices])
+        """The path of each choice."""
+
+        arc, choice = self.paths.arcs, self.paths.owner
+        load = flows.size[self.flow[choice]] / network.rate[arc] / max_utilisation
+        self.capacity_rows = csr_array(
+            (load, (arc, choice)), shape=(len(network.rate), len(choices))
+        )
+        """By [arc, choice]: the share of the arc's allowed load that the whole flow would take."""
+
         row = np.searchsorted(flows.crosses, self.flow)
         shape = (len(flows.crosses), len(choices))
         self.demand_rows = csr_array((np.ones(len(row)), (row, np.arange(len(row)))), shape=shape)
+        """By [flow that leaves its node, choice]: 1 if the choice belongs to the flow."""
 
     def choose_paths(self, min_subflows: int, max_subflows: int, run: Run) -> np.ndarray | None:
-        """Return which choices a solution within the subflow limits uses, or `None`."""
+        """Solve the MILP within limits on the subflows; return y[choice], or `None` on failure."""
         from scipy import sparse
 
-        count, identity = len(self.choices), sparse.eye_array(len(self.choices))
+        choice_count = len(self.flow)
+        flow_count = len(self.flows.crosses)
+        arc_count = len(self.network.rate)
+
+        # The columns are x, then y.
+        identity = sparse.eye_array(choice_count)
         matrix = sparse.block_array(
             [
-                [self.demand_rows, None],
-                [self.loads, None],
-                [identity, -identity],
-                [None, np.ones((1, count))],
+                [self.demand_rows, None],  # = 1
+                [self.capacity_rows, None],  # <= 1
+                [identity, -identity],  # <= 0
+                [None, np.ones((1, choice_count))],  # The number of subflows.
             ]
         )
-        arcs, flows = self.loads.shape[0], self.demand_rows.shape[0]
-        lower = np.concatenate([np.ones(flows), np.full(arcs + count, -np.inf), [min_subflows]])
-        upper = np.concatenate([np.ones(flows + arcs), np.zeros(count), [max_subflows]])
-        cost = np.concatenate([np.zeros(count), np.ones(count)])
-        values = self._solve(cost, matrix, lower, upper, run, cost > 0)
-        return None if values is None else values[count:] > 0.5
+        lower = np.concatenate(
+            [np.ones(flow_count), np.full(arc_count + choice_count, -np.inf), [min_subflows]]
+        )
+        upper = np.concatenate(
+            [np.ones(flow_count + arc_count), np.zeros(choice_count), [max_subflows]]
+        )
+        cost = np.concatenate([np.zeros(choice_count), np.ones(choice_count)])
 
-    def plan(self, taken: np.ndarray, run: Run) -> ExplicitPathsPlan | None:
-        """Return the best plan on the `taken` choices, or `None` if it exceeds the utilisation."""
-        from scipy import sparse
-
-        loads, demand_rows = self.loads[:, taken], self.demand_rows[:, taken]
-        count, (arcs, flows) = int(taken.sum()), (loads.shape[0], demand_rows.shape[0])
-        matrix = sparse.block_array([[demand_rows, None], [loads, -np.ones((arcs, 1))]])
-        lower = np.concatenate([np.ones(flows), np.full(arcs, -np.inf)])
-        upper = np.concatenate([np.ones(flows), np.zeros(arcs)])
-        values = self._solve(np.append(np.zeros(count), 1.0), matrix, lower, upper, run)
-        if values is None or not np.isin(self.flows.crosses, self.flow[taken]).all():
+        values = _solve(cost, matrix, lower, upper, run, is_binary=cost > 0)
+        if values is None:
             return None
-        flow, share = self.flow[taken], np.maximum(values[:-1], 0.0)
-        share = np.where(share > NEGLIGIBLE, share, 0.0)
+        return values[choice_count:] > 0.5
+
+    def plan(self, is_chosen: np.ndarray, run: Run) -> ExplicitPathsPlan | None:
+        """Return the best plan on the chosen paths, or `None` if it exceeds the utilisation."""
+        flow = self.flow[is_chosen]
+        share = self._best_shares(is_chosen, run)
+        if share is None or not np.isin(self.flows.crosses, flow).all():
+            return None
+
         # A flow below the solver's tolerance may get no share; it still takes its chosen paths.
+        share = np.where(share > NEGLIGIBLE, share, 0.0)
         share[np.bincount(flow, share, len(self.flows))[flow] == 0] = 1.0
         share /= np.bincount(flow, share, len(self.flows))[flow]
-        kept = np.flatnonzero(taken)[share > 0]
-        paths = [self.choices[choice][1] for choice in kept.tolist()]
+
+        is_used = share > 0
+        paths = self.paths.take(np.flatnonzero(is_chosen)[is_used])
         size = self.flows.size[flow] * share
-        plan = Paths.from_lists(paths).plan(flow[share > 0], size[share > 0])
-        return (
-            plan if utilisation(self.network, plan) <= self.max_utilisation * (1 + SLACK) else None
+        plan = paths.plan(flow[is_used], size[is_used])
+        if utilisation(self.network, plan) <= self.max_utilisation * (1 + SLACK):
+            return plan
+        return None
+
+    def _best_shares(self, is_chosen: np.ndarray, run: Run) -> FloatArray | None:
+        """Return the x of the chosen paths that minimise the utilisation, by an LP."""
+        from scipy import sparse
+
+        flow_count = len(self.flows.crosses)
+        arc_count = len(self.network.rate)
+
+        # The columns are x, then the utilisation.
+        matrix = sparse.block_array(
+            [
+                [self.demand_rows[:, is_chosen], None],  # = 1
+                [self.capacity_rows[:, is_chosen], -np.ones((arc_count, 1))],  # <= 0
+            ]
         )
+        lower = np.concatenate([np.ones(flow_count), np.full(arc_count, -np.inf)])
+        upper = np.concatenate([np.ones(flow_count), np.zeros(arc_count)])
+        cost = np.append(np.zeros(int(is_chosen.sum())), 1.0)
 
-    def _solve(
-        self,
-        cost: FloatArray,
-        matrix: Any,
-        lower: FloatArray,
-        upper: FloatArray,
-        run: Run,
-        integral: np.ndarray | None = None,
-    ) -> FloatArray | None:
-        from planner.solvers.engines.highs import solve_linear
-        from planner.solvers.engines.linear import make_linear
+        values = _solve(cost, matrix, lower, upper, run)
+        return None if values is None else values[:-1]
 
-        column_upper = np.full(len(cost), np.inf) if integral is None else np.ones(len(cost))
-        zero = np.zeros(len(cost))
-        options = {"primal_feasibility_tolerance": 1e-9}
-        program = make_linear(cost, matrix, lower, upper, zero, column_upper, integral)
-        if integral is not None:
-            options |= {"mip_max_nodes": MAX_NODES, "mip_feasibility_tolerance": 1e-9}
-        return solve_linear(program, run=run, options=options).values
+
+def _solve(
+    cost: FloatArray,
+    matrix: Any,
+    lower: FloatArray,
+    upper: FloatArray,
+    run: Run,
+    is_binary: np.ndarray | None = None,
+) -> FloatArray | None:
+    """Minimise `cost` subject to lower <= matrix @ x <= upper and x >= 0; return x, if found."""
+    from planner.solvers.engines.highs import solve_linear
+    from planner.solvers.engines.linear import make_linear
+
+    column_upper = np.full(len(cost), np.inf)
+    options = {"primal_feasibility_tolerance": 1e-9}
+    if is_binary is not None:
+        column_upper = np.ones(len(cost))
+        options |= {"mip_max_nodes": MAX_NODES, "mip_feasibility_tolerance": 1e-9}
+
+    program = make_linear(cost, matrix, lower, upper, np.zeros(len(cost)), column_upper, is_binary)
+    return solve_linear(program, run=run, options=options).values

@@ -1,9 +1,13 @@
 """Splittable flows on a graph: minimum-congestion multi-commodity flow, with few subflows.
 
-On a Clos network, shortest paths with a few greedy splits usually meet a cut bound without any LP.
-Otherwise column generation solves the path LP. On small instances a MILP then minimises the number
-of subflows at the optimal utilisation. On a WAN that is overloaded or has latencies, a second LP
-minimises the excess traffic and the mean latency instead.
+The objective is the highest utilisation (load over rate) of any arc. Each step of the workload goes
+through `FLOW_STAGES` until it meets its lower bound. On a Clos network, shortest paths with a few
+greedy splits usually meet a cut bound without any LP. Otherwise column generation solves the path
+LP.
+
+`SUBFLOW_STAGES` then choose among the optimal routings. On small instances a MILP minimises the
+number of subflows. On a WAN that is overloaded or has latencies, a second LP minimises the traffic
+above the links' rates and the mean latency instead.
 """
 
 import numpy as np
@@ -37,12 +41,16 @@ def refuses(view: View) -> str | None:
         return "it plans general graphs; use `routing` for leaf-spine fabrics"
     if view.splitting != "free":
         return "it splits flows freely; use `exact_paths` for unsplittable flows"
+
+    # The tables have a row for each sending node, and one for each flow with a pinned path.
     flows = view.steps[0].flows
-    pairs = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
-    pairs += 0 if flows.pins is None else len(flows.pins.hops) * network.nodes
-    if pairs > MAX_TABLE_ENTRIES:
+    entries = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
+    if flows.pins is not None:
+        entries += len(flows.pins.hops) * network.nodes
+
+    if entries > MAX_TABLE_ENTRIES:
         fix = "use `ecmp`" if view.hosts is None else "use fewer hosts"
-        return f"it would need tables of {pairs} entries, more than {MAX_TABLE_ENTRIES}; {fix}"
+        return f"it would need tables of {entries} entries, more than {MAX_TABLE_ENTRIES}; {fix}"
     return None
 
 
@@ -50,30 +58,41 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return a plan with the least maximum utilisation of all plans, and the proof."""
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
+
     gap = max(CONTINUOUS, run.budget.gap)
     return solve_steps(instance.view, run, lambda _: FLOW_STAGES, SUBFLOW_STAGES, gap)
 
 
 def split_on_clos(state: GraphState) -> None:
     """Route a Clos network on shortest paths, splitting only the flows on overloaded arcs."""
-    if (routing := state.route_as_clos(state.run)) is not None:
+    routing = state.route_as_clos(state.run)
+    if routing is not None:
         state.submit_plan(routing.split(is_equal=state.view.splitting == "equal"))
 
 
 def minimise_subflows_by_milp(state: GraphState) -> None:
     """Reduce the subflows of a small optimal solution of the LP."""
-    view, flows, plan = state.view, state.flows, state.best
+    view = state.view
+    plan = state.best
     if state.master is None or not state.is_closed or not isinstance(plan, ExplicitPathsPlan):
         return
+
     # A WAN has no queue pairs, so its default search spends no time on saving a few subflows.
-    is_skipped = view.hosts is None and state.run.budget.is_default_effort
-    if is_skipped or has_path_costs(state):
+    is_default_wan_search = view.hosts is None and state.run.budget.is_default_effort
+    if is_default_wan_search or has_path_costs(state):
         return
-    limit = MAX_PATH_CHOICES if state.clos_routing is None else MAX_CLOS_MILP_SUBFLOWS
-    if len(plan.flow) > limit or view.plan_form == "amounts" or view.pins is not None:
+
+    # A plan of only the amounts on arcs lists no subflows, and the MILP does not model pins.
+    if view.plan_form == "amounts" or view.pins is not None:
         return
-    local_flows = len(flows) - len(flows.crosses)
-    min_subflows = subflow_bound(view, state.objective) - local_flows
+
+    max_subflows = MAX_PATH_CHOICES if state.clos_routing is None else MAX_CLOS_MILP_SUBFLOWS
+    if len(plan.flow) > max_subflows:
+        return
+
+    flows = state.flows
+    flows_within_a_node = len(flows) - len(flows.crosses)
+    min_subflows = subflow_bound(view, state.objective) - flows_within_a_node
     if len(plan.flow) > min_subflows:
         state.submit_plan(with_fewer_subflows(plan, state.master, flows, min_subflows, state.run))
 

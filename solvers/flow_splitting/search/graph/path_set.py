@@ -1,4 +1,8 @@
-"""Candidate paths per pair of nodes: all simple paths if they are few, or those of the flow LP."""
+"""Candidate paths for each pair of nodes that exchanges traffic.
+
+On a small graph the candidates are all simple paths, so that a search over them is exact. Otherwise
+they are the paths that column generation found for the flow LP.
+"""
 
 import itertools
 
@@ -13,6 +17,7 @@ from planner.solvers.flow_splitting.common.trees import Paths
 from planner.solvers.flow_splitting.search.graph.column_generation import PathMaster
 from planner.solvers.flow_splitting.search.graph.paths_plan import flow_paths
 
+# The limits below are tuning values.
 MAX_LP_PATHS = 16
 """Most paths per pair that are taken from the LP."""
 MAX_ENUMERATED_PAIRS = 400
@@ -21,41 +26,46 @@ MAX_ENUMERATED_PATHS = 24
 """Enumeration is abandoned if any pair has more simple paths than this."""
 
 Path = tuple[int, ...]
+"""The arcs of a path, from source to target."""
 
 
 class PathSet:
-    """Different paths for each pair of nodes with traffic, good ones first."""
+    """Distinct paths for each pair of nodes with traffic, the most promising first."""
 
     def __init__(self, network: ArcNetwork, flows: Flows) -> None:
         self.network = network
+
+        # A pair is identified by the key source * nodes + target.
         key = flows.source[flows.crosses] * network.nodes + flows.target[flows.crosses]
-        self._keys, pair = np.unique(key, return_inverse=True)
+        self._pair_keys, pair = np.unique(key, return_inverse=True)
         self.pair: IntArray = np.full(len(flows), -1, dtype=np.int64)
         """Pair[flow]; -1 where a flow stays at its node."""
         self.pair[flows.crosses] = pair
-        self.paths: list[list[Path]] = [[] for _ in self._keys]
+
+        self.paths: list[list[Path]] = [[] for _ in self._pair_keys]
+        """The candidates of each pair."""
         self.is_complete = False
-        """Whether every simple path is there."""
+        """Whether the candidates are all simple paths."""
 
     def __len__(self) -> int:
         return len(self.paths)
 
     def add(self, pair: IntArray, paths: Paths) -> None:
-        """Add paths of pairs, in the order given, as far as they are not known yet."""
-        for number, path in zip(pair.tolist(), paths.lists(), strict=True):
-            known = self.paths[number]
-            if len(known) < MAX_LP_PATHS and path not in known:
-                known.append(path)
+        """Add each new path to the candidates of its pair[path], up to `MAX_LP_PATHS`."""
+        for pair_number, path in zip(pair.tolist(), paths.lists(), strict=True):
+            candidates = self.paths[pair_number]
+            if len(candidates) < MAX_LP_PATHS and path not in candidates:
+                candidates.append(path)
 
     def include(self, flow: int, path: Path) -> int:
-        """Return the number of a path among those of a flow, adding it if it is new."""
-        known = self.paths[self.pair[flow]]
-        if path not in known:
-            known.append(path)
-        return known.index(path)
+        """Return the position of a path among a flow's candidates, adding it if it is new."""
+        candidates = self.paths[self.pair[flow]]
+        if path not in candidates:
+            candidates.append(path)
+        return candidates.index(path)
 
     def add_master(self, master: PathMaster) -> None:
-        """Add the paths of column generation, those that carry most first."""
+        """Add the paths of a restricted master LP, those with the most traffic first."""
         flow, paths = flow_paths(master, MAX_LP_PATHS)
         self.add(self.pair[flow], paths)
 
@@ -63,17 +73,20 @@ class PathSet:
         """Enumerate all simple paths, shortest first; do nothing if there are too many."""
         if len(self) > MAX_ENUMERATED_PAIRS:
             return
-        search = SimplePaths(self.network)
+
+        enumerator = SimplePaths(self.network)
         all_paths = []
-        for ends in zip(*np.divmod(self._keys, self.network.nodes), strict=True):
-            source, target = (int(end) for end in ends)
+        for key in self._pair_keys.tolist():
+            source, target = divmod(key, self.network.nodes)
             try:
                 paths = list(
-                    itertools.islice(search.between(source, target), MAX_ENUMERATED_PATHS + 1)
+                    itertools.islice(enumerator.between(source, target), MAX_ENUMERATED_PATHS + 1)
                 )
-            except SpentError:
+            except SpentError:  # The enumerator has reached its limit on work.
                 return
             if len(paths) > MAX_ENUMERATED_PATHS:
                 return
             all_paths.append(sorted(paths, key=len))
-        self.paths, self.is_complete = all_paths, True
+
+        self.paths = all_paths
+        self.is_complete = True

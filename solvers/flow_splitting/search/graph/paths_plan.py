@@ -1,8 +1,14 @@
 """Disaggregation of commodity path flows into a plan that lists the paths of each flow.
 
-Column generation routes commodities, which are sums of flows. McNaughton's wrap-around rule divides
-a commodity's paths among its flows, with at most one split per additional path.
+Column generation routes commodities, which are groups of flows with the same ends. Its restricted
+master LP gives the traffic on each path of a commodity. McNaughton's wrap-around rule then fills
+these paths with the commodity's flows, one after another, and splits a flow only where a path is
+full. That costs at most one split per additional path.
+
+On a Clos network, commodities run between switches, and their paths are extended to the hosts.
 """
+
+from typing import NamedTuple
 
 import numpy as np
 
@@ -21,71 +27,87 @@ from planner.solvers.flow_splitting.search.graph.demand import (
 )
 
 
+class PathFlows(NamedTuple):
+    """Paths, with the commodity and the traffic of each."""
+
+    commodity: IntArray
+    size: FloatArray
+    paths: Paths
+
+
 def master_plan(master: PathMaster) -> ExplicitPathsPlan:
-    """Return the plan of the shares in a master."""
+    """Return the plan that routes the flows as the master routes their commodities."""
     commodity, size, paths = all_paths(master)
     used = np.flatnonzero(size > NEGLIGIBLE * master.commodities.amount[commodity])
-    return _paths_plan(master.commodities, commodity[used], size[used], paths.take(used))
+    return _disaggregate(
+        master.commodities, PathFlows(commodity[used], size[used], paths.take(used))
+    )
 
 
 def tree_plan(demand: Demand, trees: Trees, flows: Flows) -> ExplicitPathsPlan:
     """Return the plan that routes every flow unsplit along the tree of its source."""
-    pairs = commodities_on_trees(demand, flows, trees)
-    return _paths_plan(pairs, np.arange(len(pairs.amount)), pairs.amount, pairs.first)
+    commodities = commodities_on_trees(demand, flows, trees)
+    amount = commodities.amount
+    return _disaggregate(
+        commodities, PathFlows(np.arange(len(amount)), amount, commodities.first_paths)
+    )
 
 
 def flow_paths(master: PathMaster, limit: int) -> tuple[IntArray, Paths]:
-    """Return flow[path] and up to `limit` paths per flow, those that carry most first."""
-    commodities, (commodity, size, paths) = master.commodities, all_paths(master)
+    """Return flow[path] and, per flow, the `limit` paths of its commodity that carry the most."""
+    commodities = master.commodities
+    commodity, size, paths = all_paths(master)
+
+    # In this order, the paths of a commodity are consecutive, and the one with most traffic leads.
     order = np.lexsort((-size, commodity))
-    first = np.searchsorted(commodity[order], commodities.of_flow)
-    count = np.minimum(np.bincount(commodity), limit)[commodities.of_flow]
-    flow, index = spans(first, count)
-    candidates = commodities.flows.crosses[flow], paths.take(order[index])
-    return candidates if commodities.clos is None else commodities.clos.with_hosts(*candidates)
+    first_of_flow = np.searchsorted(commodity[order], commodities.of_flow)
+    count_of_flow = np.minimum(np.bincount(commodity), limit)[commodities.of_flow]
+    flow_position, path_position = spans(first_of_flow, count_of_flow)
+
+    flow = commodities.flows.crosses[flow_position]
+    selected_paths = paths.take(order[path_position])
+    if commodities.clos is None:
+        return flow, selected_paths
+    return commodities.clos.with_hosts(flow, selected_paths)
 
 
 def dominant_paths(master: PathMaster) -> tuple[IntArray, Paths]:
     """Return flow[path] and the path of each flow's largest subflow in the plan of a master."""
     plan = master_plan(master)
-    order = np.lexsort((-plan.size, plan.flow))
-    flow, first = np.unique(plan.flow[order], return_index=True)
-    return flow, Paths(plan.path_start, plan.arcs).take(order[first])
+    by_flow_largest_first = np.lexsort((-plan.size, plan.flow))
+    flow, first = np.unique(plan.flow[by_flow_largest_first], return_index=True)
+    return flow, Paths(plan.path_start, plan.arcs).take(by_flow_largest_first[first])
 
 
-def all_paths(master: PathMaster) -> tuple[IntArray, FloatArray, Paths]:
-    """Return the commodity and the amount of each path, first or later, and the paths."""
-    first = master.commodities.first
-    commodity = np.concatenate([np.arange(len(first)), master.commodity])
-    return commodity, np.concatenate(master.sizes()), concatenate_paths([first, master.paths])
-
-
-def _paths_plan(
-    commodities: Commodities, commodity: IntArray, size: FloatArray, paths: Paths
-) -> ExplicitPathsPlan:
-    """Split the flows of each commodity where its paths end (McNaughton's wrap-around rule).
-
-    Parameters
-    ----------
-    commodity
-        Commodity[path]; every commodity has a path.
-    size
-        Amount on each path.
-    """
-    flows, order = commodities.flows, np.argsort(commodities.of_flow, kind="stable")
-    crossing = flows.crosses[order]
-    # The widest path of a commodity first, so that few flows are split.
-    widest_first = np.lexsort((-size, commodity))
-    number, path, amount = wrap_around(
-        commodities.of_flow[order],
-        flows.size[crossing],
-        commodity[widest_first],
-        size[widest_first],
+def all_paths(master: PathMaster) -> PathFlows:
+    """Return the first path of each commodity, followed by the paths that the master has added."""
+    first_paths = master.commodities.first_paths
+    return PathFlows(
+        commodity=np.concatenate([np.arange(len(first_paths)), master.commodity]),
+        size=np.concatenate(master.sizes()),
+        paths=concatenate_paths([first_paths, master.paths]),
     )
-    used = paths.take(widest_first[path])
+
+
+def _disaggregate(commodities: Commodities, path_flows: PathFlows) -> ExplicitPathsPlan:
+    """Fill the paths of each commodity with its flows; every commodity must have a path."""
+    flows = commodities.flows
+    flow_order = np.argsort(commodities.of_flow, kind="stable")
+    flow = flows.crosses[flow_order]
+
+    # The path of a commodity with the most traffic is filled first, so that few flows are split.
+    path_order = np.lexsort((-path_flows.size, path_flows.commodity))
+    flow_position, path_position, subflow_size = wrap_around(
+        commodities.of_flow[flow_order],
+        flows.size[flow],
+        path_flows.commodity[path_order],
+        path_flows.size[path_order],
+    )
+
+    subflow_paths = path_flows.paths.take(path_order[path_position])
     if commodities.clos is None:
-        return used.plan(crossing[number], amount)
-    return commodities.clos.plan(crossing[number], amount, used)
+        return subflow_paths.plan(flow[flow_position], subflow_size)
+    return commodities.clos.plan(flow[flow_position], subflow_size, subflow_paths)
 
 
 def utilisation(network: ArcNetwork, plan: AggregatedArcsPlan | ExplicitPathsPlan) -> float:
@@ -97,5 +119,6 @@ def arc_loads(network: ArcNetwork, plan: AggregatedArcsPlan | ExplicitPathsPlan)
     """Return the traffic[arc] of a plan."""
     if isinstance(plan, AggregatedArcsPlan):
         return sum_by(plan.arc, plan.size, len(network.rate))
-    subflow = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
-    return sum_by(plan.arcs, plan.size[subflow], len(network.rate))
+
+    subflow_of_entry = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
+    return sum_by(plan.arcs, plan.size[subflow_of_entry], len(network.rate))

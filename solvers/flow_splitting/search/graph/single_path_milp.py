@@ -1,4 +1,8 @@
-"""Converts between a single-path routing and the variables of `formulation/graph_ilp.py`."""
+"""Converts between a single-path routing and the variables of `formulation/graph_ilp.py`.
+
+Flows with the same ends and size form a class. The program's variables, `shares`, count the flows
+of each class on each arc.
+"""
 
 import numpy as np
 
@@ -9,28 +13,34 @@ from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRout
 
 
 def hint_of(program: GraphIlp, routing: SinglePathRouting) -> dict[str, float]:
-    """Return the paths of a routing as values of the shares."""
+    """Return the value of each variable under a routing, by the variable's name."""
     classes = program.classes
-    table = np.zeros((len(classes), len(program.network.rate)))
-    class_of = np.repeat(np.arange(len(classes)), classes.count)
-    for flow_class, flow in zip(class_of.tolist(), classes.flow.tolist(), strict=True):
-        table[flow_class, list(routing.paths[flow])] += 1
-    return {variable.name: float(table[key]) for key, variable in program.shares.items()}
+    class_of_flow = np.repeat(np.arange(len(classes)), classes.count)
+
+    flow_count = np.zeros((len(classes), len(program.network.rate)))  # By [class, arc].
+    for flow_class, flow in zip(class_of_flow.tolist(), classes.flow.tolist(), strict=True):
+        flow_count[flow_class, list(routing.paths[flow])] += 1
+    return {variable.name: float(flow_count[key]) for key, variable in program.shares.items()}
 
 
 def put_solution(program: GraphIlp, routing: SinglePathRouting) -> None:
-    """Decompose the current values of the variables into the paths of `routing`."""
-    classes, network = program.classes, program.network
-    table = np.zeros((len(classes), len(network.rate)))
+    """Decompose the solver's solution into one path per flow, and put these into `routing`."""
+    classes = program.classes
+    flow_count = np.zeros((len(classes), len(program.network.rate)))  # By [class, arc].
     for key, variable in program.shares.items():
-        table[key] = round(variable.varValue)
+        flow_count[key] = round(variable.varValue)
 
-    first = np.cumsum(classes.count) - classes.count
+    first_flow = np.cumsum(classes.count) - classes.count
     for flow_class, count in enumerate(classes.count.tolist()):
         source = int(classes.source[flow_class])
         target = int(classes.target[flow_class])
-        paths = FlowDecomposer(network, source, table[flow_class]).take(target, float(count))
-        flow_paths = [path.arcs for path in paths for _ in range(round(path.size))]
-        flows: IntArray = classes.flow[first[flow_class] : first[flow_class] + count]
-        for flow, path in zip(flows.tolist(), flow_paths, strict=True):
-            routing.put(flow, path)
+        decomposer = FlowDecomposer(program.network, source, flow_count[flow_class])
+
+        # The size of a path in the decomposition is the number of flows that take it.
+        flow_paths = []
+        for path in decomposer.take(target, float(count)):
+            flow_paths += [path.arcs] * round(path.size)
+
+        flows: IntArray = classes.flow[first_flow[flow_class] : first_flow[flow_class] + count]
+        for flow, arcs in zip(flows.tolist(), flow_paths, strict=True):
+            routing.put(flow, arcs)

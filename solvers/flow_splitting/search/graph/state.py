@@ -1,8 +1,12 @@
 """The search state of one step on a graph, and the driver that the graph methods share.
 
-A graph without hosts has one step, whose objective is the maximum link utilisation. With hosts,
-each step is solved on a view of its own, with flows between nodes. Its NIC time is part of every
-bound, so a search ends as soon as the links are no slower than the NICs.
+A step is a set of concurrent flows. Its `GraphState` holds the best plan and the best lower bound
+on the highest load over rate of any arc (a directed link). A method is a sequence of stages, which
+are functions that submit plans and bounds to a state; `solve_steps` runs them.
+
+A graph without hosts has one step. With hosts, each step is solved on a `View` (the instance as
+arrays) of its own, with flows between nodes. Its NIC time is part of every bound, so a search ends
+as soon as the links are no slower than the NICs.
 """
 
 import functools
@@ -40,13 +44,13 @@ from planner.solvers.flow_splitting.search.graph.paths_plan import tree_plan, ut
 from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting
 
 MAX_SEPARATE_FLOWS = 5_000
-"""Freely splittable flows of a Clos network above which they are routed by pair of switches."""
+"""Splittable flows of a Clos network above which they are routed by switch pair; a tuning value."""
 
 StepPlan = AggregatedArcsPlan | ExplicitPathsPlan
 
 
 class GraphState(StepState[StepPlan]):
-    """The incumbent of the only step of `view`, and the working solutions that stages share."""
+    """The best plan and bound of the only step of `view`, and the solutions that stages share."""
 
     single_paths: SinglePathRouting
     """The best unsplit routing, set by the first stage of `exact_paths`."""
@@ -56,10 +60,11 @@ class GraphState(StepState[StepPlan]):
         assert view.network is not None
         self.network: ArcNetwork = view.network
         self.flows = self.step.flows
+
         self.clos_routing: ClosRouting | None = None
         """The latest routing on shortest paths, if the graph is a Clos network."""
         self.master: PathMaster | None = None
-        """The restricted master, once column generation has run."""
+        """The restricted master LP, once column generation has run."""
         self.equal_splits: EqualSplitRouting | None = None
         """The working solution of `equal_paths`."""
 
@@ -75,16 +80,22 @@ class GraphState(StepState[StepPlan]):
             self.submit(plan, utilisation(self.network, plan))
 
     def submit_lengths(self, length: FloatArray) -> None:
-        """Submit the metric bound of length[arc]."""
+        """Submit the bound sum(size * distance) / sum(length * rate) of length[arc]."""
         value = arc_metric_bound(self.view, self.step, length)
         self.submit_proof(ArcMetricProof(value=value, length=length))
 
     def route_as_clos(self, run: Run, *, by_pair: bool = False) -> ClosRouting | None:
-        """Route a Clos network on shortest paths, aiming at the bound; `None` on other graphs."""
-        if (clos := clos_of(self.view)) is not None:
+        """Route a Clos network on shortest paths, aiming at the bound; `None` on other graphs.
+
+        With `by_pair`, all flows between two switches take the same path.
+        """
+        clos = clos_of(self.view)
+        if clos is not None:
             self.submit_lengths(clos.cut)
-            by_pair |= self.view.splitting == "free" and len(clos.pair) > MAX_SEPARATE_FLOWS
-            self.clos_routing = ClosRouting(clos, self.bound, run, by_pair=by_pair)
+            has_many_flows = self.view.splitting == "free" and len(clos.pair) > MAX_SEPARATE_FLOWS
+            self.clos_routing = ClosRouting(
+                clos, self.bound, run, by_pair=by_pair or has_many_flows
+            )
         return self.clos_routing
 
 
@@ -102,9 +113,10 @@ def clos_of(view: View) -> Clos | None:
 
 def route_on_shortest_paths(state: GraphState) -> None:
     """Route every flow on a shortest path under the lengths 1 / rate, which also give a bound."""
-    if not len(state.flows.crosses):
+    if not len(state.flows.crosses):  # No flow leaves its node, so the plan is empty.
         state.submit_plan(Paths.from_lists([]).plan(state.flows.crosses, np.zeros(0)))
         return
+
     length = 1 / state.network.rate
     demand = demand_of(state.network, state.flows)
     _, trees = demand.trees(length)
@@ -127,7 +139,14 @@ def solve_steps(
 ) -> Answer:
     """Solve one step after another, each within an equal share of the remaining time.
 
-    The stages from `stages_for` run until the step is within `gap`; `subflow_stages` follow.
+    Parameters
+    ----------
+    stages_for
+        Returns the stages of a step. They run in order, until its plan is within `gap`.
+    subflow_stages
+        Stages for the secondary objectives, which follow even if the gap is closed.
+    gap
+        The relative gap between plan and bound at which a step counts as solved.
     """
     search = start_search(view, run)
     for state in search.states:
@@ -135,44 +154,58 @@ def solve_steps(
         # With hosts there may be several steps, and nothing is reported until each has a plan.
         if view.hosts is not None or not len(state.flows.crosses):
             route_on_shortest_paths(state)
-    waiting = search.open_steps()
-    for done, state in enumerate(waiting):
-        state.run = run.part(1 / (len(waiting) - done))
+
+    unsolved = search.open_steps()
+    for solved_count, state in enumerate(unsolved):
+        state.run = run.part(1 / (len(unsolved) - solved_count))
         state.run.options = run.options
+
         search.run_stages(stages_for(state), among=[state])
         search.run_stages(subflow_stages, where=lambda _: True, among=[state])
         state.stopped_by = state.stopped_by or state.run.stopping()
+
     return search.answer()
 
 
 def in_any_step(refuses: Callable[[View], str | None]) -> Callable[[FlowSplitting], str | None]:
-    """Turn a check of a one-step view into a method's `refuses`."""
+    """Extend a check of one step, which returns why it is unsupported, to a whole instance."""
 
     def first_refusal(instance: FlowSplitting) -> str | None:
-        return next(filter(None, map(refuses, _step_views(instance.view))), None)
+        for step_view in _step_views(instance.view):
+            reason = refuses(step_view)
+            if reason:
+                return reason
+        return None
 
     return first_refusal
 
 
 def _step_views(view: View) -> Iterator[View]:
+    """Yield a view of each step alone, which states the form of plan that the step needs."""
     if view.hosts is None:
         yield view
         return
+
     for step in view.steps:
         plan_form = view.plan_form
         if isinstance(step.traffic, AllPairs):
-            plan_form = "amounts"
+            plan_form = "amounts"  # The flows are not listed, so only the arc loads matter.
         elif len(view.steps) > 1:
-            plan_form = "paths"
-        only = Step(step.label, 1, step.between_nodes, nic_time(view, step) or 0.0)
-        yield replace(view, steps=(only,), plan_form=plan_form)
+            plan_form = "paths"  # Only plans of paths can be joined across steps.
+
+        # Like the time within a server, the NIC time is a minimum that no routing changes.
+        min_time = nic_time(view, step) or 0.0
+        single_step = Step(step.label, repeat=1, traffic=step.between_nodes, scale_up_time=min_time)
+        yield replace(view, steps=(single_step,), plan_form=plan_form)
 
 
 def _build_plan(view: View, states: Sequence[GraphState]) -> GraphPlan:
-    plans = [state.best for state in states if isinstance(state.best, ExplicitPathsPlan)]
-    if view.hosts is None or not plans:
+    """Combine the best plans of the steps into one for the whole instance."""
+    path_plans = [state.best for state in states if isinstance(state.best, ExplicitPathsPlan)]
+    if view.hosts is None or not path_plans:
         return states[0].best
+
     if isinstance(view.steps[0].traffic, AllPairs):
         # This is the only step, and its paths are those of pairs of switches, not of its flows.
-        return aggregate_by_source(view.steps[0].between_nodes, plans[0])
-    return join_steps(plans)
+        return aggregate_by_source(view.steps[0].between_nodes, path_plans[0])
+    return join_steps(path_plans)
