@@ -2,8 +2,14 @@
 
 If all but r flows fit unsplit on s paths, each of those r is split into p equal subflows, which are
 assigned round-robin. Perfect balance needs p = s / gcd(r, s) (Addanki et al., arXiv 2407.00550).
-With slack, the least p with ceil(r p / s) / p <= residual capacity suffices. The rule is applied
-per pair of leaves, or to the matchings of the entire fabric, rather than per host.
+With slack, the least p with ceil(r p / s) / p <= residual capacity suffices. Capacities are counted
+in flows, and a path is a slot: a spine with one of its parallel links.
+
+There are two cases:
+
+- If no two pairs of leaves share a sender or a receiver, the rule is applied to each pair.
+- Otherwise the flows are decomposed into matchings, in which each leaf sends and receives at most
+  one flow, and the rule treats each matching as one flow.
 """
 
 import numpy as np
@@ -26,6 +32,7 @@ from planner.solvers.flow_splitting.common.subflows import (
     no_subflows,
     on_slots,
 )
+from planner.solvers.flow_splitting.common.trees import spans
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import (
     LeafPairs,
     group_by_pair,
@@ -44,14 +51,19 @@ from planner.solvers.flow_splitting.search.symmetric.identical_flows import (
 def refuses(instance: FlowSplitting) -> str | None:
     """Return why equal subflows are not known to be optimal here, or `None`."""
     view = instance.view
-    if (reason := cannot_list(instance)) is not None or view.fabric is None:
+    reason = cannot_list(instance)
+    if reason is not None or view.fabric is None:
         return reason
     if is_infeasible(instance):
         return None
     if view.splitting == "whole":
         return "it splits flows, and splitting is `whole`"
+
     for step in view.steps:
-        if crosses_fabric(step.traffic) and (reason := _why_unsupported(view.fabric, step)):
+        if not crosses_fabric(step.traffic):
+            continue
+        reason = _why_unsupported(view.fabric, step)
+        if reason:
             return f"{reason} (step `{step.label}`)"
     return None
 
@@ -66,82 +78,113 @@ def min_subflows_per_flow(flows: int, paths: int, capacity: float) -> int:
 
     `capacity` is that of one path, in flows: at least flows / paths, and below 1.
     """
-    subflows = np.arange(1, paths + 1)
-    return int(subflows[-(-flows * subflows // paths) <= capacity * subflows * FIT_FACTOR][0])
+    p = np.arange(1, paths + 1)
+    subflows_on_fullest_path = -(-flows * p // paths)  # Integer division that rounds up.
+    fits = subflows_on_fullest_path <= capacity * p * FIT_FACTOR
+    return int(p[fits][0])
 
 
 def _why_unsupported(fabric: Fabric, step: Step) -> str | None:
+    """Return why neither case applies to a step, or `None`."""
     flows = step.flows
     pairs, flow = group_by_pair(flows, fabric.leaves)
+
+    # Pairs that share leaves need flows of one size and links of one speed in the whole fabric.
     if not is_matching(pairs):
         identical = as_identical_flows(fabric, flows, pairs)
         if isinstance(identical, str):
             return identical
-        uniform = identical.uniform.has_one_speed and identical.uniform.has_equal_leaves
-        return None if uniform else "the links differ in speed"
+        if not (identical.uniform.has_one_speed and identical.uniform.has_equal_leaves):
+            return "the links differ in speed"
+        return None
+
+    # Disjoint pairs need that only within each pair.
     if not has_matching_lanes(fabric, pairs):
         return "parallel links differ at the two ends of a spine"
+
     size = flows.size[flow]
     if (size != np.repeat(size[pairs.first], pairs.count)).any():
         return "flows of one pair of leaves differ in size"
+
     rates = pair_rates(fabric, pairs)
-    differ = np.abs(rates - rates.max(axis=1, keepdims=True)) > RATE_TOLERANCE * rates
-    return "the paths of a pair of leaves differ in speed" if (differ & (rates > 0)).any() else None
+    is_slower = np.abs(rates - rates.max(axis=1, keepdims=True)) > RATE_TOLERANCE * rates
+    if (is_slower & (rates > 0)).any():
+        return "the paths of a pair of leaves differ in speed"
+    return None
 
 
 def _plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
+    """Return the subflows of one step; nothing is gained by finishing before the NICs."""
     if not crosses_fabric(step.traffic):
         return no_subflows()
-    flows, nic = step.flows, nic_time(view, step) or 0.0
+
+    flows = step.flows
+    min_time = nic_time(view, step) or 0.0
     pairs, flow = group_by_pair(flows, fabric.leaves)
     if is_matching(pairs):
-        return _route_disjoint_pairs(fabric, flows, pairs, flow, nic)
+        return _route_disjoint_pairs(fabric, flows, pairs, flow, min_time)
+    return _route_matchings(fabric, flows, pairs, flow, min_time)
+
+
+def _route_matchings(
+    fabric: Fabric, flows: Flows, pairs: LeafPairs, flow: IntArray, min_time: float
+) -> Routed:
+    """Apply the rule to the matchings of the whole fabric; `flow` lists the flows by pair."""
     identical = as_identical_flows(fabric, flows, pairs)
     if isinstance(identical, str):
         raise CapabilityError(identical)
-    time = max(nic, identical.degree * identical.size / float(identical.uniform.rate.sum()))
-    matchings = decompose(identical, time)
-    slot = identical.uniform.slot
+
     size = identical.size
-    unsplit = on_slots(
-        fabric, flow[matchings.unsplit], slot[matchings.slot], np.full(len(matchings.unsplit), size)
-    )
-    subflows = 1
+    slots = identical.uniform.slot
+    matchings = decompose(identical, max(min_time, identical.splittable_time()))
+    unsplit_size = np.full(len(matchings.unsplit), size)
+    unsplit = on_slots(fabric, flow[matchings.unsplit], slots[matchings.slot], unsplit_size)
+
+    p = 1
     if matchings.colours:
-        subflows = min_subflows_per_flow(matchings.colours, len(slot), float(matchings.capacity[0]))
-    # The subflows of a matching take consecutive slots, so no flow uses a path twice.
-    position = (matchings.colour[:, None] * subflows + np.arange(subflows)) % len(slot)
-    split_size = np.full(position.size, size / subflows)
-    split = on_slots(
-        fabric, np.repeat(flow[matchings.split], subflows), slot[position.ravel()], split_size
-    )
+        p = min_subflows_per_flow(matchings.colours, len(slots), float(matchings.capacity[0]))
+
+    # The p subflows of a matching take consecutive slots, so no flow uses a path twice.
+    position = (matchings.colour[:, None] * p + np.arange(p)) % len(slots)
+    split_flow = np.repeat(flow[matchings.split], p)
+    split = on_slots(fabric, split_flow, slots[position.ravel()], np.full(position.size, size / p))
     return concatenate_by_flow([unsplit, split])
 
 
 def _route_disjoint_pairs(
-    fabric: Fabric, flows: Flows, pairs: LeafPairs, flow: IntArray, nic: float
+    fabric: Fabric, flows: Flows, pairs: LeafPairs, flow: IntArray, min_time: float
 ) -> Routed:
-    """Apply the rule to each pair of leaves separately; the pairs share no link."""
-    rates, size = pair_rates(fabric, pairs), flows.size[flow[pairs.first]]
-    paths, rate = (rates > 0).sum(axis=1), rates.max(axis=1)
-    time = max(nic, float((pairs.count * size / (rate * paths)).max()))
-    split = np.zeros(len(pairs), dtype=np.int64)
-    subflows = np.ones(len(pairs), dtype=np.int64)
-    for pair, links in enumerate(paths.tolist()):
-        capacity = np.full(links, time * rate[pair] / size[pair])
-        fit, rest = integer_and_residual_capacity(int(pairs.count[pair]), capacity)
-        split[pair] = max(0, pairs.count[pair] - fit.sum())
-        if split[pair]:
-            subflows[pair] = min_subflows_per_flow(int(split[pair]), links, float(rest[0]))
-    # Number the subflows of a pair: unsplit flows first, then the subflows of the others.
-    of_pair = np.repeat(np.arange(len(pairs)), pairs.count)
-    rank = np.arange(len(flow)) - pairs.first[of_pair]
-    unsplit = (pairs.count - split)[of_pair]
-    pieces = np.where(rank < unsplit, 1, subflows[of_pair])
-    item = np.repeat(np.arange(len(flow)), pieces)
-    first = np.where(rank < unsplit, rank, unsplit + (rank - unsplit) * subflows[of_pair])
-    position = first[item] + np.arange(len(item)) - np.repeat(np.cumsum(pieces) - pieces, pieces)
-    # The paths of a pair in order: its slots with both links up come first.
-    order = np.argsort(rates <= 0, axis=1, kind="stable")
-    slot = order[of_pair[item], position % paths[of_pair[item]]]
-    return on_slots(fabric, flow[item], slot, (flows.size[flow] / pieces)[item])
+    """Apply the rule to each pair of leaves separately; `flow` lists the flows by pair."""
+    rates = pair_rates(fabric, pairs)  # By [pair, slot].
+    path_count = (rates > 0).sum(axis=1)
+    path_rate = rates.max(axis=1)
+    size = flows.size[flow[pairs.first]]
+    time = max(min_time, float((pairs.count * size / (path_rate * path_count)).max()))
+
+    # Find r and p for each pair.
+    r = np.zeros(len(pairs), dtype=np.int64)
+    p = np.ones(len(pairs), dtype=np.int64)
+    for pair, paths in enumerate(path_count.tolist()):
+        capacity = np.full(paths, time * path_rate[pair] / size[pair])
+        fitting, residual = integer_and_residual_capacity(int(pairs.count[pair]), capacity)
+        r[pair] = max(0, pairs.count[pair] - fitting.sum())
+        if r[pair]:
+            p[pair] = min_subflows_per_flow(int(r[pair]), paths, float(residual[0]))
+
+    # The last r flows of each pair are split.
+    pair_of_flow = np.repeat(np.arange(len(pairs)), pairs.count)
+    rank_in_pair = np.arange(len(flow)) - pairs.first[pair_of_flow]
+    unsplit_count = (pairs.count - r)[pair_of_flow]
+    is_unsplit = rank_in_pair < unsplit_count
+    subflow_count = np.where(is_unsplit, 1, p[pair_of_flow])
+
+    # Number the subflows within each pair; `owner` is a subflow's position in `flow`.
+    first_if_split = unsplit_count + (rank_in_pair - unsplit_count) * p[pair_of_flow]
+    first_number = np.where(is_unsplit, rank_in_pair, first_if_split)
+    owner, number = spans(first_number, subflow_count)
+
+    # The subflows take the working slots of their pair round-robin.
+    working_slots_first = np.argsort(rates <= 0, axis=1, kind="stable")
+    pair_of_subflow = pair_of_flow[owner]
+    slot = working_slots_first[pair_of_subflow, number % path_count[pair_of_subflow]]
+    return on_slots(fabric, flow[owner], slot, (flows.size[flow] / subflow_count)[owner])

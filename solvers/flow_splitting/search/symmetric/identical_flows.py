@@ -1,9 +1,13 @@
 """Flows of one size on uniform spines: the least unsplit time, and the fewest flows to split.
 
+A slot is a spine with one of its parallel links. Spines are uniform if the rate of every link is
+the speed of its leaf times the speed of its slot. Below, w is the flow size, c_k the rate of slot
+k, and a capacity is counted in flows.
+
 The flows are the edges of a bipartite multigraph between sending and receiving leaves. By König's
-theorem it decomposes into as many matchings as its maximum degree, and a matching loads every leaf
-with at most one flow. Routing thus reduces to packing matchings into slots (a slot is a spine with
-one of its parallel links). Below, w is the flow size and c_k the rate of slot k.
+theorem its edges can be coloured with as many colours as its maximum degree. Each colour is a
+matching, which loads every leaf with at most one flow. Routing thus reduces to packing matchings
+into slots; those that do not fit whole have to be split.
 """
 
 import functools
@@ -12,7 +16,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.network.traffic import AllPairs, Traffic
+from planner.models.flow_splitting.network.traffic import Traffic
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.common.edge_colouring.equitable import (
     Multigraph,
@@ -22,7 +26,7 @@ from planner.solvers.flow_splitting.common.edge_colouring.equitable import (
 from planner.solvers.flow_splitting.common.heuristics.mcnaughton import (
     integer_and_residual_capacity,
 )
-from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import LeafPairs
+from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import LeafPairs, equal_size
 from planner.solvers.flow_splitting.common.two_tier.uniform_spines import (
     UniformSpines,
     find_uniform_spines,
@@ -43,14 +47,15 @@ class MatchingDecomposition:
     unsplit: IntArray
     """The flows that are not split."""
     slot: IntArray
-    """The slot of each of them."""
+    """The slot of each unsplit flow."""
     split: IntArray
     """The flows that are to be split."""
     colour: IntArray
-    """The colour of each of them; a leaf sends and receives at most one flow of each colour."""
+    """The matching of each split flow."""
     colours: int
+    """The number of matchings that are to be split."""
     capacity: FloatArray
-    """Residual capacity[slot] at every leaf, in flows; it sums to at least `colours`."""
+    """Capacity[slot] that the unsplit flows leave at every leaf; it sums to at least `colours`."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -71,28 +76,37 @@ class IdenticalFlows:
         """The most flows that one leaf sends or receives."""
         return self.graph.degree()
 
-    def least_time(self) -> float:
+    def splittable_time(self) -> float:
+        """Return the least time if flows may be split and leaves are equal: degree w / sum(c)."""
+        return self.degree * self.size / float(self.uniform.rate.sum())
+
+    def unsplit_time(self) -> float:
         """Return the least time in which every leaf can send and receive its flows unsplit.
 
         With S equally fast slots it is the largest ceil(d / S) w / c of any leaf, d being the flows
         it sends or receives. With slots of different speeds it is the least T with
         sum of floor(T c_k / w) >= d.
         """
-        uniform, pairs = self.uniform, self.pairs
+        uniform = self.uniform
         if not uniform.has_one_speed:
             return self._mixed_speed_time()
-        degrees = pairs.degrees(len(uniform.up_scale))
-        return max(
-            float((-(-degree // len(uniform.slot)) / scale).max())
-            * self.size
-            / float(uniform.rate[0])
-            for degree, scale in zip(degrees, (uniform.up_scale, uniform.down_scale), strict=True)
-        )
+
+        times = []
+        sent, received = self.pairs.degrees(len(uniform.up_scale))
+        for flow_count, leaf_speed in ((sent, uniform.up_scale), (received, uniform.down_scale)):
+            on_fullest_slot = -(-flow_count // len(uniform.slot))  # Division that rounds up.
+            times.append(
+                float((on_fullest_slot / leaf_speed).max()) * self.size / float(uniform.rate[0])
+            )
+        return max(times)
 
     def _mixed_speed_time(self) -> float:
-        time = self.degree * self.size / float(self.uniform.rate.sum())
-        while (fit := self.integer_capacity(time)).sum() < self.degree:
-            time = float(((fit + 1) * self.size / self.uniform.rate).min())
+        # Raise the time to the next moment at which some slot finishes one more flow.
+        time = self.splittable_time()
+        fitting = self.integer_capacity(time)
+        while fitting.sum() < self.degree:
+            time = float(((fitting + 1) * self.size / self.uniform.rate).min())
+            fitting = self.integer_capacity(time)
         return time
 
     def capacity(self, time: float) -> FloatArray:
@@ -100,20 +114,21 @@ class IdenticalFlows:
         return time * self.uniform.rate / self.size
 
     def integer_capacity(self, time: float) -> IntArray:
-        """Return how many unsplit flows each slot takes in `time` at any leaf."""
+        """Return how many unsplit flows each slot of a leaf carries in `time`."""
         return np.floor(self.capacity(time) * FIT_FACTOR).astype(np.int64)
 
 
 def as_identical_flows(fabric: Fabric, traffic: Traffic, pairs: LeafPairs) -> IdenticalFlows | str:
-    """Return the flows of a step that leave their leaf, or why they are not of this kind.
+    """Return the flows between leaves as `IdenticalFlows`, or a reason why they do not qualify.
 
-    At least one flow leaves its leaf.
+    At least one flow must leave its leaf.
     """
-    size = traffic.size if isinstance(traffic, AllPairs) else traffic.equal_size
+    size = equal_size(traffic)
     if size is None:
         return "the flows differ in size"
-    sends, receives = (degree > 0 for degree in pairs.degrees(fabric.leaves))
-    uniform = find_uniform_spines(fabric, sends, receives)
+
+    sent, received = pairs.degrees(fabric.leaves)
+    uniform = find_uniform_spines(fabric, sent > 0, received > 0)
     if uniform is None:
         return "the leaves differ in their links to the spines, as after single link failures"
     if not (uniform.has_one_speed or uniform.has_equal_leaves):
@@ -129,29 +144,36 @@ def decompose(flows: IdenticalFlows, time: float) -> MatchingDecomposition:
     matchings, which fit into the residual capacity, time * sum(c) / w - B >= r.
     """
     graph = flows.graph
-    integer_capacity, capacity = integer_and_residual_capacity(flows.degree, flows.capacity(time))
-    colours = max(0, flows.degree - int(integer_capacity.sum()))
-    taken = take_remainder(graph, flows.degree, colours)
-    slots = np.arange(len(integer_capacity))
+    fitting, residual = integer_and_residual_capacity(flows.degree, flows.capacity(time))
+    r = max(0, flows.degree - int(fitting.sum()))
+
+    # Set aside up to r flows at each leaf, so that at most B remain. They are each pair's last.
+    split_count = take_remainder(graph, flows.degree, r)
+    unsplit_count = graph.count - split_count
+    rank_in_pair = np.arange(int(graph.count.sum())) - np.repeat(flows.pairs.first, graph.count)
+    is_unsplit = rank_in_pair < np.repeat(unsplit_count, graph.count)
+
+    # An equitable colouring spreads each leaf's unsplit flows evenly over the colours. So equal
+    # slots need one colour each, and unequal slots one for every flow that they can carry.
+    slot_of_colour = np.arange(len(fitting))
     if not flows.uniform.has_one_speed:
-        slots = np.repeat(slots, integer_capacity)
-    kept = graph.count - taken
-    rank = np.arange(int(graph.count.sum())) - np.repeat(flows.pairs.first, graph.count)
-    is_unsplit = rank < np.repeat(kept, graph.count)
+        slot_of_colour = np.repeat(slot_of_colour, fitting)
+
     return MatchingDecomposition(
         unsplit=np.flatnonzero(is_unsplit),
-        slot=slots[_colour_each(graph, kept, len(slots))],
+        slot=slot_of_colour[_colour_edges(graph, unsplit_count, len(slot_of_colour))],
         split=np.flatnonzero(~is_unsplit),
-        colour=_colour_each(graph, taken, colours),
-        colours=colours,
-        capacity=capacity,
+        colour=_colour_edges(graph, split_count, r),
+        colours=r,
+        capacity=residual,
     )
 
 
-def _colour_each(graph: Multigraph, count: IntArray, colours: int) -> IntArray:
-    """Return the colour of every edge, with multiplicities `count`, in the order of the pairs."""
+def _colour_edges(graph: Multigraph, count: IntArray, colours: int) -> IntArray:
+    """Colour count[pair] edges of each pair equitably; return their colours, pair by pair."""
     used = np.flatnonzero(count)
     if not len(used):
-        return used
+        return np.zeros(0, dtype=np.int64)
+
     colouring = colour(Multigraph(graph.left[used], graph.right[used], count[used]), colours)
     return np.repeat(colouring.colour, colouring.count)

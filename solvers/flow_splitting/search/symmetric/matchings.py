@@ -1,7 +1,12 @@
 """Flows of one size on uniform spines, routed optimally by edge colouring (de Werra 1971).
 
-As many flows as fit stay unsplit. The others form matchings, whose flows are all split alike by
-McNaughton's wrap-around rule (1959).
+Spines are uniform if all leaves see the same link rates to them. The flows are the edges of a
+bipartite graph between sending and receiving leaves, and each colour of an edge colouring is a
+matching: it loads every leaf with at most one flow.
+
+As many flows as fit in the optimal time stay unsplit. The others form matchings, which are split
+over the remaining capacity by McNaughton's wrap-around rule (1959). A slot is a spine with one of
+its parallel links.
 """
 
 import numpy as np
@@ -55,19 +60,17 @@ def why_unsupported(view: View, fabric: Fabric, step: Step) -> str | None:
     if not flows.uniform.has_equal_leaves:
         return "the leaves differ in speed"
 
-    needs_splits = flows.least_time() > _least_time(view, step, flows) * FIT_FACTOR
+    # The wrap-around rule makes subflows of different sizes.
+    needs_splits = flows.unsplit_time() > _optimal_time(view, step, flows) * FIT_FACTOR
     if needs_splits and view.splitting == "equal":
         return "some flows need equal splits"
     return None
 
 
-def _least_time(view: View, step: Step, flows: IdenticalFlows) -> float:
+def _optimal_time(view: View, step: Step, flows: IdenticalFlows) -> float:
     """Return the optimal time of a step; nothing is gained by finishing before the NICs."""
-    if view.splitting == "whole":
-        time = flows.least_time()
-    else:
-        time = flows.degree * flows.size / float(flows.uniform.rate.sum())
-    return max(time, nic_time(view, step) or 0.0)
+    link_time = flows.unsplit_time() if view.splitting == "whole" else flows.splittable_time()
+    return max(link_time, nic_time(view, step) or 0.0)
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
@@ -81,20 +84,21 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
         return no_subflows()
 
     pairs, flow = group_by_pair(step.flows, fabric.leaves)
-    flows = as_identical_flows(fabric, step.flows, pairs)
-    assert isinstance(flows, IdenticalFlows)
-    matchings = decompose(flows, _least_time(view, step, flows))
+    identical = as_identical_flows(fabric, step.flows, pairs)
+    assert isinstance(identical, IdenticalFlows)
+    matchings = decompose(identical, _optimal_time(view, step, identical))
 
-    slot = flows.uniform.slot
-    sizes = np.full(len(matchings.unsplit), flows.size)
-    unsplit = on_slots(fabric, flow[matchings.unsplit], slot[matchings.slot], sizes)
+    slots = identical.uniform.slot
+    unsplit_size = np.full(len(matchings.unsplit), identical.size)
+    unsplit = on_slots(fabric, flow[matchings.unsplit], slots[matchings.slot], unsplit_size)
     if not matchings.colours:
         return concatenate_by_flow([unsplit])
 
-    # Each matching is split like one flow, and all its flows copy the pieces.
-    matching, link, share = split_unit_flows(matchings.colours, matchings.capacity)
-    row, piece = np.nonzero(matchings.colour[:, None] == matching)
+    # Each matching is split like one flow of size 1, and all its flows copy the pieces.
+    piece_colour, piece_slot, piece_share = split_unit_flows(matchings.colours, matchings.capacity)
+    position, piece = np.nonzero(matchings.colour[:, None] == piece_colour)
+    split_flow = flow[matchings.split[position]]
     split = on_slots(
-        fabric, flow[matchings.split[row]], slot[link[piece]], share[piece] * flows.size
+        fabric, split_flow, slots[piece_slot[piece]], piece_share[piece] * identical.size
     )
     return concatenate_by_flow([unsplit, split])

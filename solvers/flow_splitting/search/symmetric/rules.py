@@ -1,9 +1,17 @@
 """Closed-form routing rules, such as destination-mod-k, accepted where they meet the bound.
 
-A rule computes a flow's spine from the indices of its hosts. Each candidate's link loads are
-counted in closed form and compared with the lower bound. No flow is listed, so the time for an
-all-to-all depends on the number of leaves, not of hosts.
+A rule computes a flow's spine from the indices of its hosts:
+
+    local          no flow leaves its leaf, so none needs a spine
+    rotation       the flows of each pair of leaves take the spines in turn
+    source_index   the index of the sending host on its leaf, modulo the spines
+    target_index   the same for the receiving host (destination-mod-k)
+
+Each rule's link loads are counted in closed form and compared with the lower bound of the step. No
+flow is listed, so the work for an all-to-all depends on the number of leaves, not of hosts.
 """
+
+from typing import NamedTuple
 
 import numpy as np
 
@@ -26,8 +34,14 @@ from planner.solvers.flow_splitting.common.answer import (
 )
 from planner.solvers.flow_splitting.common.caching import cached_per_view
 
-RULE_NAMES = ("local", "rotation", "source_index")
-"""The rules, in the order in which they are tried."""
+
+class _OptimalRule(NamedTuple):
+    """A rule that meets the lower bound of a step."""
+
+    rule: Rule
+    link_time: float
+    """The time of the busiest link."""
+    proof: StepProof
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -36,46 +50,42 @@ def refuses(instance: FlowSplitting) -> str | None:
         return "rules are for leaf-spine fabrics, and this topology is a graph"
     if is_infeasible(instance):
         return None
-    optimal = _best_rules(instance.view)
-    return optimal if isinstance(optimal, str) else None
+
+    rules_or_reason = _optimal_rules(instance.view)
+    return rules_or_reason if isinstance(rules_or_reason, str) else None
 
 
 def closed_form(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the rule of each step; raises `CapabilityError` where none is optimal."""
+    """Return a plan with one rule per step; raises `CapabilityError` where none is optimal."""
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
-    view = instance.view
-    optimal = _best_rules(view)
-    assert not isinstance(optimal, str)
-    plan = RulePlan(rules=tuple(rule for rule, _, _ in optimal))
-    objective = completion_time(view, [link_time for _, link_time, _ in optimal])
-    return answer_for(instance, plan, [proof for _, _, proof in optimal], objective=objective)
 
-
-_OptimalRule = tuple[Rule, float, StepProof]
-"""A rule that meets the bound, the time of its busiest link, and the proof."""
+    steps = _optimal_rules(instance.view)
+    assert not isinstance(steps, str)
+    plan = RulePlan(rules=tuple(step.rule for step in steps))
+    objective = completion_time(instance.view, [step.link_time for step in steps])
+    return answer_for(instance, plan, [step.proof for step in steps], objective=objective)
 
 
 @cached_per_view
-def _best_rules(view: View) -> tuple[_OptimalRule, ...] | str:
-    """Return the rule of every step of a fabric; or why some step has none."""
+def _optimal_rules(view: View) -> tuple[_OptimalRule, ...] | str:
+    """Return the rule of every step of a fabric, or why some step has none."""
     assert view.fabric is not None
     rules = []
     for step, proof in zip(view.steps, simple_proofs(view), strict=True):
-        optimal = _best_rule(view, view.fabric, step, proof)
-        if isinstance(optimal, str):
-            return optimal
-        rules.append(optimal)
+        rule_or_reason = _optimal_rule(view, view.fabric, step, proof)
+        if isinstance(rule_or_reason, str):
+            return rule_or_reason
+        rules.append(rule_or_reason)
     return tuple(rules)
 
 
-def _best_rule(view: View, fabric: Fabric, step: Step, proof: StepProof) -> _OptimalRule | str:
+def _optimal_rule(view: View, fabric: Fabric, step: Step, proof: StepProof) -> _OptimalRule | str:
     """Return the first rule that meets the bound of a step, or why none does."""
-    spines, reasons = _spines_in_use(fabric), []
-    names: tuple[str, ...] = ("local", "target_index") if view.per_target else RULE_NAMES
-    if isinstance(step.traffic, AllPairs) and not view.per_target:
-        names = ("local", "target_index", *RULE_NAMES[1:])  # Only this one can be loaded as routes.
-    for name in names:
+    spines = _spines_in_use(fabric)
+
+    reasons = []
+    for name in _rules_to_try(view, step):
         rule = Rule(rule=name, spines=None if name == "local" else spines)
         reason = why_inapplicable(rule, fabric, step.traffic)
         if reason is None:
@@ -83,11 +93,22 @@ def _best_rule(view: View, fabric: Fabric, step: Step, proof: StepProof) -> _Opt
             if link_time is None:
                 reason = "it would use a link that is down"
             elif agrees(max(link_time, nic_time(view, step) or 0.0), proof.value):
-                return rule, link_time, proof
+                return _OptimalRule(rule, link_time, proof)
             else:
                 reason = f"it would take {link_time:.6g}, and the bound is {proof.value:.6g}"
         reasons.append(f"{name}: {reason}")
+
     return f"no rule is known to be optimal for step `{step.label}` ({'; '.join(reasons)})"
+
+
+def _rules_to_try(view: View, step: Step) -> tuple[str, ...]:
+    """Return the names of the rules for a step, in order of preference."""
+    # Only `target_index` has one next hop per target, and so can be loaded into switches as routes.
+    if view.per_target:
+        return ("local", "target_index")
+    if isinstance(step.traffic, AllPairs):
+        return ("local", "target_index", "rotation", "source_index")
+    return ("local", "rotation", "source_index")
 
 
 def _spines_in_use(fabric: Fabric) -> int:
@@ -97,11 +118,11 @@ def _spines_in_use(fabric: Fabric) -> int:
 
 
 def _link_time(rule: Rule, fabric: Fabric, step: Step) -> float | None:
-    """Return the highest load over rate, or `None` if a link is used that is down."""
+    """Return the highest load over rate, or `None` if the rule uses a link that is down."""
+    up_load, down_load = rule_loads(rule, fabric, step.traffic)  # By [leaf, spine].
+
     highest = 0.0
-    for load, rate in zip(
-        rule_loads(rule, fabric, step.traffic), (fabric.up_total, fabric.down_total), strict=True
-    ):
+    for load, rate in ((up_load, fabric.up_total), (down_load, fabric.down_total)):
         if load[rate == 0].any():
             return None
         times = np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)
