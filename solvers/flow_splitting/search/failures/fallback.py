@@ -1,7 +1,15 @@
 """The routing that a deployed plan falls back to when links fail, without planning again.
 
-A switch hashes the traffic whose pinned next hop is down. On a WAN, the ingress rescales a demand
-over its surviving paths.
+Two reactions are modelled:
+
+- On an Ethernet fabric with routes per target, a leaf's table pins each target to a spine. If that
+  next hop is down, or the table has no entry, the switch hashes the traffic by ECMP. In a plan, a
+  hashed flow has the spine `HASHED`, and a flow pinned to a failed link is hashed as well if the
+  plan sets `queue_pairs`.
+- On a WAN, the ingress divides a demand among its surviving paths.
+
+`failover` serves studies of failures. `running_plan` and `renumbered` adapt an earlier plan to a
+changed instance. A row of a plan is one subflow, and a lane is one of several parallel links.
 """
 
 import functools
@@ -36,141 +44,183 @@ RESCALING = "a demand keeps its surviving paths, or else takes a shortest path b
 
 def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
     """Return earlier routes as switches follow them now: pins on failed links fall back to ECMP."""
-    if not instance.view.may_hash or (uses_ecmp(plan) and (plan.spine == HASHED).any()):
+    if not instance.view.may_hash:
         return plan
-    if uses_ecmp(plan):  # Its links may have been repaired.
+
+    if uses_ecmp(plan):
+        if (plan.spine == HASHED).any():
+            return plan
+        # This plan hashed only flows on failed links, and those may have been repaired since.
         plan = plan.model_copy(update={"queue_pairs": 0})
-    if {each.code for each in evaluate(instance, plan).violations} != {"link-absent"}:
+
+    # Falling back helps only if failed links are the plan's sole defect.
+    violations = {violation.code for violation in evaluate(instance, plan).violations}
+    if violations != {"link-absent"}:
         return plan
-    routes, (counts, _) = listed(instance, plan), usable_counts(instance)
-    return (
-        routes.model_copy(update={"queue_pairs": counts[-1]}) if routes.kind == "explicit" else plan
-    )
+
+    explicit = listed(instance, plan)
+    if explicit.kind != "explicit":
+        return plan
+    queue_pair_counts, _ = usable_counts(instance)
+    return explicit.model_copy(update={"queue_pairs": max(queue_pair_counts)})
 
 
 def failover(instance: FlowSplitting, plan: FlowPlan) -> Failover | None:
-    """Return the reaction of routes per target on Ethernet, or of a WAN's paths; else `None`."""
+    """Return how a plan for the intact `instance` reacts to failures; `None` if not modelled."""
     view = instance.view
     if isinstance(plan, ExplicitPathsPlan) and view.hosts is None:
-        return Failover(RESCALING, functools.partial(_rescaled, instance, plan))
+        return Failover(RESCALING, functools.partial(_rescale_over_surviving_paths, instance, plan))
+
     if not view.per_target or instance.why_not_hashed(view) is not None:
         return None
-    routes = listed(instance, plan)
-    if not isinstance(routes, ExplicitPlan) or (routes.spine == HASHED).all():
+    explicit = listed(instance, plan)
+    if not isinstance(explicit, ExplicitPlan) or (explicit.spine == HASHED).all():
         return None
-    # Routes that pin every flow are deployed without `nccl-env`.
-    setting = "NCCL's default of 1 queue pair; the export `nccl-env` sets more"
-    if routes.queue_pairs:
-        setting = counted(routes.queue_pairs, "queue pair")
+
+    if explicit.queue_pairs:
+        setting = counted(explicit.queue_pairs, "queue pair")
+    else:  # Routes that pin every flow are deployed without `nccl-env`.
+        setting = "NCCL's default of 1 queue pair; the export `nccl-env` sets more"
     assumption = f"flows whose link is down fall back to ECMP with {setting}"
-    return Failover(assumption, functools.partial(_rehashed, view, routes))
-
-
-def _rehashed(
-    intact: View, routes: ExplicitPlan, failed: FlowSplitting
-) -> tuple[FlowSplitting, ExplicitPlan]:
-    """Look up each flow in the deployed tables; a failed port may have renumbered the flows."""
-    if not failed.view.may_hash:
-        workload = failed.workload.model_copy(update={"routes": "per_target_or_ecmp"})
-        failed = failed.model_copy(update={"workload": workload})
-    pinned = _with_busiest_lanes_failed(intact, failed.view, pinned_part(routes))
-    return failed, _looked_up(intact, pinned, failed.view, routes.queue_pairs or 1)
+    return Failover(assumption, functools.partial(_fall_back_to_ecmp, view, explicit))
 
 
 def renumbered(earlier: FlowSplitting, plan: FlowPlan, instance: FlowSplitting) -> FlowPlan:
-    """Return routes for the stripes that exist after ports have failed or been repaired."""
+    """Translate a plan for `earlier` to `instance`, in which NIC ports have failed or recovered.
+
+    With planes, each flow is divided into one stripe per working port, and plans number the
+    stripes. A change of ports renumbers them. In any other case the plan is returned unchanged.
+    """
     if not (instance.view.is_striped and instance.view.per_target and earlier.view.is_striped):
         return plan
-    assert earlier.view.fabric is not None
-    assert instance.view.fabric is not None
     if earlier.workload != instance.workload or earlier.planes == instance.planes:
         return plan
-    routes = listed(earlier, plan)
-    if routes.kind != "explicit" or earlier.view.fabric.up.shape != instance.view.fabric.up.shape:
+
+    assert earlier.view.fabric is not None
+    assert instance.view.fabric is not None
+    explicit = listed(earlier, plan)
+    if explicit.kind != "explicit" or earlier.view.fabric.up.shape != instance.view.fabric.up.shape:
         return plan
-    found = _looked_up(earlier.view, pinned_part(routes), instance.view, routes.queue_pairs or 1)
-    return found if (found.spine == HASHED).any() else pinned_part(found)
+
+    queue_pairs = explicit.queue_pairs or 1
+    translated = _look_up_routes(earlier.view, pinned_part(explicit), instance.view, queue_pairs)
+    if (translated.spine == HASHED).any():
+        return translated
+    return pinned_part(translated)  # Drops the queue pairs, since no flow is hashed.
 
 
-def _looked_up(intact: View, pinned: ExplicitPlan, failed: View, queue_pairs: int) -> ExplicitPlan:
-    """Return the route that each flow of `failed` finds in its leaf's table, or else ECMP."""
-    plan = all_hashed(failed, queue_pairs)
-    entries, first_row = np.unique(_table_entries(intact, pinned), return_index=True)
-    wanted = _table_entries(failed, plan)
-    has_route = np.isin(wanted, entries)
-    row = first_row[np.searchsorted(entries, wanted[has_route])]
+def _fall_back_to_ecmp(
+    intact: View, plan: ExplicitPlan, failed: FlowSplitting
+) -> tuple[FlowSplitting, ExplicitPlan]:
+    """Return the failed instance with ECMP allowed, and the routing of its flows by the tables."""
+    if not failed.view.may_hash:
+        workload = failed.workload.model_copy(update={"routes": "per_target_or_ecmp"})
+        failed = failed.model_copy(update={"workload": workload})
+
+    # The flows are looked up anew, since a failed port may have renumbered them.
+    pinned = _with_busiest_lanes_failed(intact, failed.view, pinned_part(plan))
+    return failed, _look_up_routes(intact, pinned, failed.view, plan.queue_pairs or 1)
+
+
+def _look_up_routes(old: View, pinned: ExplicitPlan, new: View, queue_pairs: int) -> ExplicitPlan:
+    """Route the flows of `new` by the tables that `pinned` defines on `old`, or else by ECMP."""
+    table_keys, pinned_row_of_key = np.unique(_table_keys(old, pinned), return_index=True)
+
+    plan = all_hashed(new, queue_pairs)
+    flow_keys = _table_keys(new, plan)
+    has_entry = np.isin(flow_keys, table_keys)
+    pinned_row = pinned_row_of_key[np.searchsorted(table_keys, flow_keys[has_entry])]
+
+    # Without parallel links, the columns of lanes are empty.
     columns = {}
     for name in ("spine", "up_lane", "down_lane"):
         if len(getattr(plan, name)) and len(getattr(pinned, name)):
             columns[name] = getattr(plan, name).copy()
-            columns[name][has_route] = getattr(pinned, name)[row]
+            columns[name][has_entry] = getattr(pinned, name)[pinned_row]
     return plan.model_copy(update=columns)
 
 
 def _by_row(plan: ExplicitPlan, values: list[IntArray]) -> IntArray:
     """Return value[row of the plan], from values[step][flow]."""
-    first = np.cumsum([0, *map(len, values)])
-    return np.asarray(np.concatenate(values)[first[plan.step] + plan.flow])
+    first_of_step = np.cumsum([0, *map(len, values)])
+    return np.asarray(np.concatenate(values)[first_of_step[plan.step] + plan.flow])
 
 
-def _table_entries(view: View, plan: ExplicitPlan) -> IntArray:
-    """Return, for each row, a number for its pair of source leaf and target."""
+def _table_keys(view: View, plan: ExplicitPlan) -> IntArray:
+    """Return, for each row, a number for its table entry: the pair of source leaf and target."""
     fabric = view.fabric
     assert fabric is not None
     target = _by_row(plan, [targets(Routes(fabric, step.flows)) for step in view.steps])
-    return target * fabric.leaves + _by_row(plan, [step.flows.source for step in view.steps])
+    source_leaf = _by_row(plan, [step.flows.source for step in view.steps])
+    return target * fabric.leaves + source_leaf
 
 
 def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -> ExplicitPlan:
-    """Sort the parallel links of each damaged bundle by load, as its last ones are those that fail.
+    """Renumber the lanes between a leaf and a spine so that the busiest are the ones that fail.
 
-    Otherwise a study would miss the failure of a busy link beside an idle one.
+    A failure always removes the last lanes. Without this, a study would miss the failure of a busy
+    link beside an idle one.
     """
     assert intact.fabric is not None
     assert failed.fabric is not None
     if not len(plan.up_lane):
         return plan
+
     source = _by_row(plan, [step.flows.source for step in intact.steps])
     target = _by_row(plan, [step.flows.target for step in intact.steps])
     uplink = source, plan.spine, plan.up_lane
     downlink = target, plan.spine, plan.down_lane
+
+    # Load[leaf, spine, lane] in both directions. Lanes that were absent before must stay last.
     traffic = plan.size * np.array([step.repeat for step in intact.steps])[plan.step]
-    load = np.where(intact.fabric.up > 0, 0.0, np.inf)  # Absent links stay last.
+    load = np.where(intact.fabric.up > 0, 0.0, np.inf)
     np.add.at(load, uplink, traffic)
     np.add.at(load, downlink, traffic)
+
+    # A lane's new number is its rank by load. Where nothing failed, equal loads keep the numbers.
     load[failed.fabric.up_total == intact.fabric.up_total] = 0.0
-    lane = np.argsort(np.argsort(load, kind="stable"))
-    return plan.model_copy(update={"up_lane": lane[uplink], "down_lane": lane[downlink]})
+    new_lane = np.argsort(np.argsort(load, kind="stable"))
+    return plan.model_copy(update={"up_lane": new_lane[uplink], "down_lane": new_lane[downlink]})
 
 
-def _rescaled(
+def _rescale_over_surviving_paths(
     intact: FlowSplitting, plan: ExplicitPathsPlan, failed: FlowSplitting
 ) -> tuple[FlowSplitting, ExplicitPathsPlan]:
-    """Divide each demand among its surviving paths, in their planned proportions."""
+    """Return the failed instance, and the plan in which demands avoid the failed links."""
     network = failed.view.network
     assert network is not None
     flows = failed.view.steps[0].flows
-    working = _written_arcs(failed)
-    planned = _written_arcs(intact)[plan.arcs]
-    paths = Paths(plan.path_start, np.searchsorted(working, planned))
-    broken = paths.owner[~np.isin(planned, working)]
-    kept = np.setdiff1d(np.arange(len(paths)), broken)
-    flow = plan.flow[kept]
-    surviving = sum_by(flow, plan.size[kept], len(flows))
-    size = plan.size[kept] * flows.size[flow] / surviving[flow]
 
+    # Translate the paths to the arc numbers of the failed network, and find those that survive.
+    working_arcs = _original_arc_numbers(failed)
+    planned_arcs = _original_arc_numbers(intact)[plan.arcs]
+    paths = Paths(plan.path_start, np.searchsorted(working_arcs, planned_arcs))
+    broken = paths.owner[~np.isin(planned_arcs, working_arcs)]
+    surviving = np.setdiff1d(np.arange(len(paths)), broken)
+
+    # A demand is divided among its surviving paths in their planned proportions.
+    flow = plan.flow[surviving]
+    surviving_size = sum_by(flow, plan.size[surviving], len(flows))
+    size = plan.size[surviving] * flows.size[flow] / surviving_size[flow]
+
+    # A demand without a surviving path takes a shortest path by OSPF's costs, 1 / rate.
     stranded = np.setdiff1d(flows.crosses, flow)
-    sources, row = np.unique(flows.source[stranded], return_inverse=True)
+    sources, tree = np.unique(flows.source[stranded], return_inverse=True)
     _, trees = shortest_trees(network, sources, 1 / network.rate)
-    fallback = trees.paths(row * network.nodes + flows.target[stranded])
-    rerouted = concatenate_paths([paths.take(kept), fallback])
-    return failed, rerouted.plan(np.append(flow, stranded), np.append(size, flows.size[stranded]))
+    shortest_paths = trees.paths(tree * network.nodes + flows.target[stranded])
+
+    all_paths = concatenate_paths([paths.take(surviving), shortest_paths])
+    return failed, all_paths.plan(np.append(flow, stranded), np.append(size, flows.size[stranded]))
 
 
-def _written_arcs(instance: FlowSplitting) -> IntArray:
-    """Return the number that each working arc has where nothing has failed."""
+def _original_arc_numbers(instance: FlowSplitting) -> IntArray:
+    """Return the number that each working arc has in the graph without any failures."""
     graph = instance.topology
     assert isinstance(graph, Graph)
-    of_links = [2 * link + direction for link in graph.working_links() for direction in (0, 1)]
-    one_way = [2 * len(graph.links) + arc for arc in graph.working_arcs()]
-    return np.array(of_links + one_way, dtype=np.int64)
+
+    # Each duplex link has two consecutive arcs, and the one-way arcs follow those of all links.
+    numbers = []
+    for link in graph.working_links():
+        numbers += [2 * link, 2 * link + 1]
+    numbers += [2 * len(graph.links) + arc for arc in graph.working_arcs()]
+    return np.array(numbers, dtype=np.int64)

@@ -1,8 +1,14 @@
 """Minimum-change rerouting: a plan as fast as a new one that keeps most previous subflows.
 
-A plan from scratch sets the target time of each step. Repairs of increasing scope (tabu search,
-greedy splitting, the flow LP) are then applied to the previous plan, and a MILP improves the best
-of them. A counting argument bounds the number of changed subflows from below.
+After a failure or a change of traffic, every subflow with a new path or size has to be
+reconfigured; it counts as one change. Each step of the workload is treated separately:
+
+1. A plan from scratch sets the target time, and is the first solution.
+2. Repairs of increasing scope (tabu search, greedy splitting, the flow LP) are applied to the
+   previous plan. A result is kept if it meets the target with fewer changes.
+3. A MILP improves the best solution.
+
+A counting argument bounds the number of changes from below, and the search ends where it is met.
 """
 
 from collections.abc import Callable, Iterator
@@ -39,14 +45,13 @@ from planner.solvers.flow_splitting.search.fabric.path_programs import (
 from planner.solvers.flow_splitting.search.fabric.routing import TARGET_FACTOR, limited_run
 from planner.solvers.flow_splitting.search.fabric.tabu import tabu_search
 
+# The constants below are tuning values.
 MAX_MILP_CHOICES = 10_000
-"""Flows times paths that the integer program chooses among; other flows stay as they are."""
-
-
+"""Flows times paths that the MILP chooses among; other flows stay as they are."""
 STAGE_SECONDS = 5.0
-"""Time of the search, and again of the integer programs, where the run has no limit."""
+"""Time for the repairs, and again for the MILPs, where the run has no limit."""
 SCRATCH_TIME_SHARE, STAGE_TIME_SHARE = 0.5, 0.8
-"""Shares of the remaining time for the plan from scratch, and for each stage of the repair."""
+"""Shares of the remaining time for the plan from scratch, and for each stage after it."""
 GAP_SHARE = 0.999
 """Share of a requested gap that is used, so that the result stays inside it."""
 CHANGED_PRIORITY = 10
@@ -56,178 +61,263 @@ CHANGED_PRIORITY = 10
 def solve(
     instance: FlowSplitting, run: Run, solve_from_scratch: Callable[[FlowSplitting, Run], Answer]
 ) -> Answer:
-    """Return the plan closest to the previous one among those as fast as one from scratch.
+    """Return the plan closest to `run.previous` among those as fast as one from scratch.
 
-    If the run's gap allows a slower plan, that slack is used to change fewer subflows.
+    If the run's gap allows a slower plan, that slack is used to change fewer subflows. Without a
+    usable previous plan, the answer is that from scratch, with a note.
     """
-    view, scratch_run = instance.view, run.part(SCRATCH_TIME_SHARE)
+    view = instance.view
     slack = 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
+
     # A run keeps the fastest plan reported to it, but within a wider gap a slower one may win.
+    scratch_run = run.part(SCRATCH_TIME_SHARE)
     scratch_run.listener = run.relay if slack == 1 else None
     fresh = solve_from_scratch(instance, scratch_run)
-    if not (
-        isinstance(fresh.plan, FabricPlan) and isinstance(fresh.certificate, BoundsCertificate)
+    if not isinstance(fresh.plan, FabricPlan) or not isinstance(
+        fresh.certificate, BoundsCertificate
     ):
         return fresh
     assert view.fabric is not None
     scratch_run.report("new plan", answer=fresh)
+
     try:
         if not isinstance(run.previous, FabricPlan):
             raise CapabilityError("there is no previous plan for a fabric")
-        old_steps, new_steps = (list_subflows(view, plan) for plan in (run.previous, fresh.plan))
+        old_steps = list_subflows(view, run.previous)
+        new_steps = list_subflows(view, fresh.plan)
     except CapabilityError as error:
         return replace(fresh, notes=(*fresh.notes, f"Planned from scratch: {error}."))
-    proofs, steps = fresh.certificate.steps, []
+
+    proofs = fresh.certificate.steps
+    repairs = []
     for old, new, proof in zip(old_steps, new_steps, proofs, strict=True):
         routes = Routes(view.fabric, new.flows, keeps_pins=True)
-        time = max(routes.time(new.routed(routes)), proof.value * slack)
-        steps.append(_StepRepair(view, routes, old.routed(routes), new.routed(routes), time))
-    for stage in (_StepRepair.try_heuristics, _StepRepair.solve_milp):
-        for number, step in enumerate(steps):
-            if step.count > step.lower_bound and run.stopping() is None:
-                steps_left = len(steps) - number
-                seconds = STAGE_SECONDS * steps_left / len(steps)
-                stage(step, limited_run(run, STAGE_TIME_SHARE / steps_left, seconds))
-    count, lower_bound, solver_bound = np.sum(
-        [(step.count, step.lower_bound, step.solver_bound) for step in steps], axis=0
-    )
-    min_changes = max(lower_bound, solver_bound)
-    note = f"Every plan with equally fast steps changes at least {min_changes} subflows"
-    answer = answer_for(
-        instance,
-        explicit_plan(view.fabric, [step.best for step in steps]),
-        proofs,
-        objective=completion_time(view, [step.routes.time(step.best) for step in steps]),
+        new_subflows = new.routed(routes)
+        target_time = max(routes.time(new_subflows), proof.value * slack)
+        repairs.append(_StepRepair(view, routes, old.routed(routes), new_subflows, target_time))
+
+    _run_stages(repairs, run)
+
+    plan = explicit_plan(view.fabric, [repair.best for repair in repairs])
+    objective = completion_time(view, [repair.routes.time(repair.best) for repair in repairs])
+    answer = answer_for(instance, plan, proofs, objective=objective)
+    is_minimal = sum(repair.changes for repair in repairs) <= sum(
+        repair.solver_bound for repair in repairs
     )
     return replace(
         fresh,
         plan=answer.plan,
         objective=answer.objective,
         certificate=answer.certificate,
-        notes=(f"{note} ({'says HiGHS' if solver_bound > lower_bound else 'by counting'}).",),
-        deterministic=bool(fresh.deterministic and count <= solver_bound),
+        notes=(_note_on_bound(repairs),),
+        deterministic=bool(fresh.deterministic and is_minimal),
     )
 
 
-def least_changes(routes: Routes, old: Routed, time: float) -> int:
-    """Return a lower bound on the new subflows of any plan that finishes within `time`.
+def _run_stages(repairs: list["_StepRepair"], run: Run) -> None:
+    """Run the heuristics and then the MILP on the steps whose changes exceed their bound."""
+    for stage in (_StepRepair.try_heuristics, _StepRepair.solve_milp):
+        for number, repair in enumerate(repairs):
+            if repair.changes > repair.counting_bound and run.stopping() is None:
+                steps_left = len(repairs) - number
+                seconds_left = STAGE_SECONDS * steps_left / len(repairs)
+                stage(repair, limited_run(run, STAGE_TIME_SHARE / steps_left, seconds_left))
 
-    Traffic that has lost its path needs new subflows, none larger than its widest path can carry.
-    Also, every link whose load grows has a new subflow, so a leaf, pod or host needs one for each
-    of the emptiest links that are required to hold the traffic that cannot stay.
-    """
+
+def _note_on_bound(repairs: list["_StepRepair"]) -> str:
+    """Return a sentence with the lower bound on the changes, and its source."""
+    counting_bound = sum(repair.counting_bound for repair in repairs)
+    solver_bound = sum(repair.solver_bound for repair in repairs)
+
+    min_changes = max(counting_bound, solver_bound)
+    source = "says HiGHS" if solver_bound > counting_bound else "by counting"
+    return f"Every plan with equally fast steps changes at least {min_changes} subflows ({source})."
+
+
+def least_changes(routes: Routes, old: Routed, time: float) -> int:
+    """Return a lower bound on the new subflows of any plan that finishes within `time`."""
     if not len(routes.routed):
         return 0
+
     size = routes.flows.size
-    old = old.take(np.flatnonzero(routes.width(old.flow, old.route)))
-    lost = size - sum_by(old.flow, old.size, len(size))
+    surviving = old.take(np.flatnonzero(routes.width(old.flow, old.route)))
+
+    # Traffic without a path needs new subflows, none larger than its widest path can carry.
+    lost = size - sum_by(surviving.flow, surviving.size, len(size))
     affected = routes.routed[(lost > SIZE_TOLERANCE * size)[routes.routed]]
-    widest = [routes.rate[links].min(axis=0).max(axis=1) for links in routes.blocks(affected)]
-    lower_bound = np.ceil(lost[affected] / (np.concatenate(widest) * time)).sum()
-    counts = []
-    load = np.minimum(routes.loads(old), routes.rate * time)
-    for first, end, tier in zip(routes.first, routes.ends, routes.tiers, strict=False):
-        stays = load[first:][: tier.size].reshape(len(tier), -1)
-        unplaced = sum_by(end + 1, size, len(tier) + 1)[1:] / TARGET_FACTOR - stays.sum(axis=1)
-        capacity = -np.sort(stays - tier.reshape(stays.shape) * time)
-        counts.append((capacity.cumsum(axis=1) - capacity < unplaced[:, None]).sum(axis=1))
-    for up, down in zip(counts[::2], counts[1::2], strict=True):
+    widest_rate = [routes.rate[links].min(axis=0).max(axis=1) for links in routes.blocks(affected)]
+    lower_bound = np.ceil(lost[affected] / (np.concatenate(widest_rate) * time)).sum()
+
+    # Every link whose load grows has a new subflow. These counts add up within a tier (a layer of
+    # links in one direction), and over both directions of one node. Tiers alternate in direction.
+    growing_links = _count_growing_links(routes, surviving, time)
+    for up, down in zip(growing_links[::2], growing_links[1::2], strict=True):
         lower_bound = max(lower_bound, up.sum(), down.sum(), (up + down).max())
     return int(lower_bound)
 
 
+def _count_growing_links(routes: Routes, surviving: Routed, time: float) -> list[IntArray]:
+    """Return, for each tier of links, how many links of each node must take additional traffic.
+
+    A node is a leaf, a pod or a host. Its traffic that cannot stay where it is needs the fewest
+    links if it fills the emptiest ones.
+    """
+    staying_load = np.minimum(routes.loads(surviving), routes.rate * time)
+
+    counts = []
+    for first_link, node_of_flow, rate in zip(
+        routes.first, routes.ends, routes.tiers, strict=False
+    ):
+        node_count = len(rate)
+        staying = staying_load[first_link : first_link + rate.size].reshape(node_count, -1)
+
+        # Flows that skip this tier have the node -1; the shift by one drops them.
+        traffic = sum_by(node_of_flow + 1, routes.flows.size, node_count + 1)[1:]
+        unplaced = traffic / TARGET_FACTOR - staying.sum(axis=1)
+
+        # With the emptiest links first, a link is needed if those before it do not suffice.
+        free_capacity = -np.sort(staying - rate.reshape(staying.shape) * time)
+        capacity_before = free_capacity.cumsum(axis=1) - free_capacity
+        counts.append((capacity_before < unplaced[:, None]).sum(axis=1))
+    return counts
+
+
 class _StepRepair:
-    """The solution of one step that has the fewest changes so far, among those within `time`."""
+    """The search for subflows of one step that meet the target `time` and are close to `old`.
+
+    Attributes
+    ----------
+    best, changes
+        The best solution so far, which is `new` at first, and its number of changed subflows.
+    counting_bound, solver_bound
+        Lower bounds on the changes: by counting, and including what the MILP has shown.
+    """
 
     def __init__(self, view: View, routes: Routes, old: Routed, new: Routed, time: float) -> None:
-        self.view, self.routes, self.time, self.best = view, routes, time, new
-        self.old = merge_subflows(
-            old.take(np.flatnonzero(np.isin(old.flow, routes.routed) & (old.size > 0)))
-        )
-        self.count = len(self._changed(new))
-        self.lower_bound = self.solver_bound = least_changes(routes, self.old, time * TARGET_FACTOR)
+        self.view = view
+        self.routes = routes
+        self.time = time
+
+        is_relevant = np.isin(old.flow, routes.routed) & (old.size > 0)
+        self.old = merge_subflows(old.take(np.flatnonzero(is_relevant)))
+
+        self.best = new
+        self.changes = len(self._changed_flows(new))
+        self.counting_bound = least_changes(routes, self.old, time * TARGET_FACTOR)
+        self.solver_bound = self.counting_bound
 
     def try_heuristics(self, run: Run) -> None:
         """Try repairs of increasing scope, until one meets the lower bound."""
         for subflows in self._repairs(run):
             self._submit(subflows)
-            if self.count <= self.lower_bound:
+            if self.changes <= self.counting_bound:
                 return
 
     def _repairs(self, run: Run) -> Iterator[Routed | None]:
-        routes, old, size = self.routes, self.old, self.routes.flows.size
-        is_served = np.isclose(
-            sum_by(old.flow, old.size, len(size)), size, rtol=SIZE_TOLERANCE, atol=0.0
+        """Yield candidate solutions, which may be infeasible, or `None` where a repair failed."""
+        routes = self.routes
+        size = routes.flows.size
+        is_equal = self.view.splitting == "equal"
+
+        # Flows whose size is unchanged start with their old subflows, and others with the new ones.
+        old_size = sum_by(self.old.flow, self.old.size, len(size))
+        has_old_size = np.isclose(old_size, size, rtol=SIZE_TOLERANCE, atol=0.0)
+        start = merge_subflows(
+            self.old.take(np.flatnonzero(has_old_size[self.old.flow])),
+            self.best.take(np.flatnonzero(~has_old_size[self.best.flow])),
         )
-        others = self.best.take(np.flatnonzero(~is_served[self.best.flow]))
-        start = merge_subflows(old.take(np.flatnonzero(is_served[old.flow])), others)
-        moved = rehash_broken(routes, start, run.rng("replan"))
-        distinct_paths = self.view.splitting == "equal"
-        movable = (moved.route != start.route) | ~is_served[start.flow]
+
+        # 1. Move only the subflows that change anyway: those on failed links or of resized flows.
+        rehashed = rehash_broken(routes, start, run.rng("replan"))
+        is_affected = (rehashed.route != start.route) | ~has_old_size[start.flow]
         moved = tabu_search(
-            routes, moved, self.time, run, movable=movable, distinct_paths=distinct_paths
+            routes, rehashed, self.time, run, movable=is_affected, distinct_paths=is_equal
         )
         yield moved
+
+        # 2. Split flows greedily, and 3. move any subflow.
         if self.view.splitting == "free":
             yield repair_overloads(routes, start, self.time, run)
-        yield tabu_search(routes, moved, self.time, run, distinct_paths=distinct_paths)
-        if distinct_paths:
-            # Split each affected flow equally over all its remaining paths.
-            affected = np.unique(start.flow[movable])
-            row, route = np.nonzero(routes.rate[routes.every(affected)].min(axis=0))
-            solution = Routed(affected[row], route, (size[affected] / np.bincount(row))[row])
-            yield merge_subflows(
-                start.take(np.flatnonzero(~np.isin(start.flow, affected))), solution
-            )
+        yield tabu_search(routes, moved, self.time, run, distinct_paths=is_equal)
+
+        # 4. Split the affected flows as finely as possible, or solve the flow LP.
+        if is_equal:
+            yield self._split_over_all_paths(start, np.unique(start.flow[is_affected]))
         else:
-            for subflows, _ in generate_columns(routes, merge_subflows(moved), self.time, run):
-                yield subflows
+            for result in generate_columns(routes, merge_subflows(moved), self.time, run):
+                yield result.subflows
+
+    def _split_over_all_paths(self, subflows: Routed, flows: IntArray) -> Routed:
+        """Return the subflows, with the given flows split equally over all their working paths."""
+        routes = self.routes
+        position, route = np.nonzero(routes.rate[routes.every(flows)].min(axis=0))
+        subflow_size = routes.flows.size[flows] / np.bincount(position)
+
+        unchanged = subflows.take(np.flatnonzero(~np.isin(subflows.flow, flows)))
+        return merge_subflows(unchanged, Routed(flows[position], route, subflow_size[position]))
 
     def solve_milp(self, run: Run) -> None:
-        """Solve the integer program: of all flows, or of those changed and their neighbours."""
-        routes, best = self.routes, self.best
-        changed = self._changed(best)
-        proximity = np.where(np.isin(routes.routed, changed), CHANGED_PRIORITY, 0)
-        for end in routes.ends:
-            proximity += np.isin(end[routes.routed], end[changed][end[changed] >= 0])
-        free = routes.routed[
-            np.argsort(-proximity, kind="stable")[: max(1, MAX_MILP_CHOICES // routes.count)]
-        ]
-        fixed = best.take(np.flatnonzero(~np.isin(best.flow, free)))
-        subflows, outcome = solve_path_milp(
-            self.view, routes, fixed, self.time * FIT_FACTOR, run, self.old
-        )
-        self._submit(subflows)
-        if not len(fixed.flow) and outcome.bound is not None:
-            self.solver_bound = min(
-                self.count, max(self.lower_bound, int(np.ceil(outcome.bound - 1e-6)))
-            )
+        """Solve the MILP: for all flows, or for as many as possible near the changed ones."""
+        routes = self.routes
 
-    def _changed(self, subflows: Routed) -> IntArray:
+        # Changed flows rank first, and then those that share a leaf, pod or host with one.
+        changed = self._changed_flows(self.best)
+        priority = np.where(np.isin(routes.routed, changed), CHANGED_PRIORITY, 0)
+        for node_of_flow in routes.ends:
+            changed_nodes = node_of_flow[changed]
+            is_near = np.isin(node_of_flow[routes.routed], changed_nodes[changed_nodes >= 0])
+            priority[is_near] += 1
+
+        max_flows = max(1, MAX_MILP_CHOICES // routes.count)
+        free_flows = routes.routed[np.argsort(-priority, kind="stable")[:max_flows]]
+        fixed = self.best.take(np.flatnonzero(~np.isin(self.best.flow, free_flows)))
+
+        time = self.time * FIT_FACTOR
+        subflows, outcome = solve_path_milp(self.view, routes, fixed, time, run, old=self.old)
+        self._submit(subflows)
+
+        # The solver's bound holds for the step only if no flow was fixed.
+        if not len(fixed.flow) and outcome.bound is not None:
+            milp_bound = int(np.ceil(outcome.bound - 1e-6))  # Allows for the solver's tolerance.
+            self.solver_bound = min(self.changes, max(self.counting_bound, milp_bound))
+
+    def _changed_flows(self, subflows: Routed) -> IntArray:
         """Return the flow of each subflow whose path or size is new."""
-        old, new = (
-            routed.flow * self.routes.count + routed.route for routed in (self.old, subflows)
-        )
-        index = np.searchsorted(old, new)
-        size = np.where(np.append(old, -1)[index] == new, np.append(self.old.size, 0.0)[index], 0.0)
-        return np.asarray(
-            subflows.flow[~np.isclose(size, subflows.size, rtol=SIZE_TOLERANCE, atol=0.0)]
-        )
+        old_key = self.old.flow * self.routes.count + self.old.route  # Sorted, as it was merged.
+        new_key = subflows.flow * self.routes.count + subflows.route
+
+        # Look up each subflow's old size; the appended entries serve keys beyond the last old one.
+        index = np.searchsorted(old_key, new_key)
+        has_old_path = np.append(old_key, -1)[index] == new_key
+        old_size = np.where(has_old_path, np.append(self.old.size, 0.0)[index], 0.0)
+
+        is_unchanged = np.isclose(old_size, subflows.size, rtol=SIZE_TOLERANCE, atol=0.0)
+        return np.asarray(subflows.flow[~is_unchanged])
 
     def _submit(self, subflows: Routed | None) -> None:
+        """Keep a candidate if it meets the target time, is feasible, and has fewer changes."""
         if subflows is None or self.routes.time(subflows) > self.time * TARGET_FACTOR:
             return
+
         subflows = merge_subflows(subflows)
+        if not self._is_feasible(subflows):
+            return
+
+        changes = len(self._changed_flows(subflows))
+        if changes < self.changes:
+            self.best = subflows
+            self.changes = changes
+
+    def _is_feasible(self, subflows: Routed) -> bool:
+        """Return whether subflows carry all flows, within the budgets and the rule of splitting."""
         flows = self.routes.flows
-        splitting = self.view.splitting
-        is_infeasible = (
-            not serves_every_flow(self.routes, subflows)
-            or any(overruns(self.view.limits, flows, subflows.flow))
-            or (splitting == "whole" and len(subflows.flow) > len(self.routes.routed))
-            or (
-                splitting == "equal"
-                and len(unequal_flows(subflows.flow, subflows.size, len(flows)))
-            )
-        )
-        if not is_infeasible and (count := len(self._changed(subflows))) < self.count:
-            self.best, self.count = subflows, count
+        if not serves_every_flow(self.routes, subflows):
+            return False
+        if any(overruns(self.view.limits, flows, subflows.flow)):
+            return False
+
+        if self.view.splitting == "whole":
+            return len(subflows.flow) <= len(self.routes.routed)
+        if self.view.splitting == "equal":
+            return not len(unequal_flows(subflows.flow, subflows.size, len(flows)))
+        return True
