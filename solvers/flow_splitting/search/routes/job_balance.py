@@ -1,9 +1,16 @@
 """Tie-break among equally fast routes per target: min-conflicts search on the slowdowns of jobs.
 
-The completion time is that of the longest job, and does not see collisions between the others. On
-a link under processor sharing, a flow of size s ends when min(s, size) of every flow has passed.
-A job's slowdown on a link is that time over the time of its NICs. Groups of flows leave the links
-that slow a job, but no link may come to outlast the busiest one.
+With concurrent jobs, the objective is the time of the longest job, which ignores collisions between
+the others. This search reduces them, but lets no link take longer than the busiest one did.
+
+If flows share a link equally (processor sharing), a flow of size s ends once min(s, size) bytes of
+every flow have passed. With s as the size of a job's largest flow, the job's slowdown on a link is
+
+    (sum over the link's flows of min(s, size)) / (rate * the job's time without collisions)
+
+The cost is the sum of slowdown ** POWER - 1 over all links and the jobs that they slow. A group is
+the traffic from one leaf to one target, which takes one route. A move gives a group on a costly
+link its cheapest route. Groups that are left to ECMP have the route `HASHED`, and are ignored.
 """
 
 from dataclasses import replace
@@ -23,103 +30,141 @@ from planner.solvers.flow_splitting.search.routes.per_target import (
     DestinationRoutingSearch,
 )
 
+# The limits in this block are tuning values.
 MAX_MOVES, MAX_WORK = 10_000, 100_000_000
 """Most moves, and most moves times groups."""
 MAX_ENTRIES = 10_000_000
 """Jobs times flows up to which jobs are balanced."""
 PATIENCE = 5
-"""Rounds without progress; moves of equal cost walk across plateaus meanwhile."""
+"""Rounds without progress that end the search; moves of equal cost cross plateaus meanwhile."""
 POWER = 4
 """Exponent of a slowdown in the cost, since a job waits for its worst link."""
 
+CLIPPED_BYTES, JOB_FLOWS = 0, 1
+"""The two quantities of a load, per job: the sum of min(s, size), and the job's own flows."""
+
 
 def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> ExplicitPlan:
-    """Return a plan of the search with pins that slow its jobs less; hashed flows stay hashed."""
+    """Return a plan of the search, with pinned routes changed so that they slow its jobs less."""
     routes = search.routes
-    job = search.view.steps[0].flows.job
+    job_of_flow = search.view.steps[0].flows.job
     is_pinned = plan.spine != HASHED
-    if job is None or not is_pinned.any() or not 0 < job.max() * len(job) <= MAX_ENTRIES:
+    if job_of_flow is None or not is_pinned.any():
         return plan
+
+    last_job = job_of_flow.max()
+    if last_job == 0 or last_job * len(job_of_flow) > MAX_ENTRIES:
+        return plan
+
+    # Concurrent jobs form a single step.
     (pinned,) = list_subflows(search.view, pinned_part(plan))
-    balance = _JobBalance(search, job, pinned.routed(routes))
+    balance = _JobBalance(search, job_of_flow, pinned.routed(routes))
     balance.descend()
-    up, spine, _, down = routes.choices(balance.route[search.group[plan.flow]].clip(0))
-    lanes = {"up_lane": up, "down_lane": down} if len(plan.up_lane) else {}
-    return plan.model_copy(update={"spine": np.where(is_pinned, spine, HASHED), **lanes})
+
+    # Hashed flows are decoded as route 0, and then marked again.
+    route = balance.route[search.group_of_flow[plan.flow]]
+    up_lane, spine, _, down_lane = routes.choices(route.clip(0))
+    columns = {"spine": np.where(is_pinned, spine, HASHED)}
+    if len(plan.up_lane):
+        columns |= {"up_lane": up_lane, "down_lane": down_lane}
+    return plan.model_copy(update=columns)
 
 
 class _JobBalance:
-    """Route[group] or `HASHED`, and what the pinned groups put on each link as each job sees it."""
+    """The route of each group, and the load that each job meets on each link."""
 
-    def __init__(self, search: DestinationRoutingSearch, job: IntArray, pinned: Routed) -> None:
+    def __init__(
+        self, search: DestinationRoutingSearch, job_of_flow: IntArray, pinned: Routed
+    ) -> None:
         self.search = search
-        self.route = np.full(len(search.first), HASHED)
-        self.route[search.group[pinned.flow]] = pinned.route
-        self.groups = np.flatnonzero(self.route != HASHED)
-        self.limit = search.routes.time(pinned)
-        """The time that no link may exceed."""
+        self.route = np.full(search.group_count, HASHED)
+        self.route[search.group_of_flow[pinned.flow]] = pinned.route
+        self.pinned_groups = np.flatnonzero(self.route != HASHED)
+        self.max_link_time = search.routes.time(pinned)
+
         flows = search.routes.flows
-        routed = pinned.flow
-        ideal = []
-        columns = []
-        for is_own in job == np.unique(job[routed])[:, None]:
-            largest = flows.size[routed[is_own[routed]]].max()
-            alone = Step("job", 1, replace(flows, size=flows.size * is_own))
-            fastest_link = search.routes.fabric.up.max() or np.inf
-            ideal.append(max(nic_time(search.view, alone) or 0.0, largest / fastest_link))
-            weights = flows.size.clip(max=largest), is_own.astype(float)
-            columns.append(
-                [sum_by(search.group[routed], x[routed], len(self.route)) for x in weights]
-            )
-        self.ideal = np.array(ideal)
+        pinned_size = flows.size[pinned.flow]
+        group = search.group_of_flow[pinned.flow]
+        fastest_link = search.routes.fabric.up.max() or np.inf
+
+        ideal_times = []
+        loads_by_job = []
+        for job in np.unique(job_of_flow[pinned.flow]):
+            is_of_job = job_of_flow == job
+            largest_size = pinned_size[is_of_job[pinned.flow]].max()
+
+            # Without collisions, a job waits for its NICs or for its largest flow on one link.
+            job_alone = Step("job", 1, replace(flows, size=np.where(is_of_job, flows.size, 0.0)))
+            job_nic_time = nic_time(search.view, job_alone) or 0.0
+            ideal_times.append(max(job_nic_time, largest_size / fastest_link))
+
+            clipped_bytes = sum_by(group, pinned_size.clip(max=largest_size), search.group_count)
+            job_flows = sum_by(group, is_of_job[pinned.flow].astype(float), search.group_count)
+            loads_by_job.append([clipped_bytes, job_flows])
+
+        self.ideal_time = np.array(ideal_times)
         """Time[job] without collisions."""
-        self.demand = np.transpose(columns)
-        """At [group, 0, job] the bytes, clipped to the job's largest flow; at 1, its own flows."""
-        self.load = np.zeros((len(search.rate), *self.demand.shape[1:]))
-        """The same for each link."""
-        np.add.at(self.load, self._links(), self.demand[None, self.groups])
+        self.group_load = np.transpose(loads_by_job)
+        """Load[group, quantity, job] that a group brings to its links."""
+        self.link_load = np.zeros((len(search.rate), *self.group_load.shape[1:]))
+        """Load[link, quantity, job] of all pinned groups."""
+        np.add.at(self.link_load, self._links(), self.group_load[None, self.pinned_groups])
 
     def _links(self) -> IntArray:
-        """Return link[tier, pinned group]."""
-        return self.search.routes.links(self.search.first[self.groups], self.route[self.groups])
+        """Return the links of the pinned groups' routes, by [hop, group]."""
+        groups = self.pinned_groups
+        return self.search.routes.links(self.search.first_flow[groups], self.route[groups])
 
     def descend(self) -> None:
-        """Move the groups of the links that slow a job, for as long as the cost falls."""
+        """Move the groups on the links that slow a job, for as long as the cost falls."""
         search = self.search
-        moves = min(MAX_MOVES, MAX_WORK // len(self.route))
-        least = np.inf
-        stalled = 0
-        while stalled < PATIENCE and moves:
-            cost = self._cost(self.load, search.rate)
-            stalled = 0 if cost.sum() < PROGRESS_FACTOR * least else stalled + 1
-            least = min(least, cost.sum())
-            is_slowing = cost[self._links()].any(axis=0)
-            for group in search.rng.permutation(self.groups[is_slowing])[:moves]:
+        moves_left = min(MAX_MOVES, MAX_WORK // len(self.route))
+        best_cost = np.inf
+        stalled_rounds = 0
+
+        while stalled_rounds < PATIENCE and moves_left > 0:
+            link_cost = self._cost(self.link_load, search.rate)
+            cost = link_cost.sum()
+            stalled_rounds = 0 if cost < PROGRESS_FACTOR * best_cost else stalled_rounds + 1
+            best_cost = min(best_cost, cost)
+
+            is_on_costly_link = link_cost[self._links()].any(axis=0)
+            for group in search.rng.permutation(self.pinned_groups[is_on_costly_link])[:moves_left]:
                 if search.run.stopping():
                     return
                 self._move(group)
-                moves -= 1
+                moves_left -= 1
 
     def _move(self, group: int) -> None:
-        """Give a group a random one of its cheapest routes."""
+        """Give a group a random one of its cheapest permitted routes."""
         search = self.search
-        links = search.routes.every(search.first[[group]])[:, 0]  # Link[tier, route].
+        links = search.links_of_all_routes(group)  # By [hop, route].
         rate = search.rate[links]
-        np.subtract.at(self.load, links[:, self.route[group]], self.demand[group])
-        after = self.load[links] + self.demand[group]
-        rise = (self._cost(after, rate) - self._cost(self.load[links], rate)).sum(axis=0)
-        # Clipping to the largest flow of all jobs leaves the whole load.
-        is_too_slow = after[..., 0, :].max(axis=-1) / rate > self.limit * FIT_FACTOR
-        fixed = search.hops_of_others(self.route, np.array([group]))[0, search.tail[links]]
-        conflicts = (fixed != NO_LINK) & (fixed != links)
+
+        # Take the group off its route, and price every route.
+        np.subtract.at(self.link_load, links[:, self.route[group]], self.group_load[group])
+        load_before = self.link_load[links]
+        load_after = load_before + self.group_load[group]
+        added_cost = (self._cost(load_after, rate) - self._cost(load_before, rate)).sum(axis=0)
+
+        # The job with the largest flow clips nothing, so the maximum over jobs is the whole load.
+        total_bytes = load_after[..., CLIPPED_BYTES, :].max(axis=-1)
+        is_too_slow = total_bytes / rate > self.max_link_time * FIT_FACTOR
         is_down = search.routes.rate[links] == 0
-        rise[(is_too_slow | conflicts | is_down).any(axis=0)] = np.inf
-        if np.isfinite(rise.min()):
-            self.route[group] = search.rng.choice(np.flatnonzero(rise <= rise.min() * FIT_FACTOR))
-        np.add.at(self.load, links[:, self.route[group]], self.demand[group])
+
+        # A switch has one next hop per target, which other groups may have fixed already.
+        next_hop = search.next_hops_of_others(self.route, np.array([group]))[0]
+        required_link = next_hop[search.switch_of_link[links]]
+        has_conflict = (required_link != NO_LINK) & (required_link != links)
+        added_cost[(is_too_slow | has_conflict | is_down).any(axis=0)] = np.inf
+
+        if np.isfinite(added_cost.min()):
+            cheapest_routes = np.flatnonzero(added_cost <= added_cost.min() * FIT_FACTOR)
+            self.route[group] = search.rng.choice(cheapest_routes)
+        np.add.at(self.link_load, links[:, self.route[group]], self.group_load[group])
 
     def _cost(self, load: FloatArray, rate: FloatArray) -> FloatArray:
-        """Return the cost of links with load[..., 2, job]; 0 for one that slows no job."""
-        slowdown = load[..., 0, :] / (rate[..., None] * self.ideal)
-        is_slowed = (load[..., 1, :] > 0) & (slowdown > FIT_FACTOR)
+        """Return the cost of links with load[..., quantity, job]; 0 for one that slows no job."""
+        slowdown = load[..., CLIPPED_BYTES, :] / (rate[..., None] * self.ideal_time)
+        is_slowed = (load[..., JOB_FLOWS, :] > 0) & (slowdown > FIT_FACTOR)
         return np.asarray(np.where(is_slowed, slowdown**POWER - 1, 0.0).sum(axis=-1))

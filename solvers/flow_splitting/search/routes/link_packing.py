@@ -1,97 +1,154 @@
-"""Packs groups of flows onto links of limited capacity: first-fit decreasing, then ejection moves.
+"""Packs groups of flows onto links of limited capacity: largest first, then by ejection moves.
 
-Groups are those of `per_target.py`; one that does not fit is left to ECMP. For equal flows this is
-partial edge colouring, and successive ejections follow its alternating paths.
+A group is the traffic of all steps from one leaf to one target. It is either pinned to a route,
+which is an uplink and a downlink, or left to ECMP (`HASHED`). The aim is to pin as much traffic as
+possible while the pinned load of every link stays within a given time in each step:
+
+1. Groups keep the routes of a fully pinned plan, largest first, as far as they fit.
+2. Each hashed group tries a route on which one link has enough free capacity. On the other link it
+   may eject a group that is no larger, which then tries the same.
+
+For equal flows this is partial edge colouring, and the ejections follow its alternating paths.
 """
 
 import functools
+import itertools
 from collections import defaultdict
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.network.routes import NO_LINK
 from planner.models.flow_splitting.plan import HASHED
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
 from planner.solvers.flow_splitting.search.routes.per_target import DestinationRoutingSearch
 
-SWEEPS, PATIENCE = 12, 4
-"""Passes over the hashed groups in one phase, and phases without success that end the search."""
+SWEEPS = 12
+"""Passes over the hashed groups in one phase; a tuning value."""
+PATIENCE = 4
+"""Phases in a row that pin no further group, after which the search ends; a tuning value."""
 MAX_ATTEMPTS = 100_000
-"""Attempts to pin a group; a permutation of 10,240 NICs needs about this many."""
+"""Most attempts to pin a group; a permutation of 10,240 NICs needs about this many."""
+
+UPLINK, DOWNLINK = 0, 1
+"""The tiers: the positions of the two links in a path."""
 
 
 class LinkPacking:
-    """The route[group] of groups that keep every link within a time[step]; others are `HASHED`."""
+    """The route of each group, or `HASHED`, such that pinned traffic fits within time[step]."""
 
     def __init__(self, search: DestinationRoutingSearch, time: FloatArray) -> None:
-        """Keep the routes of the search that fit, largest group first."""
         routes = search.routes
-        self.search, self.route = search, np.full(len(search.first), HASHED)
-        self._free = np.outer(np.where(np.isfinite(routes.rate), routes.rate, 0), time * FIT_FACTOR)
-        """Free capacity[link, step]."""
-        self._weight = search.size @ search.repeat
-        self._order = np.argsort(-self._weight, kind="stable")
+        self.search = search
+        self.route = np.full(search.group_count, HASHED)
+
+        self._total_size = search.size @ search.repeat
+        """The bytes of each group in all steps and their repeats."""
+        self._largest_first = np.argsort(-self._total_size, kind="stable")
+        self._links_of_all_routes = functools.cache(search.links_of_all_routes)
+
+        finite_rate = np.where(np.isfinite(routes.rate), routes.rate, 0)
+        self._free_capacity = np.outer(finite_rate, time * FIT_FACTOR)
+        """Free bytes[link, step]."""
         self._groups_on: dict[int, set[int]] = defaultdict(set)
-        self._path = routes.links(search.first, search.best).T
+        """The pinned groups on each link."""
+        self._path = routes.links(search.first_flow, search.best_route).T
         """Link[group, tier] of the route that a group has, or had last."""
-        self._paths_of = functools.cache(lambda group: routes.every(search.first[[group]])[:, 0])
-        self._downlink = np.zeros((search.target.max() + 1, search.tail.max() + 1), dtype=np.int32)
-        """The link[target, spine] that all pinned groups must share; 0 if there is none yet."""
-        for group in self._order.tolist():
-            if (self._free[self._path[group]] >= search.size[group]).all():
-                self._pin(group, search.best[group], self._path[group])
+
+        shape = (search.target.max() + 1, search.switch_of_link.max() + 1)
+        self._downlink = np.zeros(shape, dtype=np.int32)
+        """The next hop of each [target, spine]; `NO_LINK`, which is 0, until a group sets it."""
+
+        for group in self._largest_first.tolist():
+            if (self._free_capacity[self._path[group]] >= search.size[group]).all():
+                self._pin(group, search.best_route[group], self._path[group])
 
     def improve(self) -> IntArray:
-        """Pin further groups, each in place of at most one that is no larger; return `route`."""
-        waiting = self._order[self.route[self._order] == HASHED].tolist()
-        attempts, tier, failed_phases = MAX_ATTEMPTS, 0, 0
+        """Pin further groups by ejection moves, and return route[group]."""
+        hashed = self._largest_first[self.route[self._largest_first] == HASHED].tolist()
+        attempts_left = MAX_ATTEMPTS
+        failed_phases = 0
+
+        # Phases look for free downlinks and for free uplinks in turn. If both kinds of free
+        # capacity moved at once, they could circle without ever meeting at one spine.
+        tiers = itertools.cycle((DOWNLINK, UPLINK))
         while failed_phases < PATIENCE:
-            # Free uplinks and downlinks move in turn; together they may circle without meeting.
-            hashed, tier = len(waiting), 1 - tier
+            free_tier = next(tiers)
+            hashed_count = len(hashed)
+
             for _ in range(SWEEPS):
-                if attempts <= 0 or self.search.run.stopping():
+                if attempts_left <= 0 or self.search.run.stopping():
                     return self.route
-                before = waiting[:attempts]
-                attempts -= len(before)
-                waiting = [x for group in before if (x := self._insert(group, tier)) is not None]
-                if waiting == before:
+                attempted = hashed[:attempts_left]
+                attempts_left -= len(attempted)
+                hashed = self._sweep(attempted, free_tier)
+                if hashed == attempted:
                     break
-            failed_phases = 0 if len(waiting) < hashed else failed_phases + 1
+
+            failed_phases = 0 if len(hashed) < hashed_count else failed_phases + 1
         return self.route
 
-    def _insert(self, group: int, tier: int) -> int | None:
-        """Try to pin a group on a free link of a tier; return the one left hashed, if any."""
-        search, size, paths = self.search, self.search.size, self._paths_of(group)
-        fits = (self._free[paths] >= size[group]).all(axis=2)
-        shared = self._downlink[search.target[group], search.tail[paths[1]]]
-        is_allowed = search.routes.rate[paths].all(axis=0) & ((shared == 0) | (shared == paths[1]))
-        free_links = fits.sum(axis=0) * (is_allowed & fits[tier])
-        if not free_links.any():
+    def _sweep(self, groups: list[int], free_tier: int) -> list[int]:
+        """Try to pin each group; return the groups that failed or were ejected."""
+        hashed = []
+        for group in groups:
+            left_over = self._insert(group, free_tier)
+            if left_over is not None:
+                hashed.append(left_over)
+        return hashed
+
+    def _insert(self, group: int, free_tier: int) -> int | None:
+        """Try to pin a group on a route whose link in `free_tier` has enough free capacity.
+
+        Returns the group itself if that fails, the ejected group if there is one, and else `None`.
+        """
+        search = self.search
+        size = search.size  # By [group, step].
+        links = self._links_of_all_routes(group)  # By [tier, route].
+        fits = (self._free_capacity[links] >= size[group]).all(axis=2)
+
+        # All groups with one target must leave a spine on the same one of its parallel links.
+        downlink = links[DOWNLINK]
+        next_hop = self._downlink[search.target[group], search.switch_of_link[downlink]]
+        keeps_next_hop = (next_hop == NO_LINK) | (next_hop == downlink)
+        is_eligible = search.routes.rate[links].all(axis=0) & keeps_next_hop & fits[free_tier]
+        if not is_eligible.any():
             return group
-        # Ties are broken at random, but against the path that the group has just lost.
-        is_new = (paths != self._path[group, :, None]).any(axis=0)
-        route = int(np.argmax(free_links + is_new * search.rng.random(len(is_new))))
+
+        # Prefer a route on which both links fit. Ties are broken at random, but against the path
+        # that the group has just lost.
+        fitting_links = np.where(is_eligible, fits.sum(axis=0), 0)
+        is_new = (links != self._path[group, :, None]).any(axis=0)
+        tie_break = np.where(is_new, search.rng.random(len(is_new)), 0.0)
+        route = int(np.argmax(fitting_links + tie_break))
+
         ejected = None
-        for link in paths[~fits[:, route], route].tolist():
-            others = np.fromiter(self._groups_on[link], dtype=np.int64)
-            frees_enough = (self._free[link] + size[others] >= size[group]).all(axis=1)
-            others = others[frees_enough & (self._weight[others] <= self._weight[group])]
-            if not len(others):
+        for full_link in links[~fits[:, route], route].tolist():
+            others = np.fromiter(self._groups_on[full_link], dtype=np.int64)
+            frees_enough = (self._free_capacity[full_link] + size[others] >= size[group]).all(
+                axis=1
+            )
+            ejectable = others[frees_enough & (self._total_size[others] <= self._total_size[group])]
+            if not len(ejectable):
                 return group
-            ejected = int(others[search.rng.integers(len(others))])
+            ejected = int(ejectable[search.rng.integers(len(ejectable))])
             self._unpin(ejected)
-        self._pin(group, route, paths[:, route])
+
+        self._pin(group, route, links[:, route])
         return ejected
 
     def _pin(self, group: int, route: int, path: IntArray) -> None:
-        self.route[group], self._path[group] = route, path
-        self._free[path] -= self.search.size[group]
-        self._downlink[self.search.target[group], self.search.tail[path[1]]] = path[1]
+        search = self.search
+        self.route[group] = route
+        self._path[group] = path
+        self._downlink[search.target[group], search.switch_of_link[path[DOWNLINK]]] = path[DOWNLINK]
+
+        self._free_capacity[path] -= search.size[group]
         for link in path.tolist():
             self._groups_on[link].add(group)
 
     def _unpin(self, group: int) -> None:
         self.route[group] = HASHED
-        self._free[self._path[group]] += self.search.size[group]
+        self._free_capacity[self._path[group]] += self.search.size[group]
         for link in self._path[group].tolist():
             self._groups_on[link].remove(group)

@@ -1,7 +1,17 @@
-"""Partial pinning: pinned targets fill each link up to a level, and ECMP takes the rest.
+"""Partial pinning: pinned routes fill each link up to a level, and ECMP hashes the other flows.
 
-For equal flows, the level of the splittable bound pins those that divide evenly, as Ethereal does
-(arXiv 2407.00550). The samples only choose among a few plans, so no plan is fitted to them.
+A switch has one next hop per target, so pinning every target cannot spread, say, eight flows evenly
+over seven spines. Hashed flows are split over their queue pairs, and can fill the gaps. The time of
+a plan with hashed flows is a mean over sampled hashes. `solve` keeps the fastest of:
+
+- the plan that pins every target;
+- plain ECMP;
+- one plan for each of a few levels, where the level is the time for which pinned flows may occupy
+  a link.
+
+For equal flows, the level of the bound for splittable flows pins those that divide evenly, as
+Ethereal does (arXiv 2407.00550). The samples only choose among a few plans, so no plan is fitted to
+them.
 """
 
 import math
@@ -18,6 +28,7 @@ from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.models.flow_splitting.proofs.bounds import degree_bound
+from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import completion_time, simple_proofs
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
@@ -30,34 +41,45 @@ from planner.solvers.flow_splitting.search.routes.per_target import (
     prefer_routes,
 )
 
-LEVELS = (1.0, 0.9, 0.75, 0.5)
-"""Pinned load of a link, as a share of the splittable bound."""
-BELOW_PINNED = 0.95
-"""A further level for where that bound is weak, as a share of the fully pinned time."""
 LEAST_GAIN = 1.005
 """Ratio of times below which the simpler deployment is kept; samples are about this accurate."""
+
+# The constants below are tuning values.
+LEVELS = (1.0, 0.9, 0.75, 0.5)
+"""The levels, as shares of the bound for splittable flows."""
+BELOW_PINNED = 0.95
+"""A further level for where that bound is weak, as a share of the fully pinned time."""
 WARNED_GAIN = 1.02
-"""Ratio of times from which a plan for `per_target` gets a warning."""
+"""Gain from hashing, as a ratio of times, above which a fully pinned plan gets a warning."""
 PINNING_SHARE = 0.5
-"""Share of a time limit after which the search for a fully pinned plan makes way."""
+"""Share of a time limit for the local search of a fully pinned plan."""
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the fastest of the plans that pin all, some and none of the targets."""
     search = DestinationRoutingSearch(instance.view, run.part(PINNING_SHARE))
     best = search.improve()
-    stopped_by, search.run = search.run.stopping(), run
+    pinning_stopped_by = search.run.stopping()
+    search.run = run
     run.report("routes per target", answer=best)
+
     best = _hash_remainder(instance, search, best)
-    if search.repeat @ search.bound * FIT_FACTOR < _time(best) and run.stopping() is None:
+
+    pinning_may_win = search.total_bound * FIT_FACTOR < _time(best)
+    if pinning_may_win and run.stopping() is None:
         # CP-SAT's bound holds only for plans that pin everything.
-        exact = replace(search.finish(), solver_bound=None, solver=None)
-        best = min(exact, best, key=_time)
+        fully_pinned = replace(search.finish(), solver_bound=None, solver=None)
+        best = min(fully_pinned, best, key=_time)
+
     best = with_balanced_jobs(instance, search, best)
+
+    # A deployed plan stays unless the new one is measurably faster.
     if uses_ecmp(run.previous):
-        running = hashed_answer(instance, run.previous)
-        best = running if _time(running) < LEAST_GAIN * _time(best) else best
-    return replace(best, stopped_by=run.stopping() or stopped_by or best.stopped_by)
+        deployed = hashed_answer(instance, run.previous)
+        if _time(deployed) < LEAST_GAIN * _time(best):
+            best = deployed
+
+    return replace(best, stopped_by=run.stopping() or pinning_stopped_by or best.stopped_by)
 
 
 def with_balanced_jobs(
@@ -68,51 +90,66 @@ def with_balanced_jobs(
     plan = balance_jobs(search, best.plan)
     if plan is best.plan or not _jobs_gain(instance, best.plan, plan, search.run):
         return best
-    if not uses_ecmp(plan):
-        (subflows,) = list_subflows(instance.view, plan)
-        link_time = search.routes.time(subflows.routed(search.routes))
-        return replace(best, plan=plan, objective=completion_time(instance.view, [link_time]))
-    balanced = hashed_answer(instance, plan)
-    return balanced if _time(balanced) <= LEAST_GAIN * _time(best) else best
+
+    # Balancing never lengthens the busiest pinned link, but it may hinder the hashed flows.
+    if uses_ecmp(plan):
+        balanced = hashed_answer(instance, plan)
+        return balanced if _time(balanced) <= LEAST_GAIN * _time(best) else best
+
+    (subflows,) = list_subflows(instance.view, plan)
+    link_time = search.routes.time(subflows.routed(search.routes))
+    return replace(best, plan=plan, objective=completion_time(instance.view, [link_time]))
 
 
 def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, run: Run) -> bool:
     """Return whether the simulated jobs gain in the geometric mean, and the last is no later.
 
-    The search sees one link at a time, so the simulation that the answer reports decides.
+    The search sees one link at a time, so the simulation that the answer reports decides. The
+    result is `False` if the flows are too many to simulate, or the time runs out.
     """
     deadline = run.part()
     if len(instance.view.steps[0].traffic) > fluid.MAX_SIMULATED_FLOWS or deadline.is_late():
         return False
+
     startups = job_startups(instance)
-    before = fluid.job_times(instance, old) + startups
+    old_times = fluid.job_times(instance, old) + startups
     if deadline.is_late():
         return False
-    after = fluid.job_times(instance, new) + startups
+    new_times = fluid.job_times(instance, new) + startups
 
-    takes_time = before > 0
-    is_gain = np.log(after[takes_time] / before[takes_time]).sum() < 0
-    return bool(is_gain and after.max() <= LEAST_GAIN * before.max())
+    takes_time = old_times > 0
+    is_gain = np.log(new_times[takes_time] / old_times[takes_time]).sum() < 0
+    return bool(is_gain and new_times.max() <= LEAST_GAIN * old_times.max())
 
 
 def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
-    """Prefer a plan that switches can load, and warn if `per_target` excludes a faster one."""
+    """Review the final answer of any method, with regard to routes per target.
+
+    If the instance does not require such routes, they replace an equally fast plan, since switches
+    can load them. If it requires pinning every target, the answer gets a warning where partial
+    pinning would be faster.
+    """
     view = instance.view
     if not view.per_target:
         return prefer_routes(instance, answer, run)
     if view.may_hash or not answer.objective or instance.why_not_hashed(view):
         return answer
-    if _time(answer) <= WARNED_GAIN * sum(x.repeat * degree_bound(view, x) for x in view.steps):
+
+    splittable_bound = sum(step.repeat * degree_bound(view, step) for step in view.steps)
+    if _time(answer) <= WARNED_GAIN * splittable_bound:
         return answer
+
+    # Estimate the time with hashing, from the initial routes and without local search.
     workload = instance.workload.model_copy(update={"routes": "per_target_or_ecmp"})
     relaxed = instance.model_copy(update={"workload": workload})
     search = DestinationRoutingSearch(relaxed.view, run)
-    search.rounds = 0
+    search.rounds_left = 0
     search.improve()
-    time = _time(_hash_remainder(relaxed, search, answer))
-    if _time(answer) <= WARNED_GAIN * time:
+    time_with_hashing = _time(_hash_remainder(relaxed, search, answer))
+    if _time(answer) <= WARNED_GAIN * time_with_hashing:
         return answer
-    saving = 1 - time / _time(answer)
+
+    saving = 1 - time_with_hashing / _time(answer)
     message = (
         f"Leaving some targets to ECMP saves about {100 * saving:.0f} % of the time. "
         "To plan that, write `workload.routes: per_target_or_ecmp`."
@@ -129,60 +166,102 @@ def _time(answer: Answer) -> float:
 def _hash_remainder(
     instance: FlowSplitting, search: DestinationRoutingSearch, best: Answer
 ) -> Answer:
-    """Return a plan with hashed flows if one is faster than `best`."""
-    view, run = instance.view, search.run
-    bound = np.array([proof.value for proof in simple_proofs(view)])
-    unbeatable = LEAST_GAIN * (search.repeat @ bound)
-    if _time(best) <= unbeatable:
+    """Return the fastest plan with hashed flows, or `best` if none is measurably faster."""
+    view = instance.view
+    run = search.run
+    step_bound = np.array([proof.value for proof in simple_proofs(view)])
+    good_enough = LEAST_GAIN * (search.repeat @ step_bound)
+    if _time(best) <= good_enough:
         return best
-    counts, _ = usable_counts(instance)
 
-    def submit(plan: ExplicitPlan) -> float:
-        """Return the time with the most queue pairs, which never slow a plan; keep the best."""
+    queue_pair_counts, _ = usable_counts(instance)
+
+    def try_plan(plan: ExplicitPlan) -> float:
+        """Return the time of a plan, and keep it if it is the best."""
         nonlocal best
-        plans = (plan.model_copy(update={"queue_pairs": count}) for count in reversed(counts))
-        if (finest := next((each for each in plans if sample_count(view, each)), None)) is None:
+        sampled_plan = _with_most_queue_pairs(view, plan, queue_pair_counts)
+        if sampled_plan is None:
             return math.inf
-        answer = hashed_answer(instance, finest)
+
+        answer = hashed_answer(instance, sampled_plan)
         if _time(answer) * LEAST_GAIN < _time(best):
             best = answer
             run.report("hashing the remainder", answer=best)
         return _time(answer)
 
-    ecmp = all_hashed(view, queue_pairs=1)
-    higher_level = math.inf
-    submit(ecmp)
-    plans = _by_level(search, bound, ecmp)
-    while _time(best) > unbeatable and (plan := next(plans, None)) is not None:
-        # The time falls with the level, and then rises towards that of plain ECMP.
-        if (time := submit(plan)) > LEAST_GAIN * higher_level:
+    plain_ecmp = all_hashed(view, queue_pairs=1)
+    try_plan(plain_ecmp)
+
+    # As the level is lowered, the time first falls, and then rises towards that of plain ECMP.
+    plans = _plans_by_level(search, step_bound, plain_ecmp)
+    previous_time = math.inf
+    while _time(best) > good_enough:
+        plan = next(plans, None)
+        if plan is None:
             break
-        higher_level = time
+        time = try_plan(plan)
+        if time > LEAST_GAIN * previous_time:
+            break
+        previous_time = time
+
     if len(instance.workload.jobs) > 1:  # Fewer queue pairs could slow all but the longest job.
         return best
-    fastest = _time(best)
+    return _with_fewer_queue_pairs(instance, best, run)
+
+
+def _with_most_queue_pairs(
+    view: View, plan: ExplicitPlan, counts: tuple[int, ...]
+) -> ExplicitPlan | None:
+    """Return the plan with the largest of the rising `counts` that is small enough to sample.
+
+    More queue pairs never slow a plan. `None` means that the plan hashes too many flows.
+    """
+    for count in reversed(counts):
+        candidate = plan.model_copy(update={"queue_pairs": count})
+        if sample_count(view, candidate):
+            return candidate
+    return None
+
+
+def _with_fewer_queue_pairs(instance: FlowSplitting, best: Answer, run: Run) -> Answer:
+    """Halve the queue pairs of a plan for as long as it is not measurably slower than at first."""
+    max_time = LEAST_GAIN * _time(best)
     while uses_ecmp(best.plan) and best.plan.queue_pairs > 1 and run.stopping() is None:
         halved = best.plan.model_copy(update={"queue_pairs": best.plan.queue_pairs // 2})
-        if _time(answer := hashed_answer(instance, halved)) > LEAST_GAIN * fastest:
+        answer = hashed_answer(instance, halved)
+        if _time(answer) > max_time:
             break
         best = answer
     return best
 
 
-def _by_level(
-    search: DestinationRoutingSearch, bound: FloatArray, ecmp: ExplicitPlan
+def _plans_by_level(
+    search: DestinationRoutingSearch, step_bound: FloatArray, plain_ecmp: ExplicitPlan
 ) -> Iterator[ExplicitPlan]:
-    """Yield the distinct plans that pin some flows of `ecmp`, from the highest level down."""
-    routes, seen = search.routes, set()
-    for time in (np.maximum(BELOW_PINNED * search.times, bound), *np.outer(LEVELS, bound)):
+    """Yield the distinct plans that pin some flows and hash others, from the highest level down."""
+    routes = search.routes
+    levels = [np.maximum(BELOW_PINNED * search.times, step_bound)]  # Each is a time[step].
+    levels += [share * step_bound for share in LEVELS]
+
+    seen_starts = set()
+    for level in levels:
         if search.run.stopping():
             return
-        packing = LinkPacking(search, time)
-        if packing.route.tobytes() in seen:
+
+        packing = LinkPacking(search, level)
+        start = packing.route.tobytes()
+        if start in seen_starts:
             continue
-        seen.add(packing.route.tobytes())
-        route = packing.improve()[search.group[routes.routed]]
-        if route.min() == HASHED < route.max():
-            up, spine, _, down = routes.choices(route.clip(0))
-            lanes = {"up_lane": up, "down_lane": down} if routes.fabric.lanes > 1 else {}
-            yield ecmp.model_copy(update={"spine": np.where(route < 0, HASHED, spine), **lanes})
+        seen_starts.add(start)
+
+        route = packing.improve()[search.group_of_flow[routes.routed]]
+        is_hashed = route == HASHED
+        if is_hashed.all() or not is_hashed.any():
+            continue
+
+        # Hashed flows are decoded as route 0, and then marked again.
+        up_lane, spine, _, down_lane = routes.choices(route.clip(0))
+        columns = {"spine": np.where(is_hashed, HASHED, spine)}
+        if routes.fabric.lanes > 1:
+            columns |= {"up_lane": up_lane, "down_lane": down_lane}
+        yield plain_ecmp.model_copy(update=columns)

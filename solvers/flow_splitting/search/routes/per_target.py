@@ -1,14 +1,25 @@
 """Destination-based routing: mod-k or edge colouring, breakout local search, then CP-SAT.
 
-A switch has one next hop per target, in all steps. A group is the traffic of all steps from one
-leaf (with planes: from one NIC) to one target. It takes one route, and the groups of a target that
-meet at a switch leave it on the same link. Since routes couple the steps, they are searched
-together. The local search raises the weights of links that stay overloaded (the breakout method;
-Morris 1993).
+A switch has one next hop per target, in all steps of the workload. The objective is the sum over
+the steps of their repeats times the time of their busiest link. Since the routes couple the steps,
+all steps are searched together.
+
+A group is the traffic of all steps from one leaf (with planes: from one NIC) to one target. It
+takes one route, which is a spine with a lane (one of the parallel links) up and a lane down. Groups
+with the same target that meet at a switch must leave it on the same link. A route has one link in
+each tier: the uplinks, the downlinks and, with planes, the ports of the NICs.
+
+The search proceeds for as long as the time exceeds its lower bound:
+
+1. Routes follow from the index of the target (mod-k), or from an edge colouring.
+2. Local search moves groups off the links that exceed a target time, and raises the weights of
+   links that stay overloaded (the breakout method; Morris 1993).
+3. CP-SAT solves small instances exactly.
 """
 
 import functools
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -17,7 +28,7 @@ from planner.models.base.grouping import rank_by, sum_by
 from planner.models.base.rounding import COMBINATORIAL, CONTINUOUS
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import NO_LINK, NO_PATH, Routed, Routes
-from planner.models.flow_splitting.network.traffic import Flows
+from planner.models.flow_splitting.network.traffic import Flows, Pins
 from planner.models.flow_splitting.plan import HASHED
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import is_mod_k, link_tails, next_hops, targets
@@ -32,244 +43,372 @@ from planner.solvers.flow_splitting.common.heuristics.construction import (
 )
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 
-MAX_ROUNDS, PATIENCE = 500, 50
-"""Most rounds of local search without a time limit, and without progress."""
+if TYPE_CHECKING:
+    from ortools.sat.python.cp_model import CpModel
+
+TICKS = 1e9
+"""Integer time units of the CP-SAT model per completion time of the best routes."""
+
+# The constants below are tuning values.
+MAX_ROUNDS = 500
+"""Most rounds of local search, if the run has no time limit."""
+PATIENCE = 50
+"""Rounds without progress after which local search gives up a target time."""
 PROGRESS_FACTOR = 0.99
 """A round makes progress if it lowers the cost by this factor."""
 CANDIDATES = 256
-"""Groups whose moves a round evaluates."""
+"""Most groups whose moves a round evaluates."""
 PENALTY = 0.2
 """Increase of an overloaded link's weight per round."""
 MAX_CPSAT_CHOICES = 20_000
 """Groups times routes up to which CP-SAT is used."""
 CPSAT_SECONDS, CPSAT_TIME_SHARE = 5.0, 0.9
 """Time for CP-SAT without a time limit, and its share of the remaining time with one."""
-TICKS = 1e9
-"""Integer time units per completion time of the incumbent."""
 QUICK_FLOWS, QUICK_ROUNDS, QUICK_WORK = 500_000, 100, 3_000_000
-"""The search that only breaks a tie: most flows, rounds, and rounds times groups."""
+"""Limits of the search in `prefer_routes`: flows, rounds, and rounds times groups."""
 
 
 def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
-    """Exchange unsplit flows for routes per target, if a short search finds some as fast."""
-    view, plan, workload = instance.view, answer.plan, instance.workload
+    """Replace unsplit flows by routes per target, if a short search finds some as fast."""
+    view = instance.view
+    plan = answer.plan
     if not isinstance(plan, FabricPlan) or is_mod_k(plan) or instance.topology.kind != "leaf_spine":
         return answer
-    flows = sum(len(step.traffic) for step in view.steps)
+
     # Other paths could delay single flows or jobs, whose times are reported too.
-    if view.pins or workload.jobs or workload.fluid or workload.demands or flows > QUICK_FLOWS:
+    workload = instance.workload
+    if view.pins or workload.jobs or workload.fluid or workload.demands:
         return answer
+    if sum(len(step.traffic) for step in view.steps) > QUICK_FLOWS:
+        return answer
+
+    # A plan without conflicts has one next hop per target already.
     is_split = any(subflows.number_in_flow().any() for subflows in list_subflows(view, plan))
     if is_split or not len(next_hops(view, plan).conflicts):
         return answer
+
     search = DestinationRoutingSearch(view, run)
-    search.rounds = min(QUICK_ROUNDS, QUICK_WORK // len(search.first))
-    routed = search.improve()
-    is_as_fast = search.repeat @ search.times <= (answer.objective or 0.0) * FIT_FACTOR
-    return replace(answer, plan=routed.plan, objective=routed.objective) if is_as_fast else answer
+    search.rounds_left = min(QUICK_ROUNDS, QUICK_WORK // search.group_count)
+    per_target = search.improve()
+    if search.total_time <= (answer.objective or 0.0) * FIT_FACTOR:
+        return replace(answer, plan=per_target.plan, objective=per_target.objective)
+    return answer
 
 
 class DestinationRoutingSearch:
-    """The best route[group] so far, and the times[step] that it takes."""
+    """The search for a route per group, which starts from the mod-k routes.
+
+    Attributes
+    ----------
+    routes
+        The numbering of routes and links, for the flows of all steps in one list.
+    group_of_flow, step_of_flow
+        The group and the step of each flow in that list.
+    first_flow, target
+        By group: a flow that stands for it, and its target.
+    size
+        Bytes[group, step].
+    switch_of_link, rate
+        By link: the switch that sends on it, and its rate, which is infinite if the link is down.
+    repeat, bound
+        By step: how often it runs, and a lower bound on its time.
+    best_route, times
+        The best route[group] so far, and the time[step] that it takes.
+    rounds_left
+        The rounds of local search that may still run.
+    """
 
     def __init__(self, view: View, run: Run) -> None:
         assert view.fabric is not None
-        self.view, self.run, self.rng = view, run, run.rng("per target")
-        self.rounds = MAX_ROUNDS if run.remaining() is None else np.inf
-        steps = [step.flows for step in view.steps]
-        columns = zip(*((f.source, f.target, f.size, *f.nics) for f in steps), strict=True)
-        source, target, size, sender, receiver = map(np.concatenate, columns)
-        flows = Flows(source, target, size, sender, receiver, pins=view.pins)
-        self.routes = routes = Routes(view.fabric, flows, keeps_pins=True)
-        # A flow from a whole leaf has no NIC whose route would fix its plane.
-        is_free = view.fabric.is_tiered & (sender < 0)
-        key = np.where(is_free, np.arange(len(flows)), targets(routes))
-        self.first, self.group = routes.commodities(key)  # Flow[group] and group[flow].
-        self.step = np.repeat(np.arange(len(steps)), [len(step_flows) for step_flows in steps])
-        cell = (self.group * len(steps) + self.step)[routes.routed]
-        self.size = sum_by(cell, size[routes.routed], len(self.first), len(steps))
-        self.target, self.tail = targets(routes)[self.first], link_tails(routes)
-        self.entries = np.nonzero(self.size)
-        self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
+        self.view = view
+        self.run = run
+        self.rng = run.rng("per target")
+        self.rounds_left = MAX_ROUNDS if run.remaining() is None else np.inf
+
+        step_flows = [step.flows for step in view.steps]
+        step_count = len(step_flows)
+        flows = _concatenate_flows(step_flows, view.pins)
+        self.step_of_flow = np.repeat(np.arange(step_count), list(map(len, step_flows)))
         self.repeat = np.array([step.repeat for step in view.steps])
         self.bound = np.array([proof.value for proof in simple_proofs(view.fully_pinned)])
-        self.best, self.times = self.first, np.full(len(steps), np.inf)
+
+        routes = self.routes = Routes(view.fabric, flows, keeps_pins=True)
+        self.switch_of_link = link_tails(routes)
+        self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
+
+        # A flow from a whole leaf has no NIC whose route would fix its plane, so it is a group of
+        # its own.
+        target_of_flow = targets(routes)
+        is_own_group = view.fabric.is_tiered & (flows.source_host < 0)
+        group_key = np.where(is_own_group, np.arange(len(flows)), target_of_flow)
+        self.first_flow, self.group_of_flow = routes.commodities(group_key)
+        self.group_count = len(self.first_flow)
+        self.target = target_of_flow[self.first_flow]
+
+        cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
+        self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
+        self._nonzero_sizes = np.nonzero(self.size)
+
+        self.best_route = np.zeros_like(self.first_flow)
+        self.times = np.full(step_count, np.inf)
         self._start_mod_k()
+
+    @property
+    def total_time(self) -> float:
+        """The completion time of the best routes."""
+        return float(self.repeat @ self.times)
+
+    @property
+    def total_bound(self) -> float:
+        """A lower bound on the completion time of any routes."""
+        return float(self.repeat @ self.bound)
 
     def solve(self) -> Answer:
         """Search locally, and solve small instances exactly if a gap remains."""
         self.improve()
         return self.finish()
 
-    def finish(self) -> Answer:
-        """Close the gap of a small instance with CP-SAT."""
-        if self._is_open() and len(self.first) * self.routes.count <= MAX_CPSAT_CHOICES:
-            return self._solve_cpsat()
-        reason = self.run.stopping() or (None if self.rounds else "time")
-        return replace(self.answer(), stopped_by=reason if self._is_open() else None)
-
     def improve(self) -> Answer:
         """Run the heuristics for as long as a gap and time remain."""
         for stage in (self._start_coloured, self._tighten_each_step):
-            if self._is_open() and self.run.stopping() is None:
+            if self._has_gap() and self.run.stopping() is None:
                 stage()
                 self.run.report("routes per target", answer=self.answer())
         return self.answer()
 
+    def finish(self) -> Answer:
+        """Close the gap of a small instance with CP-SAT; otherwise note why a gap remains."""
+        if self._has_gap() and self.group_count * self.routes.count <= MAX_CPSAT_CHOICES:
+            return self._solve_cpsat()
+
+        reason = self.run.stopping()
+        if reason is None and self.rounds_left == 0:
+            reason = "time"
+        return replace(self.answer(), stopped_by=reason if self._has_gap() else None)
+
     def answer(self) -> Answer:
         """Return the best plan, with the closed-form bounds."""
         routed = self.routes.routed
-        size = self.routes.flows.size
-        time = float(self.repeat @ self.times)
-        subflows = Routed(rank_by(self.step)[routed], self.best[self.group[routed]], size[routed])
-        plan = explicit_plan(self.routes.fabric, [subflows]).model_copy(
-            update={"step": self.step[routed]}
+        subflows = Routed(
+            flow=rank_by(self.step_of_flow)[routed],  # A plan numbers the flows within each step.
+            route=self.best_route[self.group_of_flow[routed]],
+            size=self.routes.flows.size[routed],
         )
-        certificate = certificate_for(self.view, simple_proofs(self.view), at=time)
-        return Answer(plan=plan, objective=time, certificate=certificate)
+        plan = explicit_plan(self.routes.fabric, [subflows])
+        plan = plan.model_copy(update={"step": self.step_of_flow[routed]})
 
-    def _is_open(self) -> bool:
+        certificate = certificate_for(self.view, simple_proofs(self.view), at=self.total_time)
+        return Answer(plan=plan, objective=self.total_time, certificate=certificate)
+
+    def links_of_all_routes(self, group: int) -> IntArray:
+        """Return link[tier, route] of a group."""
+        return self.routes.every(self.first_flow[[group]])[:, 0]
+
+    def next_hops_of_others(self, route: IntArray, groups: IntArray) -> IntArray:
+        """Return the next hops that other groups with the same target fix, under route[group].
+
+        The result is link[position in `groups`, switch], or `NO_LINK` where no next hop is fixed.
+        """
+        peers = np.flatnonzero(np.isin(self.target, self.target[groups]) & (route != HASHED))
+        has_same_target = self.target[groups[:, None]] == self.target[peers]
+        position, peer = np.nonzero(has_same_target & (groups[:, None] != peers))
+        links = self.routes.links(self.first_flow[peers], route[peers])[:, peer]
+
+        # The last column is for the placeholder links, whose switch is -1.
+        next_hop = np.full((len(groups), self.switch_of_link.max() + 2), NO_LINK)
+        next_hop[position, self.switch_of_link[links]] = links
+        return next_hop
+
+    def _has_gap(self) -> bool:
         gap = self.run.budget.gap if self.run.budget.gap > CONTINUOUS else COMBINATORIAL
-        return bool(self.repeat @ self.times > self.repeat @ self.bound * (1 + gap))
+        return self.total_time > self.total_bound * (1 + gap)
 
     def _start_mod_k(self) -> None:
         """Choose by the index of the target, shifted per leaf so that all links are used."""
-        fabric, flows = self.routes.fabric, self.routes.flows
-        place = np.append(fabric.host_place, 0)
-        slot = place[flows.target_host] + (place.max() + 1) * (flows.source + flows.target)
-        plane_offset = place[flows.source_host] if fabric.is_tiered else 0
+        fabric = self.routes.fabric
+        flows = self.routes.flows
+
+        # The index of each host on its leaf; the appended 0 serves ends without a host (-1).
+        host_index = np.append(fabric.host_place, 0)
+        leaf_shift = (host_index.max() + 1) * (flows.source + flows.target)
+        slot = host_index[flows.target_host] + leaf_shift
+
+        plane_offset = host_index[flows.source_host] if fabric.is_tiered else 0
         lane = (slot // fabric.spines + plane_offset) % fabric.lanes
         spine = np.where(flows.source != flows.target, (slot + lane) % fabric.spines, 0)
-        self._start(self.routes.number(lane, spine, np.zeros_like(lane), lane))
+        self._submit_start(self.routes.number(lane, spine, np.zeros_like(lane), lane))
 
     def _start_coloured(self) -> None:
         """Choose by an equitable edge colouring of the step in which a group sends most."""
-        route = np.zeros_like(self.step)
-        heaviest = (self.size * self.repeat).argmax(axis=1)
-        for step in np.unique(heaviest):
-            pieces = np.bincount(self.first[heaviest == step], minlength=len(route))
-            coloured = colour_routes(self.routes, pieces)
-            route[coloured.flow] = coloured.route
-        self._start(route)
+        route_of_flow = np.zeros_like(self.step_of_flow)
+        heaviest_step = (self.size * self.repeat).argmax(axis=1)
 
-    def _start(self, route: IntArray) -> None:
-        """Submit route[flow] of each group's first flow, moved off failed links and conflicts."""
-        subflows = Routed(self.first, route[self.first], self.size.sum(axis=1))
-        route = rehash_broken(self.routes, subflows, self.rng).route
-        # Groups follow the first with their target at their leaf, which decides the whole route,
-        # and at their spine, which decides its last digit: the lane down.
-        for tier, choices in enumerate((self.routes.count, self.routes.shape[3])):
-            link = self.routes.links(self.first, route)[tier]
-            key = np.where(
-                link > NO_PATH, self.target * len(self.tail) + self.tail[link], ~self.first
+        for step in np.unique(heaviest_step):
+            # The first flow of each of the step's groups is one edge, and other flows are left out.
+            edges = np.bincount(
+                self.first_flow[heaviest_step == step], minlength=len(route_of_flow)
             )
-            _, leader, place = np.unique(key, return_index=True, return_inverse=True)
-            route += route[leader[place]] % choices - route % choices
+            coloured = colour_routes(self.routes, edges)
+            route_of_flow[coloured.flow] = coloured.route
+
+        self._submit_start(route_of_flow)
+
+    def _submit_start(self, route_of_flow: IntArray) -> None:
+        """Submit the route of each group's first flow, moved off failed links and conflicts."""
+        subflows = Routed(self.first_flow, route_of_flow[self.first_flow], self.size.sum(axis=1))
+        route = rehash_broken(self.routes, subflows, self.rng).route
+
+        # Among the groups with one target at one switch, the first leads and the others follow. At
+        # a leaf they copy its whole route. At a spine they copy its lane down, which is the route
+        # number modulo the number of such lanes.
+        _, _, _, down_lanes = self.routes.shape
+        for tier, modulus in enumerate((self.routes.count, down_lanes)):
+            link = self.routes.links(self.first_flow, route)[tier]
+            target_and_switch = self.target * len(self.switch_of_link) + self.switch_of_link[link]
+            # A group without a link in this tier gets a unique negative key, and leads itself.
+            key = np.where(link > NO_PATH, target_and_switch, -1 - self.first_flow)
+            _, leader_of_key, key_index = np.unique(key, return_index=True, return_inverse=True)
+            route += route[leader_of_key[key_index]] % modulus - route % modulus
+
         self._submit(route)
 
     def _submit(self, route: IntArray) -> tuple[FloatArray, IntArray]:
-        """Keep faster routes; return busy time[step, link] and link[tier, group]."""
-        (group, step), links = self.entries, self.routes.links(self.first, route)
-        cells, size = step * len(self.rate) + links[:, group], self.size[group, step]
-        load = sum_by(cells.ravel(), np.tile(size, len(links)), len(self.bound), len(self.rate))
-        times = np.maximum((load / self.rate).max(axis=1), self.bound)
-        if self.repeat @ times * FIT_FACTOR < self.repeat @ self.times:
-            self.best, self.times = route.copy(), times
-        return load / self.rate, links
+        """Keep route[group] if faster; return busy time[step, link] and link[tier, group]."""
+        links = self.routes.links(self.first_flow, route)
 
-    def _descend(self, goal: FloatArray) -> None:
-        """Lower the weighted squares of the time by which links exceed goal[step]."""
-        route, least_cost, stalled = self.best.copy(), np.inf, 0
-        (group, step), goal = self.entries, np.where(goal > 0, goal, np.inf)[:, None]
-        scale = self.repeat[:, None] / goal
-        weight = np.ones((len(goal), len(self.rate)))
-        while stalled < PATIENCE and self.rounds > 0 and self.run.stopping() is None:
+        group, step = self._nonzero_sizes
+        cell = step * len(self.rate) + links[:, group]
+        size_per_tier = np.tile(self.size[group, step], len(links))
+        link_time = sum_by(cell.ravel(), size_per_tier, len(self.bound), len(self.rate)) / self.rate
+
+        times = np.maximum(link_time.max(axis=1), self.bound)
+        if self.repeat @ times * FIT_FACTOR < self.total_time:
+            self.best_route = route.copy()
+            self.times = times
+        return link_time, links
+
+    def _tighten_each_step(self) -> None:
+        """Halve the gap of one step at a time, since not all steps may reach their bounds."""
+        largest_gap_first = np.argsort(self.repeat * (self.bound - self.times))
+        for step in largest_gap_first:
+            previous_time = np.inf
+            while (
+                self.bound[step] * FIT_FACTOR < self.times[step] < previous_time and self._has_gap()
+            ):
+                previous_time = self.times[step]
+                target_times = self.times.copy()
+                target_times[step] = (previous_time + self.bound[step]) / 2
+                self._descend(target_times)
+
+    def _descend(self, target_times: FloatArray) -> None:
+        """Search from the best routes for some in which no link exceeds target_times[step].
+
+        The cost is the sum over steps and links of repeat / target time * excess time ** 2.
+        """
+        route = self.best_route.copy()
+        group, step = self._nonzero_sizes
+        limit = np.where(target_times > 0, target_times, np.inf)[:, None]
+        step_weight = self.repeat[:, None] / limit
+        link_weight = np.ones((len(limit), len(self.rate)))  # By [step, link].
+
+        cost_at_last_progress = np.inf
+        stalled_rounds = 0
+        while stalled_rounds < PATIENCE and self.rounds_left > 0 and self.run.stopping() is None:
             link_time, links = self._submit(route)
-            is_overloaded = link_time > goal * FIT_FACTOR
+            is_overloaded = link_time > limit * FIT_FACTOR
             if not is_overloaded.any():
                 return
-            cost = (scale * _squared_excess(link_time - goal)).sum()
-            least_cost, stalled = (
-                (cost, 0) if cost < PROGRESS_FACTOR * least_cost else (least_cost, stalled + 1)
-            )
-            weight[is_overloaded] += PENALTY
-            candidates = self.rng.permutation(
-                group[is_overloaded[step, links[:, group]].any(axis=0)]
-            )
-            self._move(route, candidates[:CANDIDATES], link_time - goal, scale * weight)
-            self.rounds -= 1
+
+            excess = link_time - limit
+            cost = (step_weight * _squared_excess(excess)).sum()
+            if cost < PROGRESS_FACTOR * cost_at_last_progress:
+                cost_at_last_progress = cost
+                stalled_rounds = 0
+            else:
+                stalled_rounds += 1
+
+            # Move a sample of the groups that send over an overloaded link.
+            link_weight[is_overloaded] += PENALTY
+            meets_overload = is_overloaded[step, links[:, group]].any(axis=0)
+            candidates = self.rng.permutation(group[meets_overload])[:CANDIDATES]
+            self._move(route, candidates, excess, step_weight * link_weight)
+            self.rounds_left -= 1
 
     def _move(
         self, route: IntArray, groups: IntArray, excess: FloatArray, weight: FloatArray
     ) -> None:
-        """Make the best moves of `groups`; one per leaf, so that they are independent."""
-        options, rows = self.routes.every(self.first[groups]), np.arange(len(groups))
-        row, step = np.nonzero(self.size[groups])
-        links, current = options[:, row], options[:, row, route[groups[row]], None]
-        time = self.size[groups[row], step, None] / self.rate[links]
-        rest = excess[step[:, None], links] - np.where(links == current, time, 0.0)
-        rise = weight[step[:, None], links] * (_squared_excess(rest + time) - _squared_excess(rest))
-        cost = np.add.reduceat(rise.sum(axis=0), np.searchsorted(row, rows))
-        cost += 1e-12 * cost.max() * self.rng.random(cost.shape)
-        fixed = self.hops_of_others(route, groups)[rows[:, None], self.tail[options]]
-        is_forbidden = (self.routes.rate[options] == 0) | ((fixed != NO_LINK) & (fixed != options))
-        cost[is_forbidden.any(axis=0)] = np.inf
-        change = cost.min(axis=1) - cost[rows, route[groups]]
+        """Move some of `groups` to their cheapest routes, changing route[group] in place.
+
+        `excess` is the time of a link above its target, and `weight` that of its square in the
+        cost. Both are by [step, link].
+        """
+        all_links = self.routes.every(self.first_flow[groups])  # By [tier, candidate, route].
+        candidate = np.arange(len(groups))
+        cost = self._route_costs(route, groups, all_links, excess, weight)
+        cost += 1e-12 * cost.max() * self.rng.random(cost.shape)  # Breaks ties.
+
+        # A route must work, and must agree with the next hops of other groups.
+        next_hop = self.next_hops_of_others(route, groups)
+        required_link = next_hop[candidate[:, None], self.switch_of_link[all_links]]
+        has_conflict = (required_link != NO_LINK) & (required_link != all_links)
+        is_down = self.routes.rate[all_links] == 0
+        cost[(is_down | has_conflict).any(axis=0)] = np.inf
+
+        # Of the improving moves, keep the best per sending leaf and then per receiving leaf, so
+        # that they share no link.
+        change = cost.min(axis=1) - cost[candidate, route[groups]]
         chosen = np.argsort(change)[: (change < 0).sum()]
-        for leaf in (self.routes.flows.source, self.routes.flows.target):
-            chosen = chosen[rank_by(leaf[self.first[groups[chosen]]]) == 0]
+        for leaf_of_flow in (self.routes.flows.source, self.routes.flows.target):
+            leaf = leaf_of_flow[self.first_flow[groups[chosen]]]
+            chosen = chosen[rank_by(leaf) == 0]
         route[groups[chosen]] = cost[chosen].argmin(axis=1)
 
-    def hops_of_others(self, route: IntArray, groups: IntArray) -> IntArray:
-        """Return link[one of `groups`, switch] that other groups take to its target, if any."""
-        others = np.flatnonzero(np.isin(self.target, self.target[groups]) & (route != HASHED))
-        own = groups[:, None]
-        row, other = np.nonzero((self.target[own] == self.target[others]) & (own != others))
-        links = self.routes.links(self.first[others], route[others])[:, other]
-        hops = np.full((len(groups), self.tail.max() + 2), NO_LINK)
-        hops[row, self.tail[links]] = links
-        return hops
+    def _route_costs(
+        self,
+        route: IntArray,
+        groups: IntArray,
+        all_links: IntArray,
+        excess: FloatArray,
+        weight: FloatArray,
+    ) -> FloatArray:
+        """Return the cost[candidate, route] that each of `groups` adds if it is placed anew."""
+        # An entry is a candidate with a step in which it sends; arrays are by [tier, entry, route].
+        candidate, step = np.nonzero(self.size[groups])
+        group = groups[candidate]
+        links = all_links[:, candidate]
+        current_links = all_links[:, candidate, route[group], None]
 
-    def _tighten_each_step(self) -> None:
-        """Halve the gap of one step at a time, since not all steps may reach their bounds."""
-        for step in np.argsort(self.repeat * (self.bound - self.times)):
-            before = np.inf
-            while self.bound[step] * FIT_FACTOR < self.times[step] < before and self._is_open():
-                before, goal = self.times[step], self.times.copy()
-                goal[step] = (before + self.bound[step]) / 2
-                self._descend(goal)
+        own_time = self.size[group, step, None] / self.rate[links]
+        without_group = excess[step[:, None], links] - np.where(
+            links == current_links, own_time, 0.0
+        )
+        added_square = _squared_excess(without_group + own_time) - _squared_excess(without_group)
+        entry_cost = (weight[step[:, None], links] * added_square).sum(axis=0)
+
+        # Sum over the entries of each candidate, which are consecutive.
+        first_entry = np.searchsorted(candidate, np.arange(len(groups)))
+        cost: FloatArray = np.add.reduceat(entry_cost, first_entry)
+        return cost
 
     def _solve_cpsat(self) -> Answer:
-        """Solve the model with a Boolean per group and route; times round down, to keep bounds."""
+        """Minimise the completion time with CP-SAT, starting from the best routes."""
         from planner.solvers.engines.cpsat import solve_cpsat
 
-        model, options = load_cp_model().CpModel(), self.routes.every(self.first)
-        group, route = np.nonzero(self.routes.rate[options].all(axis=0))
-        taken = np.array([model.new_bool_var("") for _ in group])
-        links = options[:, group, route]
-        for own in np.split(taken, np.flatnonzero(np.diff(group)) + 1):
-            model.add_exactly_one(own)
-        scale = TICKS / float(self.repeat @ self.times)
-        ticks = scale * self.repeat
-        times = [model.new_int_var(int(bound), int(TICKS), "") for bound in ticks * self.bound]
-        next_hop = functools.cache(lambda switch, target: model.new_int_var(0, len(self.rate), ""))
-        for link in np.unique(links[links > NO_PATH]).tolist():
-            on_link = np.flatnonzero((links == link).any(axis=0))
-            for target, is_taken in zip(self.target[group[on_link]], taken[on_link], strict=True):
-                model.add(next_hop(self.tail[link], target) == link).only_enforce_if(is_taken)
-            link_time = np.minimum(self.size[group[on_link]] * ticks / self.rate[link], 2 * TICKS)
-            for time, weights in zip(times, link_time.astype(np.int64).T, strict=True):
-                model.add(taken[on_link] @ weights <= time)
-        model.minimize(sum(times))
-        for variable, is_best in zip(taken, route == self.best[group], strict=True):
-            model.add_hint(variable, bool(is_best))
-        run = self.run.part(
-            CPSAT_TIME_SHARE, CPSAT_SECONDS if self.run.remaining() is None else None
-        )
+        # A choice is a group with a working route.
+        all_links = self.routes.every(self.first_flow)
+        group, route = np.nonzero(self.routes.rate[all_links].all(axis=0))
+        ticks_per_second = TICKS / self.total_time
+        model = self._build_model(group, route, all_links[:, group, route], ticks_per_second)
+
         # With large coefficients, presolve has cut off the optimum of this model.
-        outcome = solve_cpsat(model, run=run, scale=scale, options={"cp_model_presolve": False})
+        options = {"cp_model_presolve": False}
+        max_seconds = CPSAT_SECONDS if self.run.remaining() is None else None
+        run = self.run.part(CPSAT_TIME_SHARE, max_seconds)
+        outcome = solve_cpsat(model, run=run, scale=ticks_per_second, options=options)
+
         if outcome.values is not None:
-            self._submit(route[outcome.values[: len(route)] > 0])
+            is_chosen = outcome.values[: len(route)] > 0
+            self._submit(route[is_chosen])
         return replace(
             self.answer(),
             solver_bound=outcome.bound,
@@ -278,6 +417,60 @@ class DestinationRoutingSearch:
             backends=outcome.backends,
             deterministic=False,
         )
+
+    def _build_model(
+        self, group: IntArray, route: IntArray, links: IntArray, ticks_per_second: float
+    ) -> "CpModel":
+        """Return the model for group[choice], route[choice] and links[tier, choice].
+
+        Its first variables are a Boolean per choice. Times are rounded down to whole ticks, so the
+        solver's bound is valid.
+        """
+        model: CpModel = load_cp_model().CpModel()
+
+        # Each group makes exactly one of its choices, which are consecutive.
+        is_chosen = np.array([model.new_bool_var("") for _ in group])
+        for choices_of_group in np.split(is_chosen, np.flatnonzero(np.diff(group)) + 1):
+            model.add_exactly_one(choices_of_group)
+
+        # The time of a step includes its repeats.
+        step_ticks = ticks_per_second * self.repeat
+        step_times = [
+            model.new_int_var(int(bound), int(TICKS), "") for bound in step_ticks * self.bound
+        ]
+
+        # One variable per switch and target holds the next hop; it is created on first use.
+        next_hop = functools.cache(lambda switch, target: model.new_int_var(0, len(self.rate), ""))
+        for link in np.unique(links[links > NO_PATH]).tolist():
+            on_link = np.flatnonzero((links == link).any(axis=0))
+            switch = self.switch_of_link[link]
+            for target, literal in zip(
+                self.target[group[on_link]], is_chosen[on_link], strict=True
+            ):
+                model.add(next_hop(switch, target) == link).only_enforce_if(literal)
+
+            # Ticks[choice, step] on this link. Any value above `TICKS` rules a choice out.
+            ticks = np.minimum(self.size[group[on_link]] * step_ticks / self.rate[link], 2 * TICKS)
+            for step_time, weights in zip(step_times, ticks.astype(np.int64).T, strict=True):
+                model.add(is_chosen[on_link] @ weights <= step_time)
+
+        model.minimize(sum(step_times))
+        for variable, is_best in zip(is_chosen, route == self.best_route[group], strict=True):
+            model.add_hint(variable, bool(is_best))
+        return model
+
+
+def _concatenate_flows(step_flows: list[Flows], pins: Pins | None) -> Flows:
+    """Return the flows of all steps as one list, with the hosts whose NICs carry them."""
+    senders, receivers = zip(*(flows.nics for flows in step_flows), strict=True)
+    return Flows(
+        source=np.concatenate([flows.source for flows in step_flows]),
+        target=np.concatenate([flows.target for flows in step_flows]),
+        size=np.concatenate([flows.size for flows in step_flows]),
+        source_host=np.concatenate(senders),
+        target_host=np.concatenate(receivers),
+        pins=pins,
+    )
 
 
 def _squared_excess(excess: FloatArray) -> FloatArray:

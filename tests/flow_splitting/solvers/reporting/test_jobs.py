@@ -111,7 +111,7 @@ def crowded(seed):
     ]
     instance = load(*jobs, topology={"spines": 3, "nic_rate": "2 GB/s"}, routes="per_target")
     search = DestinationRoutingSearch(instance.view, Run())
-    search.rounds = 10
+    search.rounds_left = 10
     return instance, search, search.improve()
 
 
@@ -151,7 +151,7 @@ def test_balanced_routes_are_valid_and_no_slower(seed):
     ]
     instance = load(*jobs, topology={"spines": 2, "parallel_links": 2, "nic_rate": "9 GB/s"})
     search = DestinationRoutingSearch(instance.view, Run())
-    search.rounds = 10
+    search.rounds_left = 10
     before = search.improve()
     after = evaluate(instance, balance_jobs(search, before.plan))
     assert not after.violations
