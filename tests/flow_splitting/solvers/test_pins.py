@@ -160,7 +160,7 @@ def test_pinned_spines_are_not_ordered():
     whole = by_cpsat.build_model(
         group_flows(instance.view.steps[0].flows), instance.view.fabric, 0.0
     )
-    assert [spines.tolist() for spines in whole.twins] == [[0, 1]]
+    assert [spines.tolist() for spines in whole.identical_spines] == [[0, 1]]
     assert solved(instance, "exact").objective == 6
 
 

@@ -117,7 +117,7 @@ def _fall_back_to_ecmp(
         workload = failed.workload.model_copy(update={"routes": "per_target_or_ecmp"})
         failed = failed.model_copy(update={"workload": workload})
 
-    # The flows are looked up anew, since a failed port may have renumbered them.
+    # The flows are looked up again, since a failed port may have renumbered them.
     pinned = _with_busiest_lanes_failed(intact, failed.view, pinned_part(plan))
     return failed, _look_up_routes(intact, pinned, failed.view, plan.queue_pairs or 1)
 

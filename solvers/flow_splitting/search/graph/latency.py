@@ -136,7 +136,7 @@ class _LocalSearch:
 
         has_moved = True
         while has_moved:
-            # Try the subflows that are dearer than on their ideal paths, the largest waste first.
+            # Try the subflows that cost more than on their ideal paths, the largest waste first.
             length = np.where(self._excess() > 0, self._cost + EXCESS_COST, self._cost)
             detour = Paths.from_lists(self._paths).lengths(length) - ideal_cost
             order = np.argsort(-plan.size * detour, kind="stable")

@@ -371,7 +371,7 @@ class DestinationRoutingSearch:
         excess: FloatArray,
         weight: FloatArray,
     ) -> FloatArray:
-        """Return the cost[candidate, route] that each of `groups` adds if it is placed anew."""
+        """Return the cost[candidate, route] that each of `groups` adds if it is reinserted."""
         # An entry is a candidate with a step in which it sends; arrays are by [tier, entry, route].
         candidate, step = np.nonzero(self.size[groups])
         group = groups[candidate]
