@@ -1,4 +1,12 @@
-"""Registry of the gossip methods, in the order in which `auto` considers them."""
+"""Registry of the gossip methods, in the order in which `auto` considers them.
+
+`auto` takes the first method that fits the instance and does not refuse it. A method's `fits`
+returns the reason for choosing it, or `None` if a later method is better; its `refuses` returns why
+it cannot solve the instance at all. A method without `fits` runs only when the user names it.
+
+Most instances go to `newton`, an interior-point method for the semidefinite program (SDP). Large
+ones go to `unfolding`, which reweights the edges iteratively and may leave a gap.
+"""
 
 from collections.abc import Callable
 
@@ -32,31 +40,44 @@ def _fits(why: str) -> Callable[[GossipRates], str | None]:
 
 
 def _fits_orbits(instance: GossipRates) -> str | None:
-    """Accept large graphs without slow links, which symmetry reduction cannot leave out."""
-    is_suited = instance.view.edges > newton.QUICK_EDGES and not slow_sets(instance.view)
-    return "symmetry leaves few rates to choose" if is_suited else None
+    """Accept large graphs, unless they have slow links: symmetry reduction cannot drop those."""
+    if instance.view.edges <= newton.QUICK_EDGES or slow_sets(instance.view):
+        return None
+    return "symmetry leaves few rates to choose"
 
 
 def _fits_unfolding(instance: GossipRates) -> str | None:
     """Accept large graphs; the threshold is higher where reweighting leaves a wide gap."""
     view = instance.view
-    prefers_newton = (
-        view.objective in ("total_resistance", *SYNCHRONOUS) or refuses_limits(view) is not None
-    )
-    max_edges = newton.MAX_EDGES if prefers_newton else newton.SLOW_EDGES
+    has_more_than_total_budget = refuses_limits(view) is not None
+    if view.objective in ("total_resistance", *SYNCHRONOUS) or has_more_than_total_budget:
+        max_newton_edges = newton.MAX_EDGES
+    else:
+        max_newton_edges = newton.SLOW_EDGES
     if view.clock is not None:
-        max_edges //= 2  # Newton's method has two variables for each edge.
-    return f"a large network of {view.edges:,} edges" if view.edges > max_edges else None
+        max_newton_edges //= 2  # Newton's method has two variables for each edge.
+
+    return f"a large network of {view.edges:,} edges" if view.edges > max_newton_edges else None
 
 
 def _follows_unfolding(instance: GossipRates) -> bool:
-    """Return whether to run as a later stage; on the largest graphs `newton` has already run it."""
+    """Return whether `auto` continues with `unfolding` after another method has left a gap."""
     view = instance.view
     if view.edges <= newton.QUICK_EDGES:
         return False
-    # Nor does reweighting close the small gap that `newton` may leave on weights.
-    is_useless = view.edges > newton.SLOW_EDGES or view.objective in SYNCHRONOUS
-    return not is_useless or orbits.refuses(instance) is None
+    if view.edges <= newton.SLOW_EDGES and view.objective not in SYNCHRONOUS:
+        return True
+
+    # On the largest graphs, `newton` has already run `unfolding`, and on mixing weights it leaves
+    # a gap too small for reweighting to close. Only `orbits` can then be improved upon.
+    return orbits.refuses(instance) is None
+
+
+def _fits_newton(instance: GossipRates) -> str:
+    """Accept every graph that the earlier methods have passed over."""
+    if instance.view.edges <= newton.QUICK_EDGES:
+        return "a network of moderate size"
+    return f"exact, though slow for {instance.view.edges:,} edges"
 
 
 METHODS = (
@@ -121,11 +142,7 @@ METHODS = (
         is_quick=is_quick,
         opening=_INITIAL,
         refuses=newton.refuses,
-        fits=lambda instance: (
-            "a network of moderate size"
-            if instance.view.edges <= newton.QUICK_EDGES
-            else f"exact, though slow for {instance.view.edges:,} edges"
-        ),
+        fits=_fits_newton,
         wins_on="grid_8x8_busy",
     ),
     Method(

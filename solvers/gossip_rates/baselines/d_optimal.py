@@ -1,9 +1,11 @@
 """D-optimal edge rates by the multiplicative algorithm, with SQUAREM acceleration.
 
-At a total cost of 1, the largest ratio of effective resistance R_e to cost c_e is at least n - 1
-(Foster's theorem). The rates p that maximise log det L attain this (Kiefer and Wolfowitz 1960). The
-update p_e <- p_e R_e / (c_e (n - 1)) keeps the cost and raises the determinant (Titterington 1976).
-Pairs of updates are extrapolated (Varadhan and Roland 2008).
+This baseline minimises the largest ratio of an edge's effective resistance R_e to its cost c_e. On
+n nodes and at a total cost of 1, that ratio is at least n - 1 (Foster's theorem). The rates p that
+maximise the log-determinant of the Laplacian attain this bound (Kiefer and Wolfowitz 1960).
+
+The update p_e <- p_e R_e / (c_e (n - 1)) keeps the total cost and raises the determinant
+(Titterington 1976). Each round makes two updates and extrapolates them (Varadhan and Roland 2008).
 """
 
 from collections.abc import Callable
@@ -26,11 +28,12 @@ from planner.solvers.gossip_rates.common.refusals import refuses_clocks, refuses
 from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
 
 ACCURACY = 1e-6
-"""Relative excess of the largest resistance at which the design counts as found."""
-MIN_ROUNDS, MAX_ROUNDS = 12, 1_000
+"""Relative excess of the largest ratio over n - 1 at which the iteration stops."""
 MAX_WORK = 1e11
-"""Nodes cubed times rounds, at most."""
+"""Limit on nodes cubed times rounds. It and the range of the rounds are tuning values."""
+MIN_ROUNDS, MAX_ROUNDS = 12, 1_000
 MAX_EXTRAPOLATION = 50.0
+"""Limit on the step length of SQUAREM, at which 1 means no extrapolation; a tuning value."""
 MIN_RELATIVE_RATE = 1e-9
 """Lower limit relative to the largest rate; a multiplicative update cannot leave zero."""
 
@@ -49,11 +52,14 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     """Return the D-optimal rates, scaled to the budgets."""
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
     view = instance.view
-    shape, deadline = np.zeros(view.edges), run.part(recheck=verification_seconds(view))
+    deadline = run.part(recheck=verification_seconds(view))
+    proportions = np.zeros(view.edges)
     with blas_threads(run.budget.workers):
-        shape[view.usable] = design(view, deadline.is_late)
-    plan = RatesPlan(rate=scale_to_limits(view, shape), dropped=forbidden(view))
+        proportions[view.usable] = design(view, deadline.is_late)
+
+    plan = RatesPlan(rate=scale_to_limits(view, proportions), dropped=forbidden(view))
     proof = mixing_certificate(instance, run) or distance_certificate(view)
     return Answer(plan=plan, certificate=proof, stopped_by=deadline.ended_by)
 
@@ -67,32 +73,38 @@ def design(view: NetworkView, stop: Callable[[], bool] = lambda: False) -> Float
     rounds = int(min(max(MIN_ROUNDS, MAX_WORK / view.nodes**3), MAX_ROUNDS))
 
     def update(rate: FloatArray) -> tuple[FloatArray, float]:
-        share = resistances(view.nodes, ends, rate) / (cost * (view.nodes - 1))
-        updated = np.maximum(rate * share, MIN_RELATIVE_RATE * float(rate.max()))
-        return updated / float(cost @ updated), float(share.max())
+        """Return the updated rates, and the largest R_e / (c_e (n - 1)) before the update."""
+        edge_ratio = resistances(view.nodes, ends, rate) / (cost * (view.nodes - 1))
+        updated = np.maximum(rate * edge_ratio, MIN_RELATIVE_RATE * float(rate.max()))
+        return updated / float(cost @ updated), float(edge_ratio.max())
 
     rate: FloatArray = 1 / (cost * len(cost))
-    best, best_excess = rate, np.inf
+    best = rate
+    best_ratio = np.inf
     for _ in range(rounds):
-        first, excess = update(rate)
-        if excess < best_excess:
-            best, best_excess = rate, excess
-        if best_excess <= 1 + ACCURACY or stop():
+        once, ratio = update(rate)
+        if ratio < best_ratio:
+            best = rate
+            best_ratio = ratio
+        if best_ratio <= 1 + ACCURACY or stop():
             break
-        second, _ = update(first)
-        rate = _squarem_step(rate, first, second)
+
+        twice, _ = update(once)
+        rate = _squarem_step(rate, once, twice)
         rate = np.maximum(rate, MIN_RELATIVE_RATE * float(rate.max()))
         rate /= float(cost @ rate)
     return best
 
 
-def _squarem_step(start: FloatArray, first: FloatArray, second: FloatArray) -> FloatArray:
-    """Return the squared extrapolation of two updates, in the logarithms of the rates."""
-    origin, one, two = np.log(start), np.log(first), np.log(second)
-    step, curvature = one - origin, two - 2 * one + origin
+def _squarem_step(start: FloatArray, once: FloatArray, twice: FloatArray) -> FloatArray:
+    """Extrapolate from rates that were updated once and twice, in their logarithms."""
+    log_start, log_once, log_twice = np.log(start), np.log(once), np.log(twice)
+    step = log_once - log_start
+    curvature = log_twice - 2 * log_once + log_start
     curvature_norm = float(np.linalg.norm(curvature))
     if curvature_norm == 0:
-        return second
+        return twice
+
     length = min(max(float(np.linalg.norm(step)) / curvature_norm, 1.0), MAX_EXTRAPOLATION)
-    updated: FloatArray = np.exp(origin + 2 * length * step + length * length * curvature)
+    updated: FloatArray = np.exp(log_start + 2 * length * step + length * length * curvature)
     return updated

@@ -1,11 +1,15 @@
 """MATCHA: optimal activation probabilities of fixed matchings, by a log-barrier method.
 
-maximise    lambda_2(sum_j p_j L_j)
-such that   sum_j p_j <= C_b M,   0 <= p_j <= 1                 (Wang et al. 2019, arXiv 1905.09435)
+The edges are split into M matchings, by an edge colouring or by the user. In each round, matching j
+is active with probability p_j. With L_j its Laplacian, lambda_2 the algebraic connectivity and C_b
+the communication budget, MATCHA (Wang et al. 2019, arXiv 1905.09435) solves
 
-L_j is the Laplacian of matching j, and C_b the communication budget. The M matchings come from an
-edge colouring or from the user. The barrier method maximises a level s <= lambda_2, with damped
-Newton steps for each weight of the objective.
+    maximise    lambda_2(sum_j p_j L_j)
+    such that   sum_j p_j <= C_b M,   0 <= p_j <= 1.
+
+The barrier method maximises a level s <= lambda_2. It minimises -weight * s plus a logarithmic
+barrier of the constraints by damped Newton steps ("centring"), and repeats this for growing
+weights.
 """
 
 from collections.abc import Callable
@@ -27,18 +31,26 @@ from planner.solvers.gossip_rates.common.matchings.edge_colouring import colours
 from planner.solvers.gossip_rates.common.refusals import refuses_clocks, refuses_objective
 
 MAX_EDGES = 2_500
+"""Size limit, since the Hessian is computed from a dense matrix over all pairs of edges."""
 OPTIONS = {
     "share": "Communication budget C_b: the share of matchings active per round (default 0.5).",
     "matchings": "The matchings, as `a,b c,d; e,f` with node names (default: edge colouring).",
 }
+SHOWN_PROBABILITIES = 12
+"""Most probabilities that the answer's note lists."""
 
+# Tuning values of the barrier method.
+RELATIVE_GAP = 1e-8
+"""Duality gap, relative to the level s, at which the method stops."""
+WEIGHT_GROWTH = 20
+"""Factor on the objective's weight between two centrings."""
 CENTRING_TOLERANCE = 1e-9
 """Squared Newton decrement at which a point counts as centred."""
 MAX_STEPS = 60
-RELATIVE_GAP = 1e-8
-WEIGHT_GROWTH = 20
-"""Factor on the objective's weight between two centrings."""
-ARMIJO_FRACTION, MIN_STEP = 0.1, 1e-9
+"""Newton steps per centring."""
+ARMIJO_FRACTION = 0.1
+"""Share of the predicted decrease that a step must achieve."""
+MIN_STEP = 1e-9
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -54,25 +66,29 @@ def refuses(instance: GossipRates) -> str | None:
 
 
 def solve(instance: GossipRates, run: Run) -> Answer:
-    """Return the rates that the best activation probabilities give, brought to the limits.
+    """Return rates in proportion to the best activation probabilities, scaled to the limits.
 
     Raises `InputError` (`option-value`) for a budget or matchings that cannot be used.
     """
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
-    view, share = instance.view, _budget_option(run)
+
+    view = instance.view
+    share = _budget_option(run)
     listed = run.options.get("matchings")
     colour = colours_of(view) if listed is None else _given_matchings(instance, str(listed))
     probability = probabilities(view, colour, share, run)
+
     plan: RatesPlan | MatchingPlan
     if view.is_matching:
         plan = matching_plan(view, colour, probability / float(probability.sum()))
     else:
-        shape = np.where(colour >= 0, probability[colour], 0.0)
-        plan = RatesPlan(rate=scale_to_limits(view, shape), dropped=np.flatnonzero(colour < 0))
-    shown = ", ".join(f"{p:.4f}" for p in probability[:12]) + (
-        ", ..." if len(probability) > 12 else ""
-    )
+        rate = scale_to_limits(view, np.where(colour >= 0, probability[colour], 0.0))
+        plan = RatesPlan(rate=rate, dropped=np.flatnonzero(colour < 0))
+
+    shown = ", ".join(f"{p:.4f}" for p in probability[:SHOWN_PROBABILITIES])
+    if len(probability) > SHOWN_PROBABILITIES:
+        shown += ", ..."
     note = f"{len(probability)} matchings, activated with probability {shown}."
     return Answer(
         plan=plan,
@@ -92,11 +108,14 @@ def probabilities(view: NetworkView, colour: IntArray, share: float, run: Run) -
     weight = 1 / float(point[-1])
     while run.stopping() is None:
         point = _centre(barrier, point, weight, lambda: run.stopping() is not None)
-        if barrier.constraints / weight <= RELATIVE_GAP * float(point[-1]):
+        duality_gap = barrier.degree / weight
+        level = float(point[-1])
+        if duality_gap <= RELATIVE_GAP * level:
             break
         weight *= WEIGHT_GROWTH
-    probability = point[:-1]
+
     # Scale up until the budget is exhausted or a probability reaches 1.
+    probability = point[:-1]
     factor = min(barrier.budget / float(probability.sum()), 1 / float(probability.max()))
     scaled: FloatArray = probability * factor
     return scaled
@@ -111,14 +130,21 @@ class _Derivatives:
 
 
 class _LogBarrier:
-    """A self-concordant barrier over points (p, s), shape (M + 1,), less `weight` times s."""
+    """The function that a centring minimises, over points (p, s) of shape (M + 1,).
+
+    It is -weight s - log det S - sum_j log(p_j (1 - p_j)) - log(C_b M - sum_j p_j), where S is the
+    matrix sum_j p_j L_j - s I on the vectors with sum zero.
+    """
 
     def __init__(self, view: NetworkView, colour: IntArray, share: float) -> None:
-        self.nodes, self.count = view.nodes, int(colour.max()) + 1
-        self.used = np.flatnonzero(colour >= 0)
-        self.ends, self.colour = view.ends[self.used], colour[self.used]
+        self.nodes = view.nodes
+        self.count = int(colour.max()) + 1  # M
         self.budget = share * self.count
-        self.constraints = view.nodes + 2 * self.count
+        self.degree = view.nodes + 2 * self.count  # One for each eigenvalue of S and each limit.
+
+        is_used = colour >= 0
+        self.ends = view.ends[is_used]
+        self.colour = colour[is_used]
         if components(view.nodes, self.ends).max() > 0:
             raise refuse(
                 "option-value",
@@ -128,62 +154,81 @@ class _LogBarrier:
             )
 
     def start(self) -> FloatArray:
+        """Return a strictly feasible point: equal probabilities, and half of their lambda_2."""
         probability = np.full(self.count, 0.5 * min(1.0, self.budget / self.count))
         connectivity = float(np.linalg.eigvalsh(self._laplacian(probability))[1])
         return np.append(probability, connectivity / 2)
 
     def value(self, point: FloatArray, weight: float) -> float:
+        """Return the function's value, which is infinite outside the feasible region."""
         probability, level = point[:-1], float(point[-1])
         slack = self.budget - float(probability.sum())
         if (point <= 0).any() or (probability >= 1).any() or slack <= 0:
             return np.inf
         try:
-            factor = np.linalg.cholesky(self._shifted(probability, level))
+            factor = np.linalg.cholesky(self._slack_matrix(probability, level))
         except np.linalg.LinAlgError:
             return np.inf
+
         log_det = 2 * float(np.log(factor.diagonal()).sum()) - np.log(level)
         log_slacks = float(np.log(probability).sum() + np.log1p(-probability).sum() + np.log(slack))
         return float(-weight * level - log_det - log_slacks)
 
     def derivatives(self, point: FloatArray, weight: float) -> _Derivatives:
-        probability, level, count = point[:-1], float(point[-1]), self.count
-        full = np.linalg.inv(self._shifted(probability, level))
-        inverse = (full + full.T) / 2 - 1 / (level * self.nodes)
+        """Return the gradient and the Hessian at a strictly feasible point."""
+        count = self.count
+        probability, level = point[:-1], float(point[-1])
+
+        # With b_e the incidence vector of edge e: S^-1, all b_e^T S^-1 b_k, and all S^-1 b_e.
+        full_inverse = np.linalg.inv(self._slack_matrix(probability, level))
+        inverse = (full_inverse + full_inverse.T) / 2 - 1 / (level * self.nodes)
         gram = edge_gram(inverse, self.ends)
-        rows = inverse[self.ends[:, 0]] - inverse[self.ends[:, 1]]
-        inverse_slack = 1 / (self.budget - float(probability.sum()))
-        low, high = 1 / probability, 1 / (1 - probability)
-        gradient, hessian = np.empty(count + 1), np.empty((count + 1, count + 1))
-        gradient[:count] = -self._sum(gram.diagonal()) - low + high + inverse_slack
+        i, j = self.ends.T
+        potentials = inverse[i] - inverse[j]
+
+        # The inverse slacks of the linear constraints.
+        of_budget = 1 / (self.budget - float(probability.sum()))
+        of_lower = 1 / probability
+        of_upper = 1 / (1 - probability)
+
+        # -log det S has the derivatives -tr(S^-1 L_j) by p_j, and tr(S^-1) by s.
+        gradient = np.empty(count + 1)
+        gradient[:count] = -self._by_matching(gram.diagonal()) - of_lower + of_upper + of_budget
         gradient[count] = np.trace(inverse) - weight
-        table = np.array([self._sum(row) for row in self._sum_rows(gram * gram)])
-        hessian[:count, :count] = table + inverse_slack * inverse_slack
-        hessian[range(count), range(count)] += low**2 + high**2
-        hessian[:count, count] = hessian[count, :count] = -self._sum((rows * rows).sum(axis=1))
+
+        # Its second derivatives are tr(S^-1 L_j S^-1 L_k), -tr(S^-1 L_j S^-1) and tr(S^-1 S^-1).
+        pair_traces = np.array([self._by_matching(row) for row in self._sum_rows(gram * gram)])
+        level_column = -self._by_matching((potentials * potentials).sum(axis=1))
+        hessian = np.empty((count + 1, count + 1))
+        hessian[:count, :count] = pair_traces + of_budget * of_budget
+        hessian[range(count), range(count)] += of_lower**2 + of_upper**2
+        hessian[:count, count] = hessian[count, :count] = level_column
         hessian[count, count] = float((inverse * inverse).sum())
         return _Derivatives(gradient, hessian)
 
-    def _sum(self, values: FloatArray) -> FloatArray:
-        """Add up what belongs to the edges of each matching, shape (M,)."""
-        sums: FloatArray = np.bincount(self.colour, values, self.count).astype(np.float64)
+    def _by_matching(self, by_edge: FloatArray) -> FloatArray:
+        """Sum the values of the edges of each matching, shape (M,)."""
+        sums: FloatArray = np.bincount(self.colour, by_edge, self.count).astype(np.float64)
         return sums
 
-    def _sum_rows(self, table: FloatArray) -> FloatArray:
-        sums = np.zeros((self.count, table.shape[1]))
-        np.add.at(sums, self.colour, table)
+    def _sum_rows(self, matrix: FloatArray) -> FloatArray:
+        """Sum the rows of the edges of each matching, shape (M, columns)."""
+        sums = np.zeros((self.count, matrix.shape[1]))
+        np.add.at(sums, self.colour, matrix)
         return sums
 
     def _laplacian(self, probability: FloatArray) -> FloatArray:
         return dense_laplacian(self.nodes, self.ends, probability[self.colour])
 
-    def _shifted(self, probability: FloatArray, level: float) -> FloatArray:
-        # The constant vector gets the eigenvalue s instead of -s.
+    def _slack_matrix(self, probability: FloatArray, level: float) -> FloatArray:
+        """Return S as a full matrix, whose all-ones vector has the eigenvalue s instead of -s."""
         matrix = self._laplacian(probability)
         matrix[np.diag_indices_from(matrix)] -= level
         return matrix + 2 * level / self.nodes
 
 
 def _budget_option(run: Run) -> float:
+    """Return C_b from the option `share`, or raise `InputError` if it is not in (0, 1]."""
     given = run.options.get("share", 0.5)
     try:
         share = 0.0 if isinstance(given, bool) else float(given)
@@ -207,23 +252,26 @@ def _given_matchings(instance: GossipRates, text: str) -> IntArray:
     """
     view, names = instance.view, instance.topology.names()
     edge_of = {(a, b): index for index, (a, b) in enumerate(view.ends.tolist())}
-    colour = np.full(view.edges, -1, dtype=np.int64)
-    groups = [words for group in text.split(";") if (words := group.split())]
-    if not groups:
+    matchings = [group.split() for group in text.split(";") if group.strip()]
+    if not matchings:
         raise _matchings_error("there are none")
-    for number, words in enumerate(groups):
+
+    colour = np.full(view.edges, -1, dtype=np.int64)
+    for number, words in enumerate(matchings):
         covered: set[int] = set()
         for word in words:
             first, _, second = word.partition(",")
             a, b = names.find(first), names.find(second)
             pair = (-1, -1) if a is None or b is None else (min(a, b), max(a, b))
             edge = edge_of.get(pair)
+
             if edge is None or not view.usable[edge]:
                 raise _matchings_error(f"`{word}` is not a usable edge")
             if colour[edge] >= 0:
                 raise _matchings_error(f"`{word}` is listed twice")
             if covered & set(pair):
                 raise _matchings_error(f"`{word}` shares a node with another edge of its matching")
+
             covered |= set(pair)
             colour[edge] = number
     return colour
@@ -249,12 +297,15 @@ def _centre(
     for _ in range(MAX_STEPS):
         if stop():
             break
+
         derivatives = barrier.derivatives(point, weight)
-        scaled = derivatives.hessian * point[:, None] * point
-        direction = -_solve_newton_system(scaled, derivatives.gradient * point)
-        decrement = -float((derivatives.gradient * point) @ direction)
+        scaled_hessian = derivatives.hessian * point[:, None] * point
+        scaled_gradient = derivatives.gradient * point
+        direction = -_solve_newton_system(scaled_hessian, scaled_gradient)
+        decrement = -float(scaled_gradient @ direction)
         if decrement < CENTRING_TOLERANCE:
             break
+
         accepted = _backtrack(barrier, point, direction, weight, value, decrement)
         if accepted is None:
             break
@@ -270,8 +321,13 @@ def _backtrack(
     value: float,
     decrement: float,
 ) -> tuple[FloatArray, float] | None:
-    """Halve the step until the Armijo condition holds, up to the rounding error of the value."""
-    step, noise = 1.0, 1e-12 * abs(value)
+    """Return the next point and its value, by halving the step until the Armijo condition holds.
+
+    `direction` is relative to the entries of `point`, and `decrement` is the decrease that its
+    slope predicts for a full step. The result is `None` if no step is accepted.
+    """
+    step = 1.0
+    noise = 1e-12 * abs(value)  # The rounding error of the value.
     while step > MIN_STEP:
         trial = point * (1 + step * direction)
         trial_value = barrier.value(trial, weight)
@@ -281,13 +337,14 @@ def _backtrack(
     return None
 
 
-def _solve_newton_system(matrix: FloatArray, right: FloatArray) -> FloatArray:
+def _solve_newton_system(matrix: FloatArray, rhs: FloatArray) -> FloatArray:
+    """Solve by Cholesky factorisation or, if that fails, by regularised least squares."""
     from scipy.linalg import LinAlgError, cho_factor, cho_solve
 
     try:
-        result: FloatArray = cho_solve(cho_factor(matrix), right)
+        result: FloatArray = cho_solve(cho_factor(matrix), rhs)
     except LinAlgError:
         ridge = 1e-14 * float(np.trace(matrix))
-        solution = np.linalg.lstsq(matrix + ridge * np.eye(len(matrix)), right, rcond=None)[0]
+        solution = np.linalg.lstsq(matrix + ridge * np.eye(len(matrix)), rhs, rcond=None)[0]
         result = np.asarray(solution, dtype=np.float64)
     return result

@@ -1,4 +1,9 @@
-"""A dual bound for baselines on small graphs: the optimal embedding of fastest mixing."""
+"""A dual bound for baselines on small graphs: the optimal embedding of fastest mixing.
+
+Fastest mixing maximises the algebraic connectivity lambda_2. Its dual solution embeds the nodes as
+points, and bounds the objective of every plan. It thus shows how far a baseline is from the
+optimum.
+"""
 
 from dataclasses import replace
 
@@ -22,6 +27,7 @@ def mixing_certificate(instance: GossipRates, run: Run) -> GossipCertificate | N
     is_bounded = view.objective in ("fastest_mixing", "fewest_messages")
     if not is_bounded or view.is_matching or view.edges > MAX_EDGES or not view.usable.all():
         return None
+
     mixing = with_view(instance, replace(view, objective="fastest_mixing"))
     if newton.refuses(mixing) is not None:
         return None

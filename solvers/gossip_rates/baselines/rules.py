@@ -1,7 +1,12 @@
 """Baseline edge weights: uniform, Metropolis, maximum degree, best constant, fastest mixing.
 
-The degree-based and constant rules are those of Xiao and Boyd (2004). Synchronous averaging uses
-them as weights; asynchronous gossip scales them to the budgets as rates.
+The degree-based and constant rules are those of Xiao and Boyd (2004); d_i is the degree of node i,
+and lambda_2 and lambda_n are the second and the largest eigenvalue of the Laplacian. Synchronous
+averaging uses a rule's values as the weights of its mixing matrix. Asynchronous gossip scales them
+up to the budgets, and uses them as exchange rates.
+
+Each method takes an instance and a run, and has a `refuses_*` function that says why it does not
+apply. `equal_plan` and `metropolis_plan` return just a plan, for comparisons in answers and plots.
 """
 
 from collections.abc import Callable
@@ -81,6 +86,7 @@ def uniform(instance: GossipRates, run: Run) -> Answer:
         return infeasible
     view = instance.view
     plan = equal_plan(view)
+
     # This method is the fallback of `auto`, so it needs a bound at any size.
     proof = mixing_certificate(instance, run) or distance_certificate(view)
     return Answer(plan=plan, certificate=proof, notes=unevaluated_note(view))
@@ -90,7 +96,9 @@ def equal_plan(view: NetworkView) -> GossipPlan:
     """Return the uniform plan: equal rates, equal calls to all peers, or equal rounds."""
     if view.clock is not None:
         return uniform_calls_plan(view)
-    return equal_rounds(view) if view.is_matching else _rates(view, np.ones(view.edges))
+    if view.is_matching:
+        return equal_rounds(view)
+    return _scaled_plan(view, np.ones(view.edges))
 
 
 def metropolis(instance: GossipRates, run: Run) -> Answer:
@@ -104,15 +112,22 @@ def metropolis_hastings(instance: GossipRates, run: Run) -> Answer:
 
 
 def metropolis_plan(view: NetworkView) -> RatesPlan:
-    """Return rates at which an edge takes 1 / max(d_i, d_j) of its workers' time or budget."""
-    duration = 1.0 if view.concurrency is None else view.duration
+    """Return rates at which an edge takes 1 / max(d_i, d_j) of its workers' time or of the budget.
+
+    Unlike in `metropolis`, one capped edge or slow NIC does not slow down all other edges.
+    """
+    has_budget = view.total is not None or view.concurrency is not None
+    if not has_budget and view.nic_time is None:
+        return _scaled_plan(view, view.max_rate)
+
+    # Scale to the budgets alone, and then cap each edge by itself.
     rate = view.max_rate
-    # One capped edge or slow NIC must not slow down all other edges.
-    if view.total is not None or view.concurrency is not None:
+    if has_budget:
+        duration = 1.0 if view.concurrency is None else view.duration
         uncapped = replace(view, max_rate=np.where(view.usable, NO_LIMIT, 0.0), nic_time=None)
         rate = np.minimum(rate, scale_to_limits(uncapped, metropolis_weights(view) / duration))
-    elif view.nic_time is None:
-        return _rates(view, rate)
+
+    # Slow down only the edges at overloaded NICs.
     overload = nic_loads(view, rate)[view.ends].max(axis=1, initial=1)
     return RatesPlan(rate=rate / overload, dropped=forbidden(view))
 
@@ -133,32 +148,41 @@ def best_constant(instance: GossipRates, run: Run) -> Answer:
 def _apply_rule(
     instance: GossipRates, run: Run, rule: Callable[[NetworkView], FloatArray]
 ) -> Answer:
+    """Return the answer of a rule that gives each edge a value: as weights, or scaled as rates."""
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
     view = instance.view
     if view.objective in SYNCHRONOUS:
         weight = np.where(view.usable, rule(view), 0.0)
         return Answer(plan=RatesPlan(rate=within_eigenvalue_limit(view, weight)))
-    return Answer(plan=_rates(view, rule(view)), certificate=mixing_certificate(instance, run))
+    plan = _scaled_plan(view, rule(view))
+    return Answer(plan=plan, certificate=mixing_certificate(instance, run))
 
 
-def _rates(view: NetworkView, shape: FloatArray) -> RatesPlan:
-    return RatesPlan(rate=scale_to_limits(view, shape), dropped=forbidden(view))
+def _scaled_plan(view: NetworkView, proportions: FloatArray) -> RatesPlan:
+    """Return the plan with the largest multiple of `proportions` that fits the limits."""
+    return RatesPlan(rate=scale_to_limits(view, proportions), dropped=forbidden(view))
 
 
 def refuses_fastest_mixing(instance: GossipRates) -> str | None:
-    """Return why the baseline does not apply to an instance, or `None`."""
+    """Return why no method can maximise lambda_2 for an instance, or `None`."""
     refusal = refuses_objective(instance.view.objective)
-    if refusal is not None or _mixing_method(instance) is not None:
+    if refusal is not None:
         return refusal
+    if _mixing_method(instance) is not None:
+        return None
     return newton.refuses(instance)
 
 
 def fastest_mixing(instance: GossipRates, run: Run) -> Answer:
-    """Return the rates with the largest lambda_2 within the limits, and their embedding."""
-    answer = (_mixing_method(instance) or newton.solve)(_as_fastest_mixing(instance), run)
+    """Return the rates with the largest lambda_2 within the limits, whatever the objective."""
+    solve = _mixing_method(instance) or newton.solve
+    answer = solve(_as_fastest_mixing(instance), run)
     if answer.infeasible:
         return answer
+
+    # The dual solution for lambda_2 may also bound the instance's own objective.
     proof = None
     if isinstance(answer.certificate, EmbeddingCertificate):
         proof = with_bound(instance.view, answer.certificate)
@@ -166,7 +190,7 @@ def fastest_mixing(instance: GossipRates, run: Run) -> Answer:
 
 
 def _mixing_method(instance: GossipRates) -> Callable[[GossipRates, Run], Answer] | None:
-    """Return the first of the exact and the bounded methods that takes the instance."""
+    """Return the fastest method that can maximise lambda_2, or `None` if none is suitable."""
     mixing = _as_fastest_mixing(instance)
     if closed_forms.refuses(mixing) is None:
         return closed_forms.solve

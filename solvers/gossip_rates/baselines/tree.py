@@ -1,7 +1,10 @@
 """Baseline: gossip on a shortest-path spanning tree, compared with a reduce and broadcast.
 
-Trees are grown from the nodes of highest degree, and ranked by their communication cost at equal
-rates. The rates are then optimised on the best one.
+Shortest-path trees are grown from the nodes of highest degree, with the edge costs as lengths. They
+are ranked by their "messages" at equal rates: the communication cost of accelerated gossip per
+gradient step. The rates are then optimised on the best tree, and all other edges are dropped.
+
+A tree also allows exact averaging by a reduce and a broadcast, so a note compares the two.
 """
 
 import math
@@ -23,12 +26,15 @@ from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.symmetric import closed_forms
 
+# The numbers below are tuning values.
 MAX_EDGES = 200
 """Size up to which the interior-point method optimises the rates on the tree."""
 BLENDS = 9
-"""Blends of rates that are tried on a large tree."""
+"""Blends of rates that are tried on a larger tree."""
 MAX_ROOTS = 24
+"""Number of trees that are compared."""
 LARGE_NODES, MAX_ROOTS_IF_LARGE = 5_000, 2
+"""Above this many nodes, only this many trees are compared."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -43,12 +49,14 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     """Return rates on the best of several trees of cheapest paths; the other edges are dropped."""
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
     view = instance.view
     trees = [_shortest_path_tree(view, root) for root in _roots(view)]
-    kept = min(trees, key=lambda tree: _uniform_messages(view, tree))
+    tree_edges = min(trees, key=lambda tree: _uniform_messages(view, tree))
+
     rate = np.zeros(view.edges)
-    rate[kept] = _best_rates(instance, kept, run)
-    dropped = np.setdiff1d(np.arange(view.edges), kept)
+    rate[tree_edges] = _best_rates(instance, tree_edges, run)
+    dropped = np.setdiff1d(np.arange(view.edges), tree_edges)
     plan = RatesPlan(rate=rate, dropped=dropped)
     return Answer(
         plan=plan,
@@ -77,66 +85,75 @@ def _shortest_path_tree(view: NetworkView, root: int) -> IntArray:
     _, parent = csgraph.dijkstra(graph, directed=False, indices=root, return_predecessors=True)
     child = np.flatnonzero(parent >= 0)
     pairs = np.sort(np.stack([parent[child], child], axis=1), axis=1)
-    # The edges of a view are sorted by their ends.
-    key = view.ends[:, 0] * view.nodes + view.ends[:, 1]
-    edges: IntArray = np.sort(np.searchsorted(key, pairs[:, 0] * view.nodes + pairs[:, 1]))
+
+    # The edges of a view are sorted by their ends, so binary search finds the edge of each pair
+    # once the pairs are encoded as numbers.
+    encoding = np.array([view.nodes, 1])
+    edges: IntArray = np.sort(np.searchsorted(view.ends @ encoding, pairs @ encoding))
     return edges
 
 
-def _uniform_messages(view: NetworkView, kept: IntArray) -> float:
+def _uniform_messages(view: NetworkView, tree_edges: IntArray) -> float:
     """Return the messages for equal rates on a tree, by which trees are compared."""
-    tree = _subgraph(view, kept)
+    tree = _subgraph(view, tree_edges)
     spectral = spectral_values(
         tree, np.ones(tree.edges), np.full(tree.edges, True), needs_resistances=False
     )
     return math.inf if spectral.messages is None else spectral.messages
 
 
-def _best_rates(instance: GossipRates, kept: IntArray, run: Run) -> FloatArray:
-    """Return rates on the tree: by a closed form, the interior-point method, or a blend."""
-    tree = _subgraph(instance.view, kept)
+def _best_rates(instance: GossipRates, tree_edges: IntArray, run: Run) -> FloatArray:
+    """Return the rates of the tree's edges: by a closed form, an exact method, or a blend."""
+    tree = _subgraph(instance.view, tree_edges)
     tree_instance = with_view(instance, tree)
-    method = None
+
+    plan = None
     if closed_forms.refuses(tree_instance) is None:
-        method = closed_forms.solve
+        plan = closed_forms.solve(tree_instance, run).plan
     elif tree.edges <= MAX_EDGES and newton.refuses(tree_instance) is None:
-        method = newton.solve
-    plan = None if method is None else method(tree_instance, run).plan
+        plan = newton.solve(tree_instance, run).plan
+
     if isinstance(plan, RatesPlan):
         return plan.rate
     return scale_to_limits(tree, _blend(tree_instance, run))
 
 
 def _blend(instance: GossipRates, run: Run) -> FloatArray:
-    """Return equal rates mixed with those that mix fastest, where that saves messages."""
-    view, uniform = instance.view, np.full(instance.view.edges, 1 / instance.view.edges)
+    """Return the blend of equal and fastest-mixing rates that needs the fewest messages.
+
+    For other objectives, or without a closed form for fastest mixing, the rates stay equal.
+    """
+    view = instance.view
+    uniform = np.full(view.edges, 1 / view.edges)
     mixing = with_view(instance, replace(view, objective="fastest_mixing"))
     if view.objective != "fewest_messages" or closed_forms.refuses(mixing) is not None:
         return uniform
     plan = closed_forms.solve(mixing, run).plan
     if not isinstance(plan, RatesPlan):
         return uniform
-    fast = plan.rate / float(plan.rate.sum())
+
+    fastest = plan.rate / float(plan.rate.sum())
     blends: list[FloatArray] = [
-        uniform + share * (fast - uniform) for share in np.linspace(0, 1, BLENDS).tolist()
+        uniform + share * (fastest - uniform) for share in np.linspace(0, 1, BLENDS).tolist()
     ]
-    kept = np.full(view.edges, True)
+    all_edges = np.full(view.edges, True)
 
     def messages(rate: FloatArray) -> float:
-        cost = spectral_values(view, rate, kept, needs_resistances=True).messages
+        cost = spectral_values(view, rate, all_edges, needs_resistances=True).messages
         return math.inf if cost is None else cost
 
     return min(blends, key=messages)
 
 
-def _subgraph(view: NetworkView, kept: IntArray) -> NetworkView:
+def _subgraph(view: NetworkView, tree_edges: IntArray) -> NetworkView:
+    """Return the network that has only the tree's edges, renumbered."""
     return replace(
         view,
-        ends=view.ends[kept],
-        cost=view.cost[kept],
-        duration=view.duration[kept],
-        min_rate=view.min_rate[kept],
-        max_rate=view.max_rate[kept],
+        ends=view.ends[tree_edges],
+        cost=view.cost[tree_edges],
+        duration=view.duration[tree_edges],
+        min_rate=view.min_rate[tree_edges],
+        max_rate=view.max_rate[tree_edges],
     )
 
 
@@ -146,6 +163,8 @@ def _all_reduce_note(view: NetworkView, rate: FloatArray) -> str:
     exact = 2 * (view.nodes - 1)
     if spectral.connectivity <= 0:
         return f"A reduce and a broadcast along the tree take {exact:,} one-way messages."
+
+    # The squared error falls at least as exp(-lambda_2 t / 2), and an exchange is two messages.
     gossip = 2 * float(rate.sum()) * math.log(1e6) / (spectral.connectivity / 2)
     better = "fewer" if exact < gossip else "more"
     advice = "; gossip is the wrong tool unless workers must not wait" if exact < gossip else ""

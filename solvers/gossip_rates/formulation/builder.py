@@ -1,4 +1,13 @@
-"""Exposes the gossip SDP to `planner.formulate`: named CVXPY variables, and a plan decoder."""
+"""Exposes the gossip SDP to `planner.formulate`: named CVXPY variables, and a plan decoder.
+
+Users add their own constraints to the model, solve it, and decode the solution into a plan. This
+module therefore presents the variables and budgets of `sdp` by node names and in the instance's
+units, and says for which plans the model's optimum is a bound (its scope).
+
+Two objectives depend on the largest effective resistance of any edge, even an unused one. For
+`gradient_rate`, the model leaves out the slow links that the default search drops.
+`fewest_messages` does not depend on the scale of the rates, so its variables are relative rates.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -21,7 +30,7 @@ from planner.solvers.gossip_rates.formulation import decoding, sdp
 from planner.solvers.gossip_rates.formulation.refusals import refuses
 
 _NOISE = 1e-6
-"""Share of the highest rate below which an interior point stands for zero."""
+"""Fraction of the highest rate below which a value of the interior-point solver counts as zero."""
 _RELATIVE = (
     "every choice of rates up to a common factor, which `plan` sets to reach the limits; constrain "
     "only ratios of rates"
@@ -53,99 +62,136 @@ def _refuses(instance: GossipRates) -> str | None:
 
 
 def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -> Formulation:
+    """Return the model of an instance; with `every_edge`, it keeps the slow links too."""
     dropped = NO_EDGES
     if not every_edge and slow_sets(instance.view):
         # The choice of edges is not convex, so the model takes it from the search.
         dropped = cast("RatesPlan", search(instance, Run()).plan).dropped
-    view, names = subgraph(instance.view, dropped), instance.topology.names()
+    view = subgraph(instance.view, dropped)
     program = sdp.build(view)
-    problem, unit = program.problem, program.unit
+
+    names = instance.topology.names()
     edges = [(names[first], names[second]) for first, second in view.ends[program.used].tolist()]
+    dropped_edges = [(names[first], names[second]) for first, second in view.ends[dropped].tolist()]
     is_relative = view.objective == "fewest_messages"
     has_resistances = is_relative or view.objective == "gradient_rate"
-    family = "weight" if view.objective in SYNCHRONOUS else "rate"
-    variables: dict[str, Any] = {
-        "relative_rate" if is_relative else family: {
-            edge: unit * program.rate[index] for index, edge in enumerate(edges)
-        }
-    }
-    if view.clock is not None and not is_relative:
-        both_ways = [*edges, *((second, first) for first, second in edges)]
-        variables["calls"] = {
-            edge: unit * program.calls[index] for index, edge in enumerate(both_ways)
-        }
-    kept, scope = edge_scope(instance, view.usable), f"every choice of {family}s within the limits"
+    quantity = "weight" if view.objective in SYNCHRONOUS else "rate"
+    variables = _variables(program, quantity, edges, dropped_edges)
+    constraints, limits = _budgets(program, names, edges)
+
+    kept_edges = edge_scope(instance, view.usable)
+    scope = f"every choice of {quantity}s within the limits"
     if len(dropped):
-        scope += f", on {kept}; the option `every_edge` keeps slow links"
-    for first, second in view.ends[dropped].tolist():
-        variables[family][names[first], names[second]] = zero = 0 * program.rate[0]
-        for caller, peer in ((first, second), (second, first)) if "calls" in variables else ():
-            variables["calls"][names[caller], names[peer]] = zero
+        scope += f", on {kept_edges}; the option `every_edge` keeps slow links"
 
     def decode(_: object) -> RatesPlan:
-        # Dropping more than the solver's noise, as `by_sdp` does, may violate an added constraint.
-        for each in (program.rate, *([] if view.clock is None else [program.calls])):
-            each.value = np.where(abs(each.value) > _NOISE * abs(each.value).max(), each.value, 0)
+        # The method `sdp` also removes larger rates, but that could violate an added constraint.
+        _remove_noise(program.rate)
+        if view.clock is not None:
+            _remove_noise(program.calls)
         plan = decoding.plan(program) if is_relative else _plan(program)
         return plan.model_copy(update={"dropped": dropped})
 
-    constraints, limits = _budgets(program, names, edges)
-    scales = {
-        "fastest_mixing": unit,
-        "gradient_rate": unit,
-        "total_resistance": view.nodes / unit,
+    # Factors from the program's objective to that of the instance.
+    objective_scales = {
+        "fastest_mixing": program.unit,
+        "gradient_rate": program.unit,
+        "total_resistance": view.nodes / program.unit,
         "fewest_messages": float(view.cost.mean()),
     }
     return Formulation(
         library="cvxpy",
-        model=problem,
+        model=program.problem,
         variables={name: EdgeMapping(by_edge) for name, by_edge in variables.items()},
         constraints={} if is_relative else constraints,
         limits=limits,
         objective=view.objective,
         unit=view.unit if view.objective in ("fastest_mixing", "gradient_rate") else "1",
-        scale=scales.get(view.objective, 1.0),
+        scale=objective_scales.get(view.objective, 1.0),
         scope=_RELATIVE if is_relative else scope,
-        bound_scope=kept if has_resistances else None,
+        bound_scope=kept_edges if has_resistances else None,
         decode=decode,
         _fixed_choices=lambda _: _FIXED_EDGES if has_resistances else None,
     )
 
 
+def _variables(
+    program: sdp.GossipSdp,
+    quantity: str,
+    edges: list[tuple[str, str]],
+    dropped_edges: list[tuple[str, str]],
+) -> dict[str, Any]:
+    """Return CVXPY expressions in the instance's units, by variable name and then by edge.
+
+    `quantity` is "rate" or "weight". `edges` names the ends of the program's edges, in its order.
+    """
+    view, unit = program.view, program.unit
+    is_relative = view.objective == "fewest_messages"
+    rates = {edge: unit * program.rate[index] for index, edge in enumerate(edges)}
+    variables: dict[str, Any] = {"relative_rate" if is_relative else quantity: rates}
+
+    if view.clock is not None and not is_relative:
+        both_ways = [*edges, *((second, first) for first, second in edges)]
+        variables["calls"] = {
+            edge: unit * program.calls[index] for index, edge in enumerate(both_ways)
+        }
+
+    # A dropped link gets a zero expression, so that constraints can still refer to it.
+    for first, second in dropped_edges:
+        zero = 0 * program.rate[0]
+        variables[quantity][first, second] = zero
+        if "calls" in variables:
+            variables["calls"][first, second] = zero
+            variables["calls"][second, first] = zero
+    return variables
+
+
+def _remove_noise(variable: Any) -> None:
+    """Set the negligible entries of a solved CVXPY variable to zero."""
+    magnitude = abs(variable.value)
+    variable.value = np.where(magnitude > _NOISE * magnitude.max(), variable.value, 0)
+
+
 def _budgets(
     program: sdp.GossipSdp, names: Naming, edges: list[tuple[str, str]]
 ) -> tuple[dict[str, Any], dict[str, Limit]]:
-    """Return the budgets by worker and the maximum rates by edge, and the units of their prices."""
+    """Return the limit constraints by name and by worker or edge, and the units of their duals."""
     view: Any = program.view
-    rows: dict[str, Any] = {}
-    for family in sdp.BUDGETS:
-        for node, row in program.named(family).items():
-            key = "all" if family == "total" else names[node]
-            rows.setdefault(family, {})[key] = row.set_label(f"{family}({key})")
-    if caps := program.named("max_rate"):
-        rows["max_rate"] = EdgeMapping({edges[edge]: row for edge, row in caps.items()})
-    rate = "exchange/s" if view.unit == "1/s" else "unit of rate"
-    # Each budget's row is divided by its limit.
-    return rows, {
+    constraints: dict[str, Any] = {}
+    for budget in sdp.BUDGETS:
+        for node, row in program.named(budget).items():
+            key = "all" if budget == "total" else names[node]
+            constraints.setdefault(budget, {})[key] = row.set_label(f"{budget}({key})")
+    if max_rates := program.named("max_rate"):
+        constraints["max_rate"] = EdgeMapping({edges[edge]: row for edge, row in max_rates.items()})
+
+    # Each budget's row is divided by its limit, so its dual must be divided by the limit too.
+    rate_unit = "exchange/s" if view.unit == "1/s" else "unit of rate"
+    limits = {
         "total": Limit("unit of `budget.total`", lambda _: 1 / view.total),
         "node": Limit("concurrent exchange", lambda name: 1 / view.concurrency[names.find(name)]),
-        "clock": Limit(rate, lambda name: 1 / view.clock[names.find(name)]),
+        "clock": Limit(rate_unit, lambda name: 1 / view.clock[names.find(name)]),
         "nic": Limit("unit of the NIC's utilisation", lambda _: 1.0),
-        "max_rate": Limit(rate, lambda _: 1 / program.unit),
+        "max_rate": Limit(rate_unit, lambda _: 1 / program.unit),
     }
+    return constraints, limits
 
 
 def _plan(program: sdp.GossipSdp) -> RatesPlan:
-    """Return the rates as they were found, scaled down if rounding exceeds a limit.
+    """Return the solver's rates as a plan, scaled down if rounding exceeds a limit.
 
-    The method also scales them up to the first limit, which could violate an added constraint.
+    `decoding.plan` may also scale them up, which could violate a constraint that the user added.
     """
-    view, scaled = program.view, decoding.plan(program)
+    view = program.view
+    scaled_plan = decoding.plan(program)
     if view.objective in SYNCHRONOUS:
-        return scaled
+        return scaled_plan
+
     rate = np.clip(decoding.rates(program), view.min_rate, view.max_rate)
-    if scaled.rate.sum() <= rate.sum():
-        return scaled
+    is_scaled_down = scaled_plan.rate.sum() <= rate.sum()
+    if is_scaled_down:
+        return scaled_plan
+
     if view.clock is None:
         return RatesPlan(rate=rate)
     directed_calls = np.maximum(program.calls.value, 0.0) * program.unit

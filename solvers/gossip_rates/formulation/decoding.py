@@ -1,4 +1,13 @@
-"""Reads a solved SDP: the plan from its variables, and the certificate from its multipliers."""
+"""Reads a solved gossip SDP: the plan from its variables, and the certificate from its multipliers.
+
+The solver meets the constraints only to its tolerance, so the rates are clipped and scaled to be
+exactly feasible. A certificate is a dual solution from which a bound is recomputed without a
+solver. Those returned here have a `value` of 0, which the caller replaces with that bound.
+
+The program has variables only for the usable edges (`sdp.used`), in multiples of `sdp.unit`. Its
+matrices are written in `sdp.basis`, a basis of the vectors with sum zero. L is the Laplacian of the
+rates, L^+ its pseudo-inverse, and b_e the incidence vector of edge e.
+"""
 
 from typing import Any
 
@@ -23,91 +32,118 @@ from planner.solvers.gossip_rates.common.limits import (
 )
 from planner.solvers.gossip_rates.formulation.sdp import BUDGETS, GossipSdp
 
+MIN_REFERENCE_RATE = 1e-12
+"""In multiples of `sdp.unit`; a certificate needs a positive rate on every usable edge."""
+
 
 def rates(sdp: GossipSdp) -> FloatArray:
-    """Return the rates that were found."""
+    """Return the solver's rate of every edge in the instance's units, shape (m,)."""
     rate = np.zeros(sdp.view.edges)
     rate[sdp.used] = sdp.rate.value * sdp.unit
     return rate
 
 
 def plan(sdp: GossipSdp) -> RatesPlan:
-    """Return the rates within the limits, and calls where workers have clocks."""
+    """Return a feasible plan from the solver's rates, with call rates if workers have clocks."""
     view = sdp.view
     if view.clock is None:
         return RatesPlan(rate=_plan_rates(sdp))
-    twice, directed_calls = np.tile(sdp.used, 2), np.maximum(sdp.calls.value, 0.0) * sdp.unit
-    combined = np.asarray(np.bincount(twice, directed_calls, view.edges), dtype=np.float64)
-    rate, calls = scale_with_calls(view, combined, first_end_calls(view, twice, directed_calls))
+
+    # The rate of an edge is the sum of the call rates of its two ends.
+    edge_of_call = np.tile(sdp.used, 2)
+    directed_calls = np.maximum(sdp.calls.value, 0.0) * sdp.unit
+    rate = np.asarray(np.bincount(edge_of_call, directed_calls, view.edges), dtype=np.float64)
+    calls = first_end_calls(view, edge_of_call, directed_calls)
+
+    rate, calls = scale_with_calls(view, rate, calls)
     return RatesPlan(rate=rate, calls=calls)
 
 
 def _plan_rates(sdp: GossipSdp) -> FloatArray:
     """Return the rates, clipped and scaled to remove the solver's constraint violations."""
-    view, rate = sdp.view, rates(sdp)
-    if view.objective == "fdla":
+    view = sdp.view
+    rate = rates(sdp)
+    if view.objective == "fdla":  # These mixing weights may be negative.
         return scale_to_boundary(view, rate)
+
     rate = np.clip(rate, view.min_rate, view.max_rate)
-    if view.objective == "fmmc":
+    if view.objective == "fmmc":  # A Markov chain's weights sum to at most 1 at each node.
         load = node_sums(view.nodes, view.ends, rate)
         return rate / max(1.0, float(load.max()))
     return scale_to_boundary(view, rate)
 
 
 def certificate(sdp: GossipSdp) -> Proof | None:
-    """Return the certificate of the multipliers, its value still to be computed."""
+    """Return the multipliers as the objective's kind of certificate; `None` if degenerate."""
     view = sdp.view
     if view.objective in SYNCHRONOUS:
-        return _radius(sdp)
-    rate = np.zeros(view.edges)
-    rate[sdp.used] = np.maximum(rates(sdp)[sdp.used], 1e-12 * sdp.unit)
+        return _radius_certificate(sdp)
+
+    # Bounds on resistances linearise them at reference rates.
+    reference = np.zeros(view.edges)
+    reference[sdp.used] = np.maximum(rates(sdp)[sdp.used], MIN_REFERENCE_RATE * sdp.unit)
     if view.objective == "total_resistance":
         trace = float(np.trace(np.linalg.inv(sdp.laplacian.value)))
-        return ReferenceCertificate(value=0.0, reference=rate, **_budget_duals(sdp, 1 / trace))
-    dual = sdp.basis @ _dual(sdp, "connectivity") @ sdp.basis.T
-    points = gram_factor((dual + dual.T) / 2)
+        return ReferenceCertificate(value=0.0, reference=reference, **_budget_duals(sdp, 1 / trace))
+
+    # The multiplier of the constraint on lambda_2 is the Gram matrix of one point per node.
+    gram = sdp.basis @ _dual(sdp, "connectivity") @ sdp.basis.T
+    points = gram_factor((gram + gram.T) / 2)
     if view.objective == "fastest_mixing":
         return EmbeddingCertificate(value=0.0, points=points, **_budget_duals(sdp, sdp.unit))
-    return _messages(sdp, points, float(np.trace(dual)), rate)
+    return _messages_certificate(sdp, points, float(np.trace(gram)), reference)
 
 
-def _messages(
-    sdp: GossipSdp, points: FloatArray, trace: float, rate: FloatArray
+def _messages_certificate(
+    sdp: GossipSdp, points: FloatArray, gram_trace: float, reference: FloatArray
 ) -> MessagesCertificate | None:
-    """Return the certificate of the resistances.
+    """Return the certificate of an objective that limits the effective resistances R_e.
 
-    At the optimum the multiplier of edge e is theta_e beta^2 L^+ b_e b_e^T L^+.
+    The certificate has a weight theta_e for each edge's resistance, and a factor beta that balances
+    the resistances against lambda_2. At the optimum, the multiplier of edge e is the matrix
+    Y_e = theta_e beta^2 L^+ b_e b_e^T L^+, so theta_e is proportional to b_e^T Y_e b_e / R_e^2.
     """
     view, used = sdp.view, sdp.used
     inverse = np.linalg.inv(sdp.laplacian.value * sdp.unit)
-    columns = sdp.projected_incidence
-    resistance = np.einsum("ie,ij,je->e", columns, inverse, columns)
-    pairs = zip(columns.T, sdp.named("resistance").values(), strict=True)
-    along = [max(float(column @ block.dual_value @ column), 0.0) for column, block in pairs]
+    incidence = sdp.projected_incidence
+    resistance = np.einsum("ie,ij,je->e", incidence, inverse, incidence)
+
+    quadratic_forms = []
+    for b, constraint in zip(incidence.T, sdp.named("resistance").values(), strict=True):
+        quadratic_forms.append(max(float(b @ constraint.dual_value @ b), 0.0))
     theta = np.zeros(view.edges)
-    theta[used] = np.array(along) / resistance**2
+    theta[used] = np.array(quadratic_forms) / resistance**2
+
     if view.objective == "gradient_rate":
-        beta, duals = float(np.sqrt(theta.sum() / trace)), _budget_duals(sdp, sdp.unit / trace)
+        beta = float(np.sqrt(theta.sum() / gram_trace))
+        duals = _budget_duals(sdp, sdp.unit / gram_trace)
     else:
-        terms = unscaled_terms(view, points, theta, rate)
+        # `fewest_messages` has no budgets, and takes the beta that gives the tightest bound.
+        terms = unscaled_terms(view, points, theta, reference)
         if terms is None:
             return None
-        stretch, sensitivity, _ = (term / view.cost for term in terms)
-        beta, duals = minimax_scale(stretch[used], sensitivity[used]), {}
+        stretch_per_cost = terms.stretch / view.cost
+        sensitivity_per_cost = terms.sensitivity / view.cost
+        beta = minimax_scale(stretch_per_cost[used], sensitivity_per_cost[used])
+        duals = {}
     return MessagesCertificate(
-        value=0.0, points=points, theta=theta, reference=rate, beta=beta, **duals
+        value=0.0, points=points, theta=theta, reference=reference, beta=beta, **duals
     )
 
 
 def _budget_duals(sdp: GossipSdp, scale: float) -> Any:
-    """Return the duals of the budgets as the fields of a certificate."""
+    """Return the duals of the budgets, multiplied by `scale`, as the fields of a certificate."""
     rows = [(name, worker) for name in BUDGETS for worker in sdp.named(name)]
     dual = np.array([float(_dual(sdp, name, worker)) for name, worker in rows])
     return dual_fields(sdp.view, rows, dual * scale)
 
 
-def _radius(sdp: GossipSdp) -> RadiusCertificate:
-    """Return the multipliers of both ends of the spectrum, split by their eigenvalues."""
+def _radius_certificate(sdp: GossipSdp) -> RadiusCertificate:
+    """Return the certificate of the spectral radius of a mixing matrix.
+
+    Let Z be the multiplier of the upper limit on the eigenvalues, minus those of the lower limits.
+    The certificate stores Z = positive positive^T - negative negative^T.
+    """
     lower = [_dual(sdp, name) for name in ("radius_lower", "min_eigenvalue") if sdp.named(name)]
     combined = sdp.basis @ _dual(sdp, "radius_upper") @ sdp.basis.T - sum(lower)
     values, vectors = np.linalg.eigh((combined + combined.T) / 2)

@@ -8,7 +8,7 @@ from planner.solvers.gossip_rates.formulation.scaling import MAX_DENSE
 
 MAX_NODES, MAX_EDGES = 400, 2_000
 MAX_BLOCK_ROWS = 2_000
-"""Nodes times edges, where each edge has a matrix inequality."""
+"""Limit on nodes times edges, for objectives with a matrix inequality for each edge."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -18,9 +18,10 @@ def refuses(instance: GossipRates) -> str | None:
         return "choosing edges is for `select_edges`"
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
-    has_blocks = view.objective in ("fewest_messages", "gradient_rate")
+
+    has_block_per_edge = view.objective in ("fewest_messages", "gradient_rate")
     is_large = view.nodes > MAX_NODES or view.edges > MAX_EDGES
-    is_large |= has_blocks and view.nodes * view.edges > MAX_BLOCK_ROWS
+    is_large |= has_block_per_edge and view.nodes * view.edges > MAX_BLOCK_ROWS
     if is_large or (view.nodes > MAX_DENSE and not _is_sparse(view)):
         return f"{view.nodes} nodes and {view.edges} edges are too many; use `newton`"
     return None

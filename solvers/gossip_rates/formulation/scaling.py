@@ -18,7 +18,7 @@ MAX_DENSE = 60
 
 
 def typical_rate(view: NetworkView) -> float:
-    """Return the unit in which the variables are about 1: the mean of rates within the limits."""
+    """Return the unit that makes the variables about 1: the mean of some feasible rates."""
     if view.objective in SYNCHRONOUS:
         return 1.0
     rows = limit_rows(view)
@@ -29,19 +29,30 @@ def typical_rate(view: NetworkView) -> float:
 
 
 def zero_sum_basis(view: NetworkView) -> Any:
-    """Return a sparse basis (n, n - 1) of the vectors with sum zero."""
+    """Return a basis of the vectors with sum zero, shape (n, n - 1), with few non-zero entries."""
     import networkx as nx
 
-    if view.nodes > MAX_DENSE:  # A spanning tree is sparsest, but too ill-conditioned for SCS.
-        tree = nx.bfs_edges(nx.Graph(view.ends.tolist()), 0)
-        return incidence(view.nodes, np.array(list(tree))).toarray()
-    # Orthonormal Haar wavelets: each contrasts two small, connected clusters, which then merge.
-    cluster, basis = np.arange(view.nodes), np.zeros((view.nodes, view.nodes - 1))
+    if view.nodes <= MAX_DENSE:
+        return _haar_basis(view)
+
+    # The incidence matrix of a spanning tree is sparsest, but too ill-conditioned for SCS.
+    tree = nx.bfs_edges(nx.Graph(view.ends.tolist()), 0)
+    return incidence(view.nodes, np.array(list(tree))).toarray()
+
+
+def _haar_basis(view: NetworkView) -> Any:
+    """Return orthonormal Haar wavelets: each contrasts two adjacent clusters, which then merge."""
+    cluster = np.arange(view.nodes)
+    basis = np.zeros((view.nodes, view.nodes - 1))
     for vector in basis.T:
-        sides = cluster[view.ends]
-        pairs, links = np.unique(np.sort(sides[np.not_equal(*sides.T)]), axis=0, return_counts=True)
-        kept, merged = pairs[np.argmin(np.bincount(cluster)[pairs].sum(axis=1) / links)]
-        first, second = cluster == kept, cluster == merged
-        vector += first / first.sum() - second / second.sum()
-        cluster[second] = kept
+        # Choose the two clusters with the fewest nodes per link between them.
+        end_clusters = cluster[view.ends]
+        crossing = end_clusters[np.not_equal(*end_clusters.T)]
+        pairs, link_count = np.unique(np.sort(crossing), axis=0, return_counts=True)
+        node_count = np.bincount(cluster)[pairs].sum(axis=1)
+        first, second = pairs[np.argmin(node_count / link_count)]
+
+        in_first, in_second = cluster == first, cluster == second
+        vector += in_first / in_first.sum() - in_second / in_second.sum()
+        cluster[in_second] = first
     return basis / np.linalg.norm(basis, axis=0)

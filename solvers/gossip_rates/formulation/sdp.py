@@ -94,8 +94,10 @@ def build(view: NetworkView) -> "GossipSdp":
     if view.objective in ("gradient_rate", "fewest_messages"):
         resistance(sdp)
 
-    rows = [row for by_index in sdp.constraints.values() for row in by_index.values()]
-    sdp.problem = cp.Problem(objective(sdp), rows)
+    constraints: list[Any] = []
+    for by_index in sdp.constraints.values():
+        constraints.extend(by_index.values())
+    sdp.problem = cp.Problem(objective(sdp), constraints)
     return sdp
 
 
@@ -106,14 +108,14 @@ class GossipSdp:
     """The `cvxpy.Problem`, which `build` sets."""
 
     def __init__(self, view: NetworkView) -> None:
-        """Create the variables. They count multiples of `unit`, and exist for the edges `used`."""
+        """Create the variables: one rate for each usable edge (`used`), in multiples of `unit`."""
         import cvxpy as cp
 
         self.view = view
         self.used = np.flatnonzero(view.usable)
         self.unit = typical_rate(view)
         self.constraints: dict[str, dict[int, Any]] = {}
-        """By name, then by worker or by place among the usable edges; a single one has index 0."""
+        """Keyed by name, then by worker or position in `used`; a single constraint has index 0."""
 
         self.rate = cp.Variable(len(self.used), name="scaled_rate")
         if view.clock is not None:
