@@ -1,4 +1,9 @@
-"""Converts the multipliers of a semidefinite program to the fields of a certificate."""
+"""Converts the multipliers of a semidefinite program to the fields of a certificate.
+
+A certificate is a dual solution from which a bound on the objective can be recomputed without a
+solver. It stores the duals of the budgets in fields named `*_price`, and a dual matrix as a factor
+whose rows are points, one per node.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -26,16 +31,33 @@ def dual_fields(
     dual: FloatArray,
     sets: tuple[IntArray, ...] = (),
 ) -> dict[str, Any]:
-    """Return the multipliers of the shared limits as the fields of a certificate."""
-    set_duals, chosen = [], []
-    by_node = {
+    """Return the multipliers of the budget rows as keyword arguments of a certificate.
+
+    The programs divide each budget by its limit, to get a row weight @ rate <= 1. A certificate
+    refers to the undivided budget, so each multiplier is divided by the same limit.
+
+    Parameters
+    ----------
+    view
+        The network and its limits.
+    names
+        The kind and index of each row, such as ("node", 3).
+    dual
+        The multiplier of each row. Negative values are rounding errors, and count as zero.
+    sets
+        The node sets of odd size that the rows ("set", k) refer to.
+    """
+    node_limits = {
         "node_price": view.concurrency,
         "clock_price": view.clock,
         "nic_price": view.nic_time,
     }
     fields: dict[str, Any] = {
-        name: np.zeros(view.nodes) for name, limit in by_node.items() if limit is not None
+        name: np.zeros(view.nodes) for name, limit in node_limits.items() if limit is not None
     }
+
+    odd_sets = []
+    set_duals = []
     for (kind, index), multiplier in zip(names, np.maximum(dual, 0.0).tolist(), strict=True):
         if kind == "total" and view.total is not None:
             fields["total_price"] = multiplier / view.total
@@ -44,21 +66,25 @@ def dual_fields(
         elif kind == "clock" and view.clock is not None:
             fields["clock_price"][index] = multiplier / float(view.clock[index])
         elif kind == "nic":
-            fields["nic_price"][index] = multiplier
+            fields["nic_price"][index] = multiplier  # The limit is a utilisation of 1.
         elif kind == "count" and view.max_edges:
             fields["count_price"] = multiplier / view.max_edges
         elif kind == "set":
-            chosen.append(sets[index])
+            odd_sets.append(sets[index])
             set_duals.append(multiplier * 2 / (len(sets[index]) - 1))
-    if chosen:
+
+    if odd_sets:
         fields["set_price"] = np.array(set_duals)
-        fields["set_start"] = np.cumsum([0, *map(len, chosen)])
-        fields["set_node"] = np.concatenate(chosen)
+        fields["set_start"] = np.cumsum([0, *map(len, odd_sets)])
+        fields["set_node"] = np.concatenate(odd_sets)
     return fields
 
 
 def gram_factor(matrix: FloatArray) -> FloatArray:
-    """Return X such that X X^T is the semidefinite matrix, without negligible eigenvalues."""
+    """Return X, shape (n, rank), such that X X^T is the positive semidefinite `matrix`.
+
+    The columns are sorted by decreasing eigenvalue, and those of negligible ones are left out.
+    """
     values, vectors = np.linalg.eigh(matrix)
     significant = values > RANK_TOLERANCE * values[-1]
     points: FloatArray = vectors[:, significant][:, ::-1] * np.sqrt(values[significant][::-1])

@@ -23,51 +23,60 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer
 
 ROUNDING = 1e-9
+"""Relative excess over a limit that counts as a rounding error."""
 MAX_SEPARATION_NODES = 200
-"""Nodes with minimum rates up to which odd sets are looked for."""
+"""Most nodes with minimum rates for which odd sets are searched; each costs a maximum flow."""
 
 
 def prove_infeasible(instance: GossipRates) -> Answer | None:
-    """Return the proof that there is no plan, or `None`.
+    """Return an answer that proves the instance infeasible, or `None` if no cause is found.
 
     The causes are minimum rates that exceed a budget, a disconnected graph, and too small an edge
     budget.
     """
     view = instance.view
-    share, total = min_rate_loads(view)
-    node = int(share.argmax())
-    if total is not None and total > 1 + ROUNDING:
+
+    # Minimum rates. A `LeastCertificate` names the budget that they exceed, by default the total.
+    node_utilisation, total_utilisation = min_rate_loads(view)
+    busiest_node = int(node_utilisation.argmax())
+    if total_utilisation is not None and total_utilisation > 1 + ROUNDING:
         return _min_rates_answer(instance, LeastCertificate())
-    if share[node] > 1 + ROUNDING:
-        return _min_rates_answer(instance, LeastCertificate(node=node))
+    if node_utilisation[busiest_node] > 1 + ROUNDING:
+        return _min_rates_answer(instance, LeastCertificate(node=busiest_node))
     if (members := _overloaded_odd_set(view)) is not None:
         return _min_rates_answer(instance, LeastCertificate(members=members))
-    label = components(view.nodes, view.ends[available_edges(view)])
-    if label.max() > 0:
-        proof = PiecesCertificate(side=np.flatnonzero(label == 0))
-        return Answer(infeasible=True, certificate=proof, reasons=(disconnected_reason(instance),))
+
+    # A disconnected graph. The certificate lists the nodes of one component.
+    component = components(view.nodes, view.ends[available_edges(view)])
+    if component.max() > 0:
+        cut = PiecesCertificate(side=np.flatnonzero(component == 0))
+        return Answer(infeasible=True, certificate=cut, reasons=(disconnected_reason(instance),))
+
+    # Too few edges may be selected to connect the graph.
     if view.max_edges is not None and edges_needed(view) > view.max_edges:
-        few = FewEdgesCertificate()
-        return Answer(infeasible=True, certificate=few, reasons=(few_edges_reason(instance),))
+        proof = FewEdgesCertificate()
+        return Answer(infeasible=True, certificate=proof, reasons=(few_edges_reason(instance),))
     return None
 
 
 def _overloaded_odd_set(view: NetworkView) -> IntArray | None:
-    """Return an odd set whose minimum rates do not fit into matchings, or `None`.
+    """Return a node set of odd size whose minimum rates do not fit into matchings, or `None`.
 
-    The matching polytope is down-closed, so it suffices to test the minimum rates.
+    A matching has at most (|S| - 1) / 2 edges within such a set S. Higher rates only add to the
+    load, so it suffices to test the minimum rates.
     """
-    busy = np.unique(view.ends[view.min_rate > 0])
-    if not view.is_matching or not 2 < len(busy) <= MAX_SEPARATION_NODES:
+    nodes_with_min_rate = np.unique(view.ends[view.min_rate > 0])
+    if not view.is_matching or not 2 < len(nodes_with_min_rate) <= MAX_SEPARATION_NODES:
         return None
     from planner.solvers.gossip_rates.common.matchings.odd_sets import violated_sets
 
     violated = violated_sets(view, view.min_rate * view.duration)
-    return violated[0] if violated and _excess(view, violated[0]) > ROUNDING else None
+    if not violated:
+        return None
 
-
-def _excess(view: NetworkView, members: IntArray) -> float:
-    return 2 * exchanges_within(view, members) / (len(members) - 1) - 1
+    worst_set = violated[0]
+    utilisation = 2 * exchanges_within(view, worst_set) / (len(worst_set) - 1)
+    return worst_set if utilisation - 1 > ROUNDING else None
 
 
 def _min_rates_answer(instance: GossipRates, proof: LeastCertificate) -> Answer:

@@ -1,4 +1,10 @@
-"""Initial solution: uniform rates, with a dual bound from a shortest-path embedding on a line."""
+"""Initial solution: uniform rates, with a dual bound from a shortest-path embedding on a line.
+
+A method reports this answer before it searches, so that even a very short time limit gives a plan
+and a bound. The bound uses the Rayleigh quotient: for any centred positions x of the nodes, the
+algebraic connectivity is at most sum_e rate_e (x_i - x_j)^2 / sum_i x_i^2. If no edge is longer
+than the square root of its cost, the numerator is at most the total cost of the rates.
+"""
 
 from dataclasses import replace
 
@@ -29,6 +35,7 @@ from planner.solvers.gossip_rates.common.time_estimates import verification_seco
 QUICK_EDGES, QUICK_NODES = 300, 200
 """Edges and nodes up to which every step of every method takes some hundredths of a second."""
 BISECTION_STEPS = 50
+"""Halvings of the interval [0, 1] that reach about the precision of a float."""
 
 
 def is_quick(instance: GossipRates) -> bool:
@@ -37,23 +44,24 @@ def is_quick(instance: GossipRates) -> bool:
 
 
 def initial_answer(instance: GossipRates, run: Run) -> Answer | None:
-    """Report the initial solution; return it only if the method has no time to improve on it.
+    """Report the initial solution to the run, and return `None` if the search should go on.
 
-    Synchronous averaging gets Metropolis weights; workers with clocks call all their peers equally
-    often.
+    An answer is returned only if it is final: the instance is infeasible, or no time is left.
     """
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
     view = instance.view
     proof = distance_certificate(view)
     answer = Answer(certificate=proof)
-    if (plan := _equal_plan(view)) is not None:
+    if (plan := _rule_based_plan(view)) is not None:
         notes = (
             "This is the initial plan, by a simple rule without search.",
             *unevaluated_note(view),
         )
         answer = replace(answer, plan=plan, notes=notes)
     run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
+
     # Finding a better plan takes at least one more evaluation.
     deadline = run.part(recheck=2 * verification_seconds(view))
     if deadline.stopping() is None:
@@ -61,16 +69,22 @@ def initial_answer(instance: GossipRates, run: Run) -> Answer | None:
     return replace(answer, stopped_by=deadline.ended_by, deterministic=False)
 
 
-def _equal_plan(view: NetworkView) -> GossipPlan | None:
+def _rule_based_plan(view: NetworkView) -> GossipPlan | None:
+    """Return the simplest plan of the kind that the instance asks for; `None` if none is quick."""
     if view.objective == "edge_selection":
         return None
+
     if view.objective in SYNCHRONOUS:
-        is_small = view.nodes <= FULL_SPECTRUM_NODES
-        return RatesPlan(rate=best_multiple(view, metropolis_weights(view))) if is_small else None
+        # Scaling the weights of a mixing matrix needs all eigenvalues.
+        if view.nodes > FULL_SPECTRUM_NODES:
+            return None
+        return RatesPlan(rate=best_multiple(view, metropolis_weights(view)))
+
     if view.is_matching:
         if view.min_rate.any():
             return first_rounds(view, quick_rounds(view, view.min_rate, Run()))
         return equal_rounds(view)
+
     if view.clock is not None:
         return uniform_calls_plan(view)
     return RatesPlan(rate=equal_rates(view), dropped=forbidden(view))
@@ -81,11 +95,15 @@ def equal_rates(view: NetworkView) -> FloatArray:
     rate = scale_to_limits(view, np.ones(view.edges))
     if (rate >= view.min_rate).all():
         return rate
+
+    # Raising some edges to their minimum rates takes budget from the others, so bisect on r.
     low, high = 0.0, 1.0
     for _ in range(BISECTION_STEPS):
         share = (low + high) / 2
-        fits = max_scale(view, np.maximum(share * rate, view.min_rate)) >= 1
-        low, high = (share, high) if fits else (low, share)
+        if max_scale(view, np.maximum(share * rate, view.min_rate)) >= 1:
+            low = share
+        else:
+            high = share
     return np.maximum(low * rate, view.min_rate)
 
 
@@ -98,15 +116,16 @@ def distance_certificate(view: NetworkView) -> EmbeddingCertificate | None:
 def distance_embedding(view: NetworkView) -> FloatArray:
     """Return the centred distances from a peripheral node, shape (n, 1).
 
-    With edge lengths sqrt(cost), the triangle inequality makes this embedding dual feasible. A
-    double sweep finds the peripheral node, which gives a large variance.
+    With edge lengths sqrt(cost), the triangle inequality makes this embedding dual feasible. The
+    peripheral node is the farthest from node 0; it gives a large variance, and so a tight bound.
     """
     from scipy import sparse
     from scipy.sparse import csgraph
 
-    ends, length = view.ends[view.usable], np.sqrt(view.cost[view.usable])
-    shape = (view.nodes, view.nodes)
-    graph = sparse.csr_array((length, (ends[:, 0], ends[:, 1])), shape=shape)
-    distance = csgraph.dijkstra(graph, directed=False, indices=0)
-    distance = csgraph.dijkstra(graph, directed=False, indices=int(distance.argmax()))
+    i, j = view.ends[view.usable].T
+    length = np.sqrt(view.cost[view.usable])
+    graph = sparse.csr_array((length, (i, j)), shape=(view.nodes, view.nodes))
+
+    peripheral_node = int(csgraph.dijkstra(graph, directed=False, indices=0).argmax())
+    distance = csgraph.dijkstra(graph, directed=False, indices=peripheral_node)
     return np.asarray(distance - distance.mean())[:, None]

@@ -1,8 +1,13 @@
 """The budgets as linear constraints on the edge rates, and the scaling of rates to meet them.
 
-Each budget is a normalised row, weight @ rate <= 1. If workers have clocks, a program has two
-variables per edge: the call rates of all first ends, then those of all second ends. Both add to the
-edge's rate, and a clock limits the calls that leave its worker.
+A rate is the number of exchanges per unit of time on one of the m edges of the network (`view`).
+Each edge has its own minimum and maximum rate; an edge whose maximum rate is zero is forbidden, and
+all others are usable. A budget limits several edges together. It is stored as a row that is divided
+by its limit, weight @ rate <= 1.
+
+A worker with a clock wakes at a given rate and calls one peer each time. The rate of an edge is
+then the sum of the call rates of its two ends, so a program has two variables per edge: the call
+rates of all first ends, followed by those of all second ends.
 """
 
 from collections.abc import Iterator
@@ -23,25 +28,32 @@ SATURATION_TOLERANCE = 1e-11
 
 @dataclass(frozen=True, slots=True)
 class BudgetRow:
-    """The constraint weight @ rate <= 1; `name` is its kind and its node, edge or set."""
+    """The constraint weight @ rate <= 1."""
 
     name: tuple[str, int]
+    """The kind of budget, and the index of its node, edge or odd set, such as ("node", 3)."""
     weight: FloatArray
+    """The share of the budget that one unit of each variable uses."""
 
 
 def limit_rows(view: NetworkView, sets: tuple[IntArray, ...] = ()) -> list[BudgetRow]:
-    """Return every limit that several edges share, over all edges."""
+    """Return the rows of all budgets except the clocks, with one weight per edge.
+
+    `sets` adds Edmonds' constraint for each of these node sets of odd size: a round of matchings
+    has at most (|S| - 1) / 2 exchanges within a set S.
+    """
     rows = [*total_rows(view), *node_rows(view), *nic_rows(view)]
+
     if view.max_edges:
-        optional = (view.min_rate <= 0) & view.usable
-        rows.append(
-            BudgetRow(
-                ("count", 0), optional / np.where(optional, view.max_rate, 1.0) / view.max_edges
-            )
-        )
+        # Linear relaxation of the number of edges: an edge counts as rate / max_rate. Edges with a
+        # minimum rate are mandatory, and do not count.
+        is_optional = (view.min_rate <= 0) & view.usable
+        count_per_rate = is_optional / np.where(is_optional, view.max_rate, 1.0)
+        rows.append(BudgetRow(("count", 0), count_per_rate / view.max_edges))
+
     for index, nodes in enumerate(sets):
-        inside = np.isin(view.ends, nodes).all(axis=1)
-        rows.append(BudgetRow(("set", index), inside * view.duration * 2 / (len(nodes) - 1)))
+        is_inside = np.isin(view.ends, nodes).all(axis=1)
+        rows.append(BudgetRow(("set", index), is_inside * view.duration * 2 / (len(nodes) - 1)))
     return rows
 
 
@@ -69,93 +81,125 @@ def nic_rows(view: NetworkView) -> Iterator[BudgetRow]:
         yield BudgetRow(("nic", node), touches * view.nic_time[node])
 
 
-def clock_rows(view: NetworkView, used: IntArray) -> list[BudgetRow]:
-    """Return the limits of the calls of each node; `used` lists every edge twice."""
+def clock_rows(view: NetworkView, edge_of_call: IntArray) -> list[BudgetRow]:
+    """Return the limit on the calls of each node, with one weight per call variable.
+
+    `edge_of_call` gives the edge of each call variable, and thus lists every usable edge twice.
+    """
     assert view.clock is not None, "only nodes with clocks have limits of calls"
-    half = len(used) // 2
-    caller = np.concatenate([view.ends[used[:half], 0], view.ends[used[half:], 1]])
+    half = len(edge_of_call) // 2
+    first_end, second_end = view.ends.T
+    caller = np.concatenate([first_end[edge_of_call[:half]], second_end[edge_of_call[half:]]])
     return [
         BudgetRow(("clock", node), (caller == node) / float(view.clock[node]))
         for node in range(view.nodes)
     ]
 
 
-def max_rate_rows(view: NetworkView, used: IntArray) -> list[BudgetRow]:
-    """Return the maximum rates of edges, to which the calls of both their ends contribute."""
-    capped = np.flatnonzero(view.usable & (view.max_rate < NO_LIMIT))
-    return [BudgetRow(("edge", e), (used == e) / float(view.max_rate[e])) for e in capped.tolist()]
+def max_rate_rows(view: NetworkView, edge_of_call: IntArray) -> list[BudgetRow]:
+    """Return each edge's maximum rate as a limit on the sum of its two call variables."""
+    capped_edges = np.flatnonzero(view.usable & (view.max_rate < NO_LIMIT))
+    return [
+        BudgetRow(("edge", edge), (edge_of_call == edge) / float(view.max_rate[edge]))
+        for edge in capped_edges.tolist()
+    ]
 
 
 def total_calls_row(view: NetworkView) -> BudgetRow:
-    """Return the limit of all rates together: no more calls than wake-ups."""
+    """Return the sum of all clock limits: the rates add up to at most the workers' wake-ups."""
     assert view.clock is not None, "only nodes with clocks have limits of calls"
     return BudgetRow(("clock", 0), np.full(view.edges, 1 / float(view.clock.sum())))
 
 
 def interior_rates(
-    rows: list[BudgetRow], min_rate: FloatArray, max_rate: FloatArray, fixed: np.ndarray
+    rows: list[BudgetRow], min_rate: FloatArray, max_rate: FloatArray, is_fixed: np.ndarray
 ) -> FloatArray:
-    """Return rates strictly within all limits, fixed ones at their value."""
-    load = np.max([row.weight for row in rows], axis=0, initial=0.0) if rows else 0 * min_rate
-    step = np.where(load > 0, 1 / np.where(load > 0, load, 1.0), max_rate - min_rate)
-    step = np.where(fixed, 0.0, np.minimum(step, max_rate - min_rate))
-    share = 0.5
+    """Return rates strictly within all limits; those in the mask `is_fixed` stay at `min_rate`."""
+    # Direction: each edge rises by the rate at which it alone would fill its tightest budget, or
+    # to its maximum rate if that comes first.
+    if rows:
+        largest_weight = np.max([row.weight for row in rows], axis=0, initial=0.0)
+    else:
+        largest_weight = 0 * min_rate
+    has_budget = largest_weight > 0
+    rate_range = max_rate - min_rate
+    rise = np.where(has_budget, 1 / np.where(has_budget, largest_weight, 1.0), rate_range)
+    rise = np.where(is_fixed, 0.0, np.minimum(rise, rate_range))
+
+    # Length: half of the way from the minimum rates to the nearest limit.
+    step = 0.5
     for row in rows:
-        if (usage := float(row.weight @ step)) > 0:
-            share = min(share, 0.5 * (1 - float(row.weight @ min_rate)) / usage)
-    return min_rate + share * step
+        usage = float(row.weight @ rise)
+        if usage > 0:
+            step = min(step, 0.5 * (1 - float(row.weight @ min_rate)) / usage)
+    return min_rate + step * rise
 
 
 def max_scale(view: NetworkView, rate: FloatArray, cap: float | None = None) -> float:
-    """Return the largest factor, up to `cap`, by which rates can grow before a limit is met.
+    """Return the largest factor, at most `cap`, by which the rates can be multiplied.
 
-    `rate` has shape (m,) and is zero on forbidden edges.
+    `rate` has shape (m,) and is zero on forbidden edges. The factor is below 1 if the rates exceed
+    a limit, and 1 if nothing limits them. Clocks and minimum rates are ignored.
     """
     factors = [] if cap is None else [cap]
     if view.total is not None:
         factors.append(view.total / float(view.cost @ rate))
+
     if view.concurrency is not None:
-        busy = node_loads(view, rate)
-        active = busy > 0
-        factors.append(float((view.concurrency[active] / busy[active]).min()))
-    if view.nic_time is not None and (utilisation := float(nic_loads(view, rate).max())) > 0:
-        factors.append(1 / utilisation)
-    capped = (view.max_rate < NO_LIMIT) & (rate > 0)
-    if capped.any():
-        factors.append(float((view.max_rate[capped] / rate[capped]).min()))
-    return min(factors) if factors else 1.0
+        load = node_loads(view, rate)
+        is_loaded = load > 0
+        factors.append(float((view.concurrency[is_loaded] / load[is_loaded]).min()))
+
+    if view.nic_time is not None:
+        utilisation = float(nic_loads(view, rate).max())
+        if utilisation > 0:
+            factors.append(1 / utilisation)
+
+    is_capped = (view.max_rate < NO_LIMIT) & (rate > 0)
+    if is_capped.any():
+        factors.append(float((view.max_rate[is_capped] / rate[is_capped]).min()))
+    return min(factors, default=1.0)
 
 
-def scale_to_limits(view: NetworkView, shape: FloatArray) -> FloatArray:
-    """Return rates in the proportions of `shape`, as large as the limits let them be.
+def scale_to_limits(view: NetworkView, proportions: FloatArray) -> FloatArray:
+    """Return the largest multiple of `proportions`, shape (m,), that is within the limits.
 
     Forbidden edges get rate zero. Minimum rates are ignored here; the evaluator reports a
     violation.
     """
-    rate = np.where(view.usable, shape, 0.0)
+    rate = np.where(view.usable, proportions, 0.0)
     return rate * max_scale(view, rate)
 
 
 def scale_to_boundary(
     view: NetworkView, rate: FloatArray, sets: tuple[IntArray, ...] = ()
 ) -> FloatArray:
-    """Return the rates scaled to the first limit that they reach; weights are only reduced.
+    """Return the rates scaled up or down until the tightest limit holds with equality.
 
-    Only the excess over the minimum rates is scaled, so that these remain satisfied.
+    Only the excess over the minimum rates is scaled, so that these remain satisfied. `sets` are odd
+    sets, as in `limit_rows`. The weights of a synchronous mixing matrix have no budgets; they are
+    only scaled down to meet `min_eigenvalue`.
     """
     if view.objective in SYNCHRONOUS:
         return within_eigenvalue_limit(view, rate)
-    excess, rows = np.maximum(rate - view.min_rate, 0.0), limit_rows(view, sets)
-    excess[view.max_rate - view.min_rate <= SATURATION_TOLERANCE * view.max_rate] = 0.0
+
+    # An edge stays at its minimum rate if that equals its maximum, or saturates one of its budgets.
+    rows = limit_rows(view, sets)
+    rate_range = view.max_rate - view.min_rate
+    excess = np.maximum(rate - view.min_rate, 0.0)
+    excess[rate_range <= SATURATION_TOLERANCE * view.max_rate] = 0.0
     for row in rows:
         if row.weight @ view.min_rate >= 1 - SATURATION_TOLERANCE:
             excess[row.weight > 0] = 0.0
-    slack = [1 - float(row.weight @ view.min_rate) for row in rows]
-    usage = [float(row.weight @ excess) for row in rows]
-    capped = (excess > 0) & (view.max_rate < np.finfo(np.float64).max)
-    slack += (view.max_rate - view.min_rate)[capped].tolist()
-    usage += excess[capped].tolist()
-    factors = [a / b for a, b in zip(slack, usage, strict=True) if b > 0]
+
+    # For every budget and maximum rate: the slack at the minimum rates, and the use by the excess.
+    slacks = [1 - float(row.weight @ view.min_rate) for row in rows]
+    usages = [float(row.weight @ excess) for row in rows]
+    is_capped = (excess > 0) & (view.max_rate < NO_LIMIT)
+    slacks += rate_range[is_capped].tolist()
+    usages += excess[is_capped].tolist()
+
+    factors = [slack / usage for slack, usage in zip(slacks, usages, strict=True) if usage > 0]
     return view.min_rate + min(factors, default=1.0) * excess
 
 
@@ -165,19 +209,22 @@ def uniform_calls_plan(view: NetworkView) -> RatesPlan:
     return RatesPlan(rate=rate, calls=calls, dropped=np.flatnonzero(~view.usable))
 
 
-def first_end_calls(view: NetworkView, used: IntArray, calls: FloatArray) -> FloatArray:
-    """Return the calls of the first end of each edge, shape (m,); empty without clocks."""
+def first_end_calls(view: NetworkView, edge_of_call: IntArray, calls: FloatArray) -> FloatArray:
+    """Return the call rate of each edge's first end, shape (m,); empty without clocks.
+
+    `calls` holds the values of the call variables, and `edge_of_call` their edges.
+    """
     if view.clock is None:
         return np.zeros(0)
-    half = len(used) // 2
-    by_edge = np.bincount(used[:half], calls[:half], view.edges)
+    half = len(edge_of_call) // 2
+    by_edge = np.bincount(edge_of_call[:half], calls[:half], view.edges)
     return np.asarray(by_edge, dtype=np.float64)
 
 
 def scale_with_calls(
     view: NetworkView, rate: FloatArray, calls: FloatArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return rates and calls scaled by a common factor until a budget is tight."""
+    """Return the rates and the first ends' calls, scaled together until a limit is tight."""
     assert view.clock is not None, "only nodes with clocks call"
     load = float((calls_made(view, rate, calls) / view.clock).max())
     factor = max_scale(view, rate, cap=1 / load) if load > 0 else 1.0
@@ -185,15 +232,17 @@ def scale_with_calls(
 
 
 def uniform_calls(view: NetworkView) -> tuple[FloatArray, FloatArray]:
-    """Return rates and calls where every node calls each of its usable peers equally often."""
+    """Return the rates and the first ends' calls if each node divides its clock among its peers."""
     assert view.clock is not None, "only nodes with clocks call"
-    i, j = view.ends.T
     degree = np.bincount(view.ends[view.usable].ravel(), minlength=view.nodes)
-    per_peer = np.where(degree > 0, view.clock / np.maximum(degree, 1), 0.0)
-    calls = np.where(view.usable, per_peer[i], 0.0)
-    return calls + np.where(view.usable, per_peer[j], 0.0), calls
+    calls_per_peer = np.where(degree > 0, view.clock / np.maximum(degree, 1), 0.0)
+
+    first_end, second_end = view.ends.T
+    forward_calls = np.where(view.usable, calls_per_peer[first_end], 0.0)
+    backward_calls = np.where(view.usable, calls_per_peer[second_end], 0.0)
+    return forward_calls + backward_calls, forward_calls
 
 
 def forbidden(view: NetworkView) -> IntArray:
-    """Return the forbidden edges, as a plan drops them."""
+    """Return the indices of the forbidden edges, for the field `dropped` of a plan."""
     return np.flatnonzero(~view.usable)

@@ -7,7 +7,7 @@ NO_CLOCKS = "it does not support clocks"
 
 FILL_IN_REASON = "its {nodes:,} nodes have no small separator, so sparse factors would fill in"
 NEEDS_FACTORS = ("fewest_messages", "gradient_rate", "total_resistance")
-
+"""Objectives that need effective resistances, and thus a factorisation of the Laplacian."""
 
 RATE_OBJECTIVES = ("fewest_messages", "fastest_mixing", "gradient_rate", "total_resistance")
 """Objectives whose variables are continuous rates."""
@@ -35,26 +35,26 @@ def refuses_limits(view: NetworkView) -> str | None:
 
 def refuses_fill_in(view: NetworkView) -> str | None:
     """Refuse a graph whose effective resistances are too expensive to compute."""
-    used = view.ends[view.usable]
-    # Some optimal rates share the symmetries of the costs.
-    is_tractable = resistances_tractable(view.nodes, used, 1 / view.cost[view.usable])
-    return None if is_tractable else FILL_IN_REASON.format(nodes=view.nodes)
+    # Symmetry can replace the factorisation, and some optimal rates are as symmetric as the costs.
+    if resistances_tractable(view.nodes, view.ends[view.usable], 1 / view.cost[view.usable]):
+        return None
+    return FILL_IN_REASON.format(nodes=view.nodes)
 
 
 def unevaluated_note(view: NetworkView) -> tuple[str, ...]:
-    """Return a note where the objective of plans is not computed."""
-    reason = refuses_fill_in(view) if view.objective in NEEDS_FACTORS else None
-    return (
-        () if reason is None else (f"`{view.objective}` of the plan was not computed: {reason}.",)
-    )
+    """Return a note for the answer if its objective is too expensive to compute, or else none."""
+    if view.objective not in NEEDS_FACTORS:
+        return ()
+    reason = refuses_fill_in(view)
+    if reason is None:
+        return ()
+    return (f"`{view.objective}` of the plan was not computed: {reason}.",)
 
 
 def refuses_objective(objective: str) -> str | None:
     """Refuse edge selection and synchronous weights."""
     if objective == "edge_selection":
         return "edges are chosen, not rates"
-    return (
-        None
-        if objective in RATE_OBJECTIVES
-        else "it plans rates, not weights for synchronous averaging"
-    )
+    if objective not in RATE_OBJECTIVES:
+        return "it plans rates, not weights for synchronous averaging"
+    return None

@@ -1,8 +1,12 @@
-"""Optimal scaling of edge weights w for synchronous averaging with W = I - L(w).
+"""Optimal scaling of edge weights w for synchronous averaging with the matrix W = I - L(w).
 
-The factor 2 / (lambda_2 + lambda_n) minimises the convergence factor (Xiao and Boyd 2004). On a
-large graph lambda_2 dominates it, and W is a Markov chain if each node's weights sum to at most 1.
-The fastest mixing rates under that budget are thus good weights, and their embedding gives a bound.
+L is the weighted Laplacian, with eigenvalues 0 < lambda_2 <= ... <= lambda_n. The convergence
+factor, or radius, of W is max(1 - lambda_2, lambda_n - 1). Multiplying the weights by
+2 / (lambda_2 + lambda_n) minimises it (Xiao and Boyd 2004). The objective `fmmc` also requires W to
+be a Markov chain, so the weights at each node must sum to at most 1.
+
+On a large graph, lambda_2 dominates the radius. The rates that maximise lambda_2 under that limit
+at each node are thus good weights, and their dual solution bounds the radius.
 """
 
 from dataclasses import replace
@@ -26,38 +30,41 @@ def refuses_size(view: NetworkView) -> str | None:
 
 
 def degrees(view: NetworkView) -> FloatArray:
-    """Return how many usable edges each node has, at least 1 so that nothing divides by zero."""
+    """Return the number of usable edges at each node, but at least 1 to avoid dividing by zero."""
     used = np.bincount(view.ends[view.usable].ravel(), minlength=view.nodes)
     return np.maximum(used, 1).astype(np.float64)
 
 
 def metropolis_weights(view: NetworkView) -> FloatArray:
-    """Return 1 / max(d_i, d_j) for every usable edge, (m,) (Xiao and Boyd 2004)."""
+    """Return 1 / max(d_i, d_j) for every usable edge, where d is the degree, shape (m,)."""
     return np.where(view.usable, 1 / degrees(view)[view.ends].max(axis=1), 0.0)
 
 
-def best_multiple(view: NetworkView, shape: FloatArray) -> FloatArray:
-    """Return the multiple of some weights (m,) that converges fastest; for `fmmc`, as a chain."""
-    values = np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, shape))
-    factor = 2 / float(values[1] + values[-1])
+def best_multiple(view: NetworkView, weight: FloatArray) -> FloatArray:
+    """Return the multiple of the weights, shape (m,), that converges fastest within the limits."""
+    eigenvalues = np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, weight))
+    lambda_2, lambda_n = float(eigenvalues[1]), float(eigenvalues[-1])
+    factor = 2 / (lambda_2 + lambda_n)
+
     if view.objective == "fmmc":
-        row_sums = node_sums(view.nodes, view.ends, shape)
+        row_sums = node_sums(view.nodes, view.ends, weight)
         factor = min(factor, 1 / float(row_sums.max()))
     if view.min_eigenvalue is not None:
-        factor = min(factor, (1 - view.min_eigenvalue) / float(values[-1]))
-    return factor * shape
+        # The smallest eigenvalue of W is 1 - lambda_n.
+        factor = min(factor, (1 - view.min_eigenvalue) / lambda_n)
+    return factor * weight
 
 
 def within_eigenvalue_limit(view: NetworkView, weight: FloatArray) -> FloatArray:
     """Return weights scaled down to meet `min_eigenvalue`; the optimum of `fdla` stays optimal."""
     if view.min_eigenvalue is None:
         return weight
-    highest = float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, weight))[-1])
-    return weight / max(1.0, highest / (1 - view.min_eigenvalue))
+    lambda_n = float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, weight))[-1])
+    return weight / max(1.0, lambda_n / (1 - view.min_eigenvalue))
 
 
 def as_mixing(view: NetworkView) -> NetworkView:
-    """Return the network with one exchange per worker at a time, to mix fastest."""
+    """Return the problem of maximising lambda_2 with rates that sum to at most 1 at each node."""
     return replace(
         view,
         objective="fastest_mixing",
@@ -69,7 +76,7 @@ def as_mixing(view: NetworkView) -> NetworkView:
 
 
 def radius_proof(view: NetworkView, embedding: EmbeddingCertificate) -> RadiusCertificate | None:
-    """Return the bound on the radius that a certificate of `as_mixing` gives."""
+    """Return the bound on the radius that a dual solution of `as_mixing(view)` proves, if any."""
     duals = embedding.node_price if len(embedding.node_price) else np.zeros(view.nodes)
     proof = RadiusCertificate(
         value=0.0,

@@ -1,7 +1,12 @@
 """Fractional edge colouring by column generation: decomposes edge rates into matchings.
 
-The master LP minimises the total share of the known matchings, such that each edge gets its demand.
-Pricing is a maximum-weight matching on the duals: one of weight above 1 enters the LP.
+Workers exchange in synchronous rounds, each of which is a matching. The demand of an edge is the
+fraction of the rounds in which it must be active. A schedule gives each matching a share of the
+rounds, such that the shares of the matchings that contain an edge add up to its demand. The
+schedule is feasible if all shares together are at most 1.
+
+The master LP minimises the total share of the known matchings. Pricing is a maximum-weight matching
+with the LP's duals as edge weights: a matching of weight above 1 enters the LP.
 """
 
 from typing import Any
@@ -21,17 +26,17 @@ from planner.solvers.gossip_rates.common.matchings.peeling import (
 )
 
 MAX_ITERATIONS = 2_000
+"""Limit on the columns that pricing generates; a tuning value."""
 OPTIMALITY_TOLERANCE = 1e-9
 """Relative tolerance on the total share and on reduced costs."""
-
 PEEL_EVERY = 20
-"""Generated columns after which a whole decomposition is added. Single columns gain little on large
-networks, but only they prove that the total is the least."""
+"""Iterations between two heuristic decompositions, whose matchings all enter the LP. Single columns
+gain little on large networks, but only pricing proves that the total share is minimal."""
 NEGLIGIBLE_SHARE = 1e-10
-"""A smaller share of the rounds is the LP's rounding error, and no matching to export."""
+"""A smaller share of the rounds is a rounding error of the LP, and is set to zero."""
+
 POLISH_TOLERANCE = 1e-6
 """Excess of the total share over 1 up to which it counts as rounding."""
-
 MAX_ENTRIES = 60_000
 """Size of the edge-by-matching matrix up to which polishing uses all known matchings."""
 PRIORITY_WEIGHT = 1e4
@@ -39,50 +44,61 @@ PRIORITY_WEIGHT = 1e4
 
 
 def decompose_rates(
-    view: NetworkView, demand: FloatArray, run: Run, enough: float = 0.0
+    view: NetworkView, demand: FloatArray, run: Run, target_share: float = 0.0
 ) -> MatchingPlan:
-    """Return matchings whose shares add up to `demand`, the exchanges per round of each edge.
+    """Return matchings whose shares add up to the `demand` of each edge, shape (m,).
 
-    The search ends at a total share of `enough`, or at the least one: the fractional chromatic
-    index of `demand`. Rounding, odd sets that are not known, or a stop may leave the total above 1.
+    The search ends once the total share is at most `target_share`, or is minimal. The total may
+    exceed 1: by rounding, if the demand is outside the matching polytope, or if the run stops.
     """
+    # The first columns are the single edges, which make the LP feasible for every demand.
     support = np.flatnonzero(demand > 0)
     rng = run.rng("rounds")
-    first = peel(view, demand, rng, None)
-    matchings = [*(np.array([edge]) for edge in support.tolist()), *first.matchings]
-    share = np.append(np.zeros(len(support)), first.shares)
-    enough = max(enough, float(node_sums(view.nodes, view.ends, demand).max()))
+    greedy = peel(view, demand, rng, None)
+    matchings = [*(np.array([edge]) for edge in support.tolist()), *greedy.matchings]
+    share = np.append(np.zeros(len(support)), greedy.shares)
+
+    # No schedule is shorter than the load of the busiest node.
+    target_share = max(target_share, float(node_sums(view.nodes, view.ends, demand).max()))
     for iteration in range(MAX_ITERATIONS):
-        if share.sum() <= enough * (1 + OPTIMALITY_TOLERANCE) or run.stopping() is not None:
+        if share.sum() <= target_share * (1 + OPTIMALITY_TOLERANCE) or run.stopping() is not None:
             break
+
         if iteration % PEEL_EVERY == 0:
             peeled = peel(view, demand, rng, run)
             if sum(peeled.shares) < share.sum():
                 share = np.append(np.zeros(len(matchings)), peeled.shares)
             matchings += peeled.matchings
-        if (solved := _solve_master(matchings, support, demand[support], run)) is None:
+
+        master_solution = _solve_master(matchings, support, demand[support], run)
+        if master_solution is None:
             break
-        share, dual = solved
+        share, dual = master_solution
+
         weight = np.zeros(view.edges)
         weight[support] = dual
-        best = max_weight_matching(view, weight)
-        if weight[best].sum() <= 1 + OPTIMALITY_TOLERANCE:
+        heaviest = max_weight_matching(view, weight)
+        if weight[heaviest].sum() <= 1 + OPTIMALITY_TOLERANCE:
             break
-        matchings.append(best)
+        matchings.append(heaviest)
+
+    # Matchings that were added after the last LP have no share yet.
     share = np.pad(share, (0, len(matchings) - len(share)))
     min_demand = (view.min_rate * view.duration)[support]
     if share.sum() <= 1 + POLISH_TOLERANCE:
         share = _polished(matchings, share, support, demand[support], min_demand)
     share[share < NEGLIGIBLE_SHARE] = 0.0
-    # Cover any rounding shortfall of a minimum rate; the first matchings are the single edges.
+
+    # The single edges cover any rounding shortfall of a minimum rate.
     shortfall = min_demand - _membership(matchings, support) @ share
     share[: len(support)] += np.maximum(shortfall, 0.0)
-    kept = np.flatnonzero(share > 0).tolist()
-    return Decomposition([matchings[k] for k in kept], share[kept].tolist()).plan()
+
+    active = np.flatnonzero(share > 0).tolist()
+    return Decomposition([matchings[index] for index in active], share[active].tolist()).plan()
 
 
 def blended(plan: MatchingPlan, other: MatchingPlan, fraction: float) -> MatchingPlan:
-    """Return `fraction` of the other plan and the rest of the first one."""
+    """Return the convex combination (1 - fraction) * plan + fraction * other of two schedules."""
     return MatchingPlan(
         share=np.concatenate([(1 - fraction) * plan.share, fraction * other.share]),
         start=np.concatenate([plan.start, plan.start[-1] + other.start[1:]]),
@@ -100,27 +116,31 @@ def _polished(
     """Return the shares refined by non-negative least squares (Lawson and Hanson 1974).
 
     The LP satisfies its equations only to about 1e-9. The total share and the minimum rates are
-    hard constraints of a plan, so the weights push the residual onto the other edges.
+    hard constraints of a plan, so the weights push the residual onto the other edges. `demand` and
+    `min_demand` have one entry for each edge in `support`.
     """
     from scipy.optimize import nnls
 
-    kept = np.arange(len(matchings))
-    if len(kept) * len(support) > MAX_ENTRIES:
-        kept = np.flatnonzero(share > 0)
-    matrix = _membership([matchings[k] for k in kept.tolist()], support).toarray()
-    matrix = np.vstack([matrix, np.ones(len(kept))])
-    weight = np.append(
-        np.where(demand <= min_demand * (1 + 1e-6), PRIORITY_WEIGHT, 1.0), PRIORITY_WEIGHT
-    )
-    matrix = matrix * weight[:, None]
+    columns = np.arange(len(matchings))
+    if len(columns) * len(support) > MAX_ENTRIES:
+        columns = np.flatnonzero(share > 0)
+
+    # One weighted equation for each edge, and a last one for the total share.
+    is_at_minimum = demand <= min_demand * (1 + 1e-6)
+    weight = np.append(np.where(is_at_minimum, PRIORITY_WEIGHT, 1.0), PRIORITY_WEIGHT)
+    membership = _membership([matchings[index] for index in columns.tolist()], support).toarray()
+    matrix = np.vstack([membership, np.ones(len(columns))]) * weight[:, None]
     rhs = np.append(demand, min(1.0, float(share.sum()))) * weight
+
     solution = np.zeros(len(matchings))
     if matrix.size > MAX_ENTRIES:
-        step = np.linalg.lstsq(matrix, rhs - matrix @ share[kept], rcond=None)[0]
-        solution[kept] = np.maximum(share[kept] + step, 0.0)
+        # Too large for NNLS: take one unconstrained correction, and clip it.
+        correction = np.linalg.lstsq(matrix, rhs - matrix @ share[columns], rcond=None)[0]
+        solution[columns] = np.maximum(share[columns] + correction, 0.0)
         return solution
+
     try:
-        solution[kept] = nnls(matrix, rhs)[0]
+        solution[columns] = nnls(matrix, rhs)[0]
     except RuntimeError:
         # NNLS reached its iteration limit: keep the shares of the LP.
         return share
@@ -134,16 +154,17 @@ def _solve_master(
 
     `None` if the solver was stopped.
     """
-    count, matrix = len(matchings), _membership(matchings, support)
-    limits = (np.zeros(count), np.full(count, np.inf))
-    solution = solve_lp(np.ones(count), matrix, demand, demand, *limits, run=run.part())
+    count = len(matchings)
+    matrix = _membership(matchings, support)
+    share_bounds = (np.zeros(count), np.full(count, np.inf))
+    solution = solve_lp(np.ones(count), matrix, demand, demand, *share_bounds, run=run.part())
     if solution.values is None or solution.duals is None:
         return None
     return np.maximum(solution.values, 0.0), solution.duals
 
 
 def _membership(matchings: list[IntArray], support: IntArray) -> Any:
-    """Return which edge (row) is in which matching (column), a sparse matrix of zeros and ones."""
+    """Return a sparse 0/1 matrix: which edge of `support` (row) is in which matching (column)."""
     from scipy import sparse
 
     row = np.searchsorted(support, np.concatenate(matchings))

@@ -1,4 +1,9 @@
-"""Edge colouring (Misra-Gries, and first-fit for multigraphs); each colour is a gossip round."""
+"""Edge colouring: Misra-Gries for simple graphs, and first fit for edges with several copies.
+
+The edges of one colour form a matching, so they can all exchange in the same synchronous round. A
+gossip schedule gives each colour a share of the rounds. `ends`, shape (m, 2), holds the two nodes
+of each edge.
+"""
 
 import itertools
 
@@ -23,49 +28,64 @@ def colour_edges(nodes: int, ends: IntArray) -> IntArray:
 def colour_copies(nodes: int, ends: IntArray, copies: IntArray) -> list[list[int]]:
     """Return matchings (lists of edges) in which edge e occurs `copies[e]` times.
 
-    First-fit decreasing: each edge takes the earliest rounds in which both ends are free. This
-    needs fewer than twice the maximum degree, which is a lower bound.
+    First-fit decreasing: each edge takes the earliest rounds in which both ends are free. No
+    schedule has fewer rounds than the most copies at one node, and this one has under twice that.
     """
     rounds: list[list[int]] = []
-    busy = [0] * nodes
+    busy_bits = [0] * nodes  # Bit r is set if the node exchanges in round r.
+
     for edge in np.argsort(-copies, kind="stable").tolist():
         a, b = ends[edge].tolist()
-        index = 0
-        taken = busy[a] | busy[b]
+        either_busy = busy_bits[a] | busy_bits[b]
+        round_index = 0
         for _ in range(int(copies[edge])):
-            while taken >> index & 1:
-                index += 1
-            while len(rounds) <= index:
+            while (either_busy >> round_index) & 1:
+                round_index += 1
+            while len(rounds) <= round_index:
                 rounds.append([])
-            rounds[index].append(edge)
-            busy[a] |= 1 << index
-            busy[b] |= 1 << index
-            index += 1
+
+            rounds[round_index].append(edge)
+            busy_bits[a] |= 1 << round_index
+            busy_bits[b] |= 1 << round_index
+            round_index += 1
     return rounds
 
 
 class _MisraGries:
-    """A partial colouring; `neighbour[node]` maps each colour at a node to the edge's other end."""
+    """A partial edge colouring, which grows by one edge at a time.
+
+    `neighbour[node]` maps each colour at a node to the other end of the edge of that colour. A
+    colour is free at a node if none of the node's edges has it. A fan of a centre node is a
+    sequence of its neighbours, in which the edge to the first is uncoloured, and the edge to each
+    later one has a colour that is free at the neighbour before.
+    """
 
     def __init__(self, nodes: int, colours: int) -> None:
         self.colours = colours
         self.neighbour: list[dict[int, int]] = [{} for _ in range(nodes)]
 
     def run(self, ends: IntArray) -> IntArray:
+        """Colour all edges, and return their colours, shape (m,)."""
         pairs = [(a, b) for a, b in ends.tolist()]
         for centre, first in pairs:
             self._insert(centre, first)
-        colour_of = {
-            (node, other): colour
-            for node, used in enumerate(self.neighbour)
-            for colour, other in used.items()
-        }
+
+        colour_of = {}
+        for node, neighbour_by_colour in enumerate(self.neighbour):
+            for colour, other in neighbour_by_colour.items():
+                colour_of[node, other] = colour
         return np.array([colour_of[pair] for pair in pairs], dtype=np.int64)
 
     def _insert(self, centre: int, first: int) -> None:
+        """Colour the edge from `centre` to `first`, recolouring other edges where necessary."""
         fan = self._fan(centre, first)
-        c, d = self._free_colour(centre), self._free_colour(fan[-1])
+        c = self._free_colour(centre)
+        d = self._free_colour(fan[-1])
+
+        # After the inversion, d is free at the centre.
         self._invert(centre, c, d)
+
+        # The rotation moves the uncoloured edge to a neighbour at which d is free too.
         last = self._fan_prefix(centre, fan, d)
         self._rotate(centre, fan[: last + 1])
         self._assign(centre, fan[last], d)
@@ -75,20 +95,25 @@ class _MisraGries:
         return next(colour for colour in range(self.colours) if colour not in used)
 
     def _fan(self, centre: int, first: int) -> list[int]:
-        """Return neighbours such that the colour of each edge is free at the neighbour before."""
-        fan, rest = [first], dict(self.neighbour[centre])
+        """Return a maximal fan of the centre that starts with the neighbour `first`."""
+        fan = [first]
+        candidates = dict(self.neighbour[centre])
         while True:
-            free = next((c for c in rest if c not in self.neighbour[fan[-1]]), None)
-            if free is None:
+            colours_at_last = self.neighbour[fan[-1]]
+            next_colour = next((c for c in candidates if c not in colours_at_last), None)
+            if next_colour is None:
                 return fan
-            fan.append(rest.pop(free))
+            fan.append(candidates.pop(next_colour))
 
     def _invert(self, centre: int, c: int, d: int) -> None:
         """Swap the colours c and d along the path from the centre that begins with d."""
-        path, colour = [centre], d
+        path = [centre]
+        colour = d
         while colour in self.neighbour[path[-1]]:
             path.append(self.neighbour[path[-1]][colour])
             colour = c if colour == d else d
+
+        # Remove all old colours first, since consecutive edges would overwrite each other.
         edges = list(itertools.pairwise(path))
         for index, (a, b) in enumerate(edges):
             old = d if index % 2 == 0 else c
@@ -100,7 +125,7 @@ class _MisraGries:
         """Return the end of a prefix that is still a fan, and at whose last node d is free."""
         colour_of = {other: colour for colour, other in self.neighbour[centre].items()}
         for index, node in enumerate(fan):
-            if index and colour_of[node] in self.neighbour[fan[index - 1]]:
+            if index > 0 and colour_of[node] in self.neighbour[fan[index - 1]]:
                 break
             if d not in self.neighbour[node]:
                 return index
@@ -121,26 +146,29 @@ class _MisraGries:
 
 
 def colours_of(view: NetworkView) -> IntArray:
-    """Return the number of the matching of each edge, -1 for forbidden edges, (m,)."""
+    """Return each edge's colour, numbered without gaps, or -1 if it is forbidden; shape (m,)."""
+    usable_edges = np.flatnonzero(view.usable)
+    raw_colour = colour_edges(view.nodes, view.ends[usable_edges])
+
     colour = np.full(view.edges, -1, dtype=np.int64)
-    used = np.flatnonzero(view.usable)
-    raw_colour = colour_edges(view.nodes, view.ends[used])
-    # Colours that no edge has are left out.
-    colour[used] = np.unique(raw_colour, return_inverse=True)[1]
+    _, colour[usable_edges] = np.unique(raw_colour, return_inverse=True)
     return colour
 
 
 def matching_plan(view: NetworkView, colour: IntArray, share: FloatArray) -> MatchingPlan:
-    """Return the rounds in which matching k gets `share[k]`, scaled down to the budgets.
+    """Return the schedule in which colour k gets `share[k]` of the rounds, or less to fit budgets.
 
-    `colour` gives the matching of each edge, -1 for none.
+    `colour` gives the colour of each edge, -1 for none.
     """
-    used = np.flatnonzero(colour >= 0)
-    order = used[np.argsort(colour[used], kind="stable")]
-    start = np.append(0, np.cumsum(np.bincount(colour[used], minlength=len(share))))
-    rate = np.where(colour >= 0, share[colour], 0.0) / float(view.duration.max())
+    # A plan lists the edges colour by colour, with the position at which each colour starts.
+    coloured = np.flatnonzero(colour >= 0)
+    edges_by_colour = coloured[np.argsort(colour[coloured], kind="stable")]
+    start = np.append(0, np.cumsum(np.bincount(colour[coloured], minlength=len(share))))
+
+    round_duration = float(view.duration.max())
+    rate = np.where(colour >= 0, share[colour], 0.0) / round_duration
     factor = min(1.0, max_scale(view, rate))
-    return MatchingPlan(share=share * factor, start=start, edge=order)
+    return MatchingPlan(share=share * factor, start=start, edge=edges_by_colour)
 
 
 def equal_rounds(view: NetworkView) -> MatchingPlan:

@@ -1,9 +1,12 @@
 """Padberg-Rao separation of the odd-set (blossom) inequalities of the matching polytope.
 
-A matching has at most k edges within a set of 2k + 1 nodes; with the degree constraints, this
-describes the polytope (Edmonds 1965). Join every node to an extra node with its slack as capacity.
-The most violated set is then a minimum odd cut, which is among the cuts of the Gomory-Hu tree
-(Padberg and Rao 1982).
+The demand of an edge is the fraction of the rounds in which it is active. Demands can be scheduled
+as matchings if they sum to at most 1 at every node, and to at most k within every set of 2k + 1
+nodes (Edmonds 1965). This module finds the sets that exceed their limit.
+
+The demands serve as edge capacities, and an extra node is joined to every node with the capacity
+that the node has left. The most violated set is then a minimum odd cut, which is among the cuts of
+the Gomory-Hu tree (Padberg and Rao 1982).
 """
 
 from typing import Any
@@ -27,44 +30,52 @@ def violated_sets(view: NetworkView, demand: FloatArray) -> list[IntArray]:
     for nodes in _gomory_hu_cuts(view, demand):
         if len(nodes) % 2 == 0 or len(nodes) < 3:
             continue
+
         # The tree only proposes sets; the violation is computed from the unrounded rates.
         inside = np.isin(view.ends, nodes).all(axis=1)
         excess = float(demand[inside].sum()) - (len(nodes) - 1) / 2
         if excess > MIN_VIOLATION:
             violated.append((excess, nodes))
+
     violated.sort(key=lambda pair: -pair[0])
     return [nodes for _, nodes in violated]
 
 
 def _gomory_hu_cuts(view: NetworkView, demand: FloatArray) -> list[IntArray]:
-    """Return for each edge of the Gomory-Hu tree the side without the extra node."""
+    """Return, for each edge of the Gomory-Hu tree, the side of its cut without the extra node."""
     import networkx as nx
 
-    graph = _slack_graph(view, demand)
-    tree, slack_node = nx.gomory_hu_tree(graph), view.nodes
+    tree = nx.gomory_hu_tree(_slack_graph(view, demand))
+    slack_node = view.nodes
+
     sides = []
     for i, j in list(tree.edges):
         tree.remove_edge(i, j)
         side = nx.node_connected_component(tree, i)
         tree.add_edge(i, j)
-        sides.append(
-            np.array(sorted(set(range(view.nodes + 1)) - side if slack_node in side else side))
-        )
+
+        if slack_node in side:
+            side = set(range(view.nodes + 1)) - side
+        sides.append(np.array(sorted(side)))
     return sides
 
 
 def _slack_graph(view: NetworkView, demand: FloatArray) -> Any:
-    """Return the graph with integer capacities; the extra node is the last."""
+    """Return the networkx graph with integer capacities; the extra node is the last."""
     import networkx as nx
 
-    graph, slack_node = nx.Graph(), view.nodes
+    graph = nx.Graph()
     graph.add_nodes_from(range(view.nodes + 1))
-    units = np.rint(demand * CAPACITY_SCALE).astype(np.int64)
-    load = node_sums(view.nodes, view.ends, demand)
-    for (i, j), amount in zip(view.ends.tolist(), units.tolist(), strict=True):
-        if amount > 0:
-            graph.add_edge(i, j, capacity=amount)
-    for node, amount in enumerate(np.rint((1 - load) * CAPACITY_SCALE).astype(np.int64).tolist()):
-        if amount > 0:
-            graph.add_edge(node, slack_node, capacity=amount)
+    slack_node = view.nodes
+
+    edge_capacity = np.rint(demand * CAPACITY_SCALE).astype(np.int64)
+    for (i, j), capacity in zip(view.ends.tolist(), edge_capacity.tolist(), strict=True):
+        if capacity > 0:
+            graph.add_edge(i, j, capacity=capacity)
+
+    slack = 1 - node_sums(view.nodes, view.ends, demand)
+    slack_capacity = np.rint(slack * CAPACITY_SCALE).astype(np.int64)
+    for node, capacity in enumerate(slack_capacity.tolist()):
+        if capacity > 0:
+            graph.add_edge(node, slack_node, capacity=capacity)
     return graph

@@ -1,8 +1,12 @@
 """Birkhoff-style peeling: decomposes edge rates by subtracting one weighted matching at a time.
 
-No schedule is shorter than the load of the busiest node. Each matching serves the busiest nodes
-first, and runs until an edge is done or an idle node is as busy as they are. Odd sets are ignored,
-so the total share is a little above the optimum.
+Workers exchange in synchronous rounds, each of which is a matching. The demand of an edge is the
+fraction of the rounds in which it must be active, and a node's load is the sum of its edges'
+demands. Each step picks a matching, gives it a share of the rounds, and subtracts that share from
+the residual demand of its edges. The aim is a small total share.
+
+The total share is at least the load of the busiest node, so each matching prefers the edges of busy
+nodes. Edmonds' odd-set constraints are ignored, so the total may be a little above the optimum.
 """
 
 from typing import NamedTuple
@@ -20,11 +24,11 @@ BUSIEST_TOLERANCE = 1e-7
 BUSY_SHARE = 0.9
 """A coarse step is short enough that every node above this relative load has an eligible edge."""
 NEGLIGIBLE = 3e-3
-"""Share of an edge's demand that coarse steps may leave unserved."""
+"""Fraction of an edge's demand that coarse steps may leave unserved; a tuning value."""
 ROUNDING = 1e-12
-"""The same share for an edge at its minimum rate."""
+"""Fraction of its demand that may be left unserved even on an edge at its minimum rate."""
 URGENCY_EXPONENT = 4
-"""Power of a node's relative load in the weights of its edges."""
+"""Power of a node's relative load in the weights of its edges; a tuning value."""
 
 
 class Decomposition(NamedTuple):
@@ -43,32 +47,41 @@ class Decomposition(NamedTuple):
 def peel(
     view: NetworkView, demand: FloatArray, rng: np.random.Generator, run: Run | None
 ) -> Decomposition:
-    """Return matchings whose shares add up to `demand`, the exchanges per round of each edge.
+    """Return matchings whose shares add up to the `demand` of each edge, shape (m,).
 
-    Without a `run`, or once it stops, matchings are greedy instead of maximum-weight: hundreds of
-    times faster to find, and about 10 % longer in total.
+    While `run` has time left, each matching has maximum weight. Without a `run`, or once it stops,
+    matchings are greedy: hundreds of times faster to find, and about 10 % longer in total.
     """
-    residual, peeled = demand.copy(), Decomposition([], [])
+    residual = demand.copy()
+    peeled = Decomposition([], [])
+    # Random preferences make repeated calls return different matchings.
     preference = rng.uniform(0.2, 1.0, view.edges)
+    # A step finishes an edge or adds a busiest node, unless odd sets get in the way.
+    max_exact_steps = 2 * (view.edges + view.nodes)
+
     while residual.any():
-        # A step ends an edge or adds a busiest node, unless odd sets get in the way.
-        is_exact = run is not None and run.stopping() is None
-        is_exact = is_exact and len(peeled.shares) < 2 * (view.edges + view.nodes)
+        has_time = run is not None and run.stopping() is None
+        is_exact = has_time and len(peeled.shares) < max_exact_steps
+
         load = node_sums(view.nodes, view.ends, residual)
         slack = load.max() - load
         is_busiest = slack <= BUSIEST_TOLERANCE * load.max()
         urgency = (load / load.max()) ** URGENCY_EXPONENT
         if is_exact:
-            urgency[is_busiest] += view.nodes
+            urgency[is_busiest] += view.nodes  # Covering the busiest nodes takes priority.
         weight = urgency[view.ends].sum(axis=1) + preference * residual / residual.max()
-        matching = (max_weight_matching if is_exact else greedy_matching)(
-            view, np.where(residual > 0, weight, 0.0)
-        )
+
+        find_matching = max_weight_matching if is_exact else greedy_matching
+        matching = find_matching(view, np.where(residual > 0, weight, 0.0))
+
+        # The matching runs until one of its edges is finished. An exact one also ends when the
+        # busiest nodes have come down to the load of a node that it leaves idle.
         share = residual[matching].min()
         if is_exact:
             is_waiting = ~is_busiest
             is_waiting[view.ends[matching].ravel()] = False
             share = slack.min(where=is_waiting, initial=share)
+
         residual[matching] -= share
         peeled.matchings.append(matching)
         peeled.shares.append(float(share))
@@ -76,34 +89,56 @@ def peel(
 
 
 def peel_coarsely(
-    view: NetworkView, demand: FloatArray, levels: int, run: Run, exact: Run | None = None
+    view: NetworkView, demand: FloatArray, levels: int, run: Run, exact_run: Run | None = None
 ) -> Decomposition:
-    """Return a few hundred matchings that cover nearly all of `demand`, (m,), and never more.
+    """Return a few hundred matchings that cover nearly all of the demand, and never more.
 
-    A step removes about 1 / `levels` of the highest residual load. Edges with a smaller residual
-    wait, so the steps shrink geometrically. Once the run stops, only minimum rates are completed.
-    Matchings are greedy unless `exact` has time left.
+    Parameters
+    ----------
+    view
+        The network, with the minimum rates that the matchings must cover.
+    demand
+        Fraction of the rounds in which each edge should be active, shape (m,).
+    levels
+        Resolution: a step removes about 1 / `levels` of the highest residual load. Edges with a
+        smaller residual wait, so the steps shrink geometrically.
+    run
+        Once it stops, only the minimum rates are completed.
+    exact_run
+        While it has time left, matchings have maximum weight. Otherwise they are greedy.
     """
-    residual, peeled, rng = demand.copy(), Decomposition([], []), run.rng("rounds")
-    spare = np.maximum(demand - view.min_rate * view.duration, ROUNDING * demand)
+    residual = demand.copy()
+    peeled = Decomposition([], [])
+    rng = run.rng("rounds")
+    optional_demand = np.maximum(demand - view.min_rate * view.duration, ROUNDING * demand)
+
     while True:
-        is_stopped = run.stopping() is not None
-        residual[residual <= (spare if is_stopped else np.minimum(spare, NEGLIGIBLE * demand))] = (
-            0.0
-        )
+        # An edge is finished once its residual may be left unserved.
+        if run.stopping() is None:
+            may_skip = np.minimum(optional_demand, NEGLIGIBLE * demand)
+        else:
+            may_skip = optional_demand
+        residual[residual <= may_skip] = 0.0
         if not residual.any():
             return peeled
-        load, largest = node_sums(view.nodes, view.ends, residual), np.zeros(view.nodes)
-        np.maximum.at(largest, view.ends.ravel(), np.repeat(residual, 2))
-        step = min(load.max() / levels, largest[load >= BUSY_SHARE * load.max()].min())
+
+        # Only edges with a residual of at least `step` are eligible for this matching.
+        load = node_sums(view.nodes, view.ends, residual)
+        largest_residual_at_node = np.zeros(view.nodes)
+        np.maximum.at(largest_residual_at_node, view.ends.ravel(), np.repeat(residual, 2))
+        is_busy = load >= BUSY_SHARE * load.max()
+        step = min(load.max() / levels, largest_residual_at_node[is_busy].min())
+
         urgency = (load / load.max()) ** URGENCY_EXPONENT
         preference = rng.uniform(0, 0.1, view.edges)
         weight = urgency[view.ends].sum(axis=1) + preference * residual / residual.max()
-        # The last steps are too short to repay an exact matching.
-        is_exact = exact is not None and exact.stopping() is None and load.max() > 1 / levels
-        matching = (max_weight_matching if is_exact else greedy_matching)(
-            view, np.where(residual >= step, weight, 0.0)
-        )
+
+        # The last steps are too short to be worth a maximum-weight matching.
+        has_time = exact_run is not None and exact_run.stopping() is None
+        is_exact = has_time and load.max() > 1 / levels
+        find_matching = max_weight_matching if is_exact else greedy_matching
+        matching = find_matching(view, np.where(residual >= step, weight, 0.0))
+
         share = float(residual[matching].min())
         residual[matching] -= share
         peeled.matchings.append(matching)
@@ -114,11 +149,13 @@ def max_weight_matching(view: NetworkView, weight: FloatArray) -> IntArray:
     """Return the edges of a matching of the largest weight."""
     import networkx as nx
 
-    graph, edge_of = nx.Graph(), {}
+    graph = nx.Graph()
+    edge_of = {}
     for edge in np.flatnonzero(weight > 0).tolist():
         i, j = view.ends[edge].tolist()
         graph.add_edge(i, j, weight=float(weight[edge]))
         edge_of[i, j] = edge
+
     pairs = nx.max_weight_matching(graph)
     return np.array(sorted(edge_of[min(pair), max(pair)] for pair in pairs), dtype=np.int64)
 
@@ -126,10 +163,11 @@ def max_weight_matching(view: NetworkView, weight: FloatArray) -> IntArray:
 def greedy_matching(view: NetworkView, weight: FloatArray) -> IntArray:
     """Return a maximal matching of the edges of positive weight, the heaviest first."""
     order = np.argsort(-weight, kind="stable")[: np.count_nonzero(weight)]
-    busy: set[int] = set()
-    chosen = []
+
+    matched_nodes: set[int] = set()
+    matching = []
     for edge, ends in zip(order.tolist(), view.ends[order].tolist(), strict=True):
-        if busy.isdisjoint(ends):
-            chosen.append(edge)
-            busy.update(ends)
-    return np.array(sorted(chosen), dtype=np.int64)
+        if matched_nodes.isdisjoint(ends):
+            matching.append(edge)
+            matched_nodes.update(ends)
+    return np.array(sorted(matching), dtype=np.int64)

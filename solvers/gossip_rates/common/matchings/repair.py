@@ -1,7 +1,9 @@
 """Feasibility repair of matching schedules, by mixing them with a schedule of the minimum rates.
 
-A schedule gives each matching a share of the rounds. Scaling it down meets the budgets but can
-violate minimum rates; a convex combination of two schedules that satisfy them cannot.
+A schedule gives each matching a share of the synchronous rounds. It is feasible if the shares sum
+to at most 1, and if the resulting edge rates meet the budgets and the minimum rates. Scaling a
+schedule down meets the budgets, but can violate minimum rates. A convex combination with a
+`minimum` schedule, which serves just the minimum rates, lowers the load and still satisfies them.
 """
 
 from dataclasses import replace
@@ -23,13 +25,13 @@ from planner.solvers.gossip_rates.common.matchings.edge_colouring import equal_r
 from planner.solvers.gossip_rates.common.matchings.peeling import peel_coarsely
 
 ROUNDING = 1e-10
-"""Excess over a limit that is left alone."""
+"""Relative excess over a limit that counts as a rounding error, and is not repaired."""
 QUICK_LEVELS = 16
 """Resolution of a quick decomposition; fewer levels give much longer schedules."""
 
 
 def quick_rounds(view: NetworkView, rate: FloatArray, run: Run) -> MatchingPlan:
-    """Return greedy rounds for rates, (m,); their total share may exceed 1."""
+    """Return a greedy schedule for edge rates of shape (m,); its total share may exceed 1."""
     return peel_coarsely(view, rate * view.duration, QUICK_LEVELS, run).plan()
 
 
@@ -38,21 +40,26 @@ def first_rounds(view: NetworkView, minimum: MatchingPlan) -> MatchingPlan | Non
 
     `None` if the minimum rates leave no time, or none for an edge that the network needs.
     """
-    spare = replace(view, max_rate=view.max_rate - view.min_rate)
-    return topped_up(view, minimum, equal_rounds(spare) if spare.usable.any() else minimum)
+    remaining = replace(view, max_rate=view.max_rate - view.min_rate)
+    filler = equal_rounds(remaining) if remaining.usable.any() else minimum
+    return topped_up(view, minimum, filler)
 
 
-def topped_up(view: NetworkView, plan: MatchingPlan, other: MatchingPlan) -> MatchingPlan | None:
-    """Return all of a plan and as much of the other as fits; `None` if that is not feasible."""
-    taken, added = utilisations(view, plan), utilisations(view, other)
-    fraction = max(0.0, float(((1 - taken) / np.maximum(added, ROUNDING))[added > 0].min()))
-    share = np.append(plan.share, fraction * other.share)
-    combined = blended(plan, other, 0.0).model_copy(update={"share": share})
+def topped_up(view: NetworkView, plan: MatchingPlan, filler: MatchingPlan) -> MatchingPlan | None:
+    """Return `plan` plus the largest multiple of `filler` that fits; `None` if it is infeasible."""
+    free_capacity = 1 - utilisations(view, plan)
+    filler_load = utilisations(view, filler)
+    multiple_by_limit = free_capacity / np.maximum(filler_load, ROUNDING)
+    multiple = max(0.0, float(multiple_by_limit[filler_load > 0].min()))
+
+    # `blended` only concatenates the matchings here, since the shares are replaced.
+    share = np.append(plan.share, multiple * filler.share)
+    combined = blended(plan, filler, 0.0).model_copy(update={"share": share})
     return combined if is_feasible(view, combined) else None
 
 
 def is_feasible(view: NetworkView, plan: MatchingPlan) -> bool:
-    """Return whether rounds keep all limits and minimum rates, and connect the network."""
+    """Return whether a schedule meets all limits and minimum rates, and connects the network."""
     rate = matching_rates(view, plan)
     violations = [*limit_violations(view, rate), *connectivity_violations(view, rate, view.usable)]
     return not violations and bool(plan.share.sum() <= 1 + ROUNDING)
@@ -61,27 +68,32 @@ def is_feasible(view: NetworkView, plan: MatchingPlan) -> bool:
 def repair_rounds(
     view: NetworkView, plan: MatchingPlan, minimum: MatchingPlan | None
 ) -> MatchingPlan:
-    """Return the plan within the limits, which a long schedule or rounding may exceed.
+    """Return the schedule brought within the limits, which it may exceed by length or rounding.
 
-    It is mixed with as much of the `minimum` schedule as necessary. Any remaining excess is removed
-    by scaling.
+    It is mixed with as much of the `minimum` schedule as necessary, if there is one. Any remaining
+    excess is removed by scaling.
     """
     load = utilisations(view, plan)
-    over = load > 1 + ROUNDING
-    if over.any() and minimum is not None:
+    is_exceeded = load > 1 + ROUNDING
+    if is_exceeded.any() and minimum is not None:
+        # A fraction f of the minimum schedule lowers the utilisation of a limit by f * relief.
         relief = load - utilisations(view, minimum)
-        repairable = over & (relief >= load - 1)
-        fraction = np.where(repairable, (load - 1) / np.where(repairable, relief, 1.0), 0.0)
+        is_repairable = is_exceeded & (relief >= load - 1)
+        fraction = np.where(is_repairable, (load - 1) / np.where(is_repairable, relief, 1.0), 0.0)
         plan = blended(plan, minimum, float(fraction.max()))
+
     peak = float(utilisations(view, plan).max())
-    return plan if peak <= 1 + ROUNDING else plan.model_copy(update={"share": plan.share / peak})
+    if peak <= 1 + ROUNDING:
+        return plan
+    return plan.model_copy(update={"share": plan.share / peak})
 
 
 def utilisations(view: NetworkView, plan: MatchingPlan) -> FloatArray:
-    """Return the utilisation of every limit: rounds, total cost, workers and edges."""
+    """Return load / limit for the rounds, the total cost, each worker and each usable edge."""
     assert view.concurrency is not None, "rounds limit every worker"
     rate = matching_rates(view, plan)
-    workers = node_loads(view, rate) / view.concurrency
-    total = [] if view.total is None else [float(view.cost @ rate) / view.total]
-    cap = np.minimum(view.max_rate, np.finfo(np.float64).max / 4)
-    return np.concatenate([[plan.share.sum()], total, workers, rate[cap > 0] / cap[cap > 0]])
+    of_total = [] if view.total is None else [float(view.cost @ rate) / view.total]
+    of_workers = node_loads(view, rate) / view.concurrency
+    max_rate = np.minimum(view.max_rate, np.finfo(np.float64).max / 4)
+    of_edges = rate[max_rate > 0] / max_rate[max_rate > 0]
+    return np.concatenate([[plan.share.sum()], of_total, of_workers, of_edges])

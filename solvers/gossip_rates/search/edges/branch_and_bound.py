@@ -1,9 +1,16 @@
 """Best-first branch and bound for the k edges of maximum algebraic connectivity lambda_2.
 
-Any embedding of the nodes bounds lambda_2 by a sum of contributions of the selected edges (the
-Rayleigh quotient). A subproblem is bounded first by its parent's embedding, then by the dual of its
-own SDP relaxation. Reduced-cost fixing decides the edges whose other branch would be pruned. The
-tree, with an embedding at each leaf, is the certificate.
+A selection is a mask over the m edges, each of which runs at its maximum rate. A subproblem
+includes some edges, excludes others, and may select `count` more of the undecided ones.
+
+Bounds come from embeddings, which place the graph's nodes at centred points x. By the Rayleigh
+quotient, lambda_2 is at most the sum over the selected edges (i, j) of their contributions, rate *
+|x_i - x_j|^2 / sum |x|^2. A subproblem's bound thus adds the contributions of its included edges
+and of its `count` best undecided ones.
+
+A subproblem is bounded first by its parent's embedding, then by the dual of its own SDP relaxation.
+Reduced-cost fixing decides the edges whose other branch would be pruned. The search tree, with an
+embedding at each leaf, is the certificate.
 """
 
 import heapq
@@ -43,10 +50,12 @@ MAX_CERTIFICATE_ENTRIES = 400_000
 """Embedding coordinates up to which the tree is stored as a certificate."""
 SEARCH_TIME_SHARE = 0.9
 """Share of the time limit that the search may take; the rest is for checking its proof."""
+
+# Tuning values of the heuristics.
 RANDOM_STARTS = 4
 """Random perturbations of each edge ranking that start a local search."""
 PACKING_ABOVE_NODES, ONLY_PACKING_ABOVE_NODES = 12, 30
-"""Sizes above which tree packing is used, and above which it replaces the other starts."""
+"""Sizes above which `packed_trees` is used, and above which it replaces the other starts."""
 STARTS_IF_SMALL, STARTS_IF_LARGE = 10, 3
 """Number of the best starts that are improved by edge swaps."""
 GREEDY_STEPS = (16, 128, 1024)
@@ -55,55 +64,69 @@ GREEDY_STEPS = (16, 128, 1024)
 
 @dataclass(slots=True)
 class Node:
-    """A node of the search tree; `embedding` indexes the embedding that gives its bound."""
+    """A node of the search tree."""
 
     subproblem: Subproblem
     embedding: int
+    """Index of the embedding that gives `bound`; `NO_EMBEDDING` if the subproblem is infeasible."""
     bound: float
     edge: int = LEAF
+    """The edge that the node branches on."""
     children: tuple["Node", ...] = ()
+    """The child that includes this edge, then the child that excludes it."""
 
 
 @dataclass(slots=True)
 class EdgeBranchAndBound:
-    """The search state; `best` is the edge mask of the incumbent, `connectivity` its lambda_2."""
+    """The search state. Call `run_greedy`, `make_root`, `explore` and `tree`, in this order."""
 
     view: NetworkView
     run: Run
     report: Callable[["EdgeBranchAndBound"], None]
+    """Called after each new incumbent and each expanded node."""
     best: np.ndarray = field(default_factory=lambda: np.zeros(0, dtype=bool))
+    """The incumbent selection."""
     connectivity: float = 0.0
+    """lambda_2 of the incumbent."""
     improved: bool = False
     """Whether the incumbent has changed since it was last reported."""
     active_bound: float = np.inf
     """Bound of the subproblem in progress, which is neither queued nor pruned."""
     embeddings: list[FloatArray] = field(default_factory=list)
     contributions: list[FloatArray] = field(default_factory=list)
+    """For each embedding, the contribution of every edge."""
     queue: list[tuple[float, int, Node]] = field(default_factory=list)
+    """Heap of the open nodes, as (-bound, tie breaker, node)."""
     pruned_bound: float = 0.0
     """Largest bound of a pruned subproblem."""
     tie_breaker: Iterator[int] = field(default_factory=itertools.count)
 
     def run_greedy(self) -> None:
         """Submit a shortest-path tree, then its greedy augmentations in ever smaller batches."""
-        view, subproblem = self.view, root_subproblem(self.view)
+        view = self.view
+        subproblem = root_subproblem(view)
+
+        # When it is stopped at once, `packed_trees` yields its starting tree.
         tree = next(packed_trees(view, self.run.rng("grow"), stop=lambda: True))
         if subproblem.included.any():
-            joining = components(view.nodes, view.ends[subproblem.included]).max()
-            tree = kruskal_selection(
-                view, replace(subproblem, count=int(joining)), tree * view.max_rate
-            )
+            # Use the tree only to join the components of the mandatory edges.
+            joining_edges = int(components(view.nodes, view.ends[subproblem.included]).max())
+            joining = replace(subproblem, count=joining_edges)
+            tree = kruskal_selection(view, joining, tree * view.max_rate)
         self.submit(tree)
-        spare = subproblem.count - int((tree & subproblem.undecided).sum())
-        for steps in GREEDY_STEPS if spare > 0 else ():
+
+        unspent_budget = subproblem.count - int((tree & subproblem.undecided).sum())
+        if unspent_budget <= 0:
+            return
+        for steps in GREEDY_STEPS:
             self.submit(greedy_augmentation(view, subproblem, tree, steps, self.should_stop))
-            if steps >= spare or self.should_stop():
+            if steps >= unspent_budget or self.should_stop():
                 break
 
     def make_root(self, points: FloatArray, share: FloatArray) -> Node:
-        """Return the root, bounded by `points`, after a multi-start local search.
+        """Return the root, bounded by the embedding `points`, after a multi-start local search.
 
-        `share` ranks the edges for that search, shape (m,).
+        That search prefers edges with a high `share`, such as their fractions in the relaxation.
         """
         subproblem = root_subproblem(self.view)
         root = Node(subproblem, self._store(points), 0.0)
@@ -127,65 +150,69 @@ class EdgeBranchAndBound:
     @property
     def bound(self) -> float:
         """The global upper bound on lambda_2."""
-        queued = -self.queue[0][0] if self.queue else 0.0
-        return max(self.pruned_bound, self.active_bound, queued, self.connectivity)
+        queued_bound = 0.0
+        if self.queue:
+            negated_bound, _, _ = self.queue[0]
+            queued_bound = -negated_bound
+        return max(self.pruned_bound, self.active_bound, queued_bound, self.connectivity)
 
     @property
     def cutoff(self) -> float:
         """The bound at or below which a subproblem is pruned."""
         return self.connectivity * (1 + 0.5 * self.run.budget.gap)
 
-    def submit(self, selected: np.ndarray, value: float | None = None) -> float:
-        """Keep and report a selection if it is the best; return its lambda_2 (`value`)."""
-        value = connectivity_of(self.view, selected) if value is None else value
-        if value > self.connectivity or not len(self.best):
-            self.best, self.connectivity, self.improved = selected, value, True
+    def submit(self, selected: np.ndarray, connectivity: float | None = None) -> float:
+        """Keep and report a selection if it is the best, and return its lambda_2."""
+        if connectivity is None:
+            connectivity = connectivity_of(self.view, selected)
+        if connectivity > self.connectivity or not len(self.best):
+            self.best = selected
+            self.connectivity = connectivity
+            self.improved = True
             self.report(self)
-        return value
+        return connectivity
 
-    def search_from(self, subproblem: Subproblem, order: FloatArray) -> None:
-        """Run a local search from the selection that prefers edges of high `order`."""
-        selected = kruskal_selection(self.view, subproblem, np.where(self.view.usable, order, 0.0))
-        for improved in swap_search(self.view, subproblem, selected, self.should_stop):
-            self.submit(*improved)
+    def search_from(self, subproblem: Subproblem, priority: FloatArray) -> None:
+        """Run a local search from the selection that prefers edges of high `priority`."""
+        self._swap_search(subproblem, self._selection_by(subproblem, priority))
 
     def tree(self, root: Node) -> BranchTree | None:
         """Return the tree in preorder with its leaves' embeddings; `None` if it is too large."""
-        branch: list[int] = []
-        leaf_embedding: list[int] = []
-        embeddings: list[FloatArray] = []
-        known: dict[int, int] = {}
+        branch_edges: list[int] = []
+        leaf_embeddings: list[int] = []
+        new_index: dict[int, int] = {}  # Only the embeddings of leaves are kept, and renumbered.
         stack = [root]
         while stack:
             node = stack.pop()
-            branch.append(node.edge)
-            index = NO_EMBEDDING
+            branch_edges.append(node.edge)
             if node.edge == LEAF and node.embedding != NO_EMBEDDING:
-                index = known.setdefault(node.embedding, len(known))
-                if index == len(embeddings):
-                    embeddings.append(self.embeddings[node.embedding])
-            leaf_embedding.append(index)
+                leaf_embeddings.append(new_index.setdefault(node.embedding, len(new_index)))
+            else:
+                leaf_embeddings.append(NO_EMBEDDING)
             stack += reversed(node.children)
+
+        embeddings = [self.embeddings[index] for index in new_index]
         width = max((embedding.shape[1] for embedding in embeddings), default=1)
         if width * self.view.nodes * len(embeddings) > MAX_CERTIFICATE_ENTRIES:
             return None
+
+        # Pad the embeddings with zeros to the same number of dimensions, and stack them.
         padded = [
             np.pad(embedding, ((0, 0), (0, width - embedding.shape[1]))) for embedding in embeddings
         ]
         points = np.vstack([*padded, np.zeros((0, width))])
-        return BranchTree(np.array(branch), np.array(leaf_embedding), points)
+        return BranchTree(np.array(branch_edges), np.array(leaf_embeddings), points)
 
     def should_stop(self) -> bool:
         """Return whether the search has used its share of the time, or should stop."""
         remaining, limit = self.run.remaining(), self.run.budget.time_limit
-        late = (
-            limit is not None
-            and remaining is not None
-            and remaining < (1 - SEARCH_TIME_SHARE) * limit
-        )
-        return late or self.run.stopping() is not None
+        if limit is not None and remaining is not None:
+            if remaining < (1 - SEARCH_TIME_SHARE) * limit:
+                return True
+        return self.run.stopping() is not None
 
     def _store(self, points: FloatArray) -> int:
+        """Store an embedding with the contributions of the edges, and return its index."""
         contribution = edge_contributions(self.view, points)
         assert contribution is not None, "points of a relaxed choice do not coincide"
         self.embeddings.append(points)
@@ -197,143 +224,169 @@ class EdgeBranchAndBound:
             subproblem, self.contributions[embedding], self.embeddings[embedding].size
         )
 
+    def _prune(self, node: Node) -> bool:
+        """Prune a node if its bound cannot beat the incumbent, and return whether it was pruned."""
+        if node.bound <= self.cutoff:
+            self.pruned_bound = max(self.pruned_bound, node.bound)
+            return True
+        return False
+
     def _push(self, node: Node) -> None:
         """Queue a node unless it is infeasible or pruned by its bound."""
         if is_infeasible(self.view, node.subproblem):
-            node.embedding, node.bound = NO_EMBEDDING, 0.0
-            return
-        if node.bound <= self.cutoff:
-            self.pruned_bound = max(self.pruned_bound, node.bound)
-            return
-        heapq.heappush(self.queue, (-node.bound, next(self.tie_breaker), node))
+            node.embedding = NO_EMBEDDING
+            node.bound = 0.0
+        elif not self._prune(node):
+            heapq.heappush(self.queue, (-node.bound, next(self.tie_breaker), node))
 
     def _expand(self, node: Node) -> None:
-        """Tighten a node's bound by its relaxation, round that, fix edges, and branch."""
-        if node.bound <= self.cutoff:
-            self.pruned_bound = max(self.pruned_bound, node.bound)
+        """Tighten a node's bound by its relaxation, fix edges, and branch."""
+        if self._prune(node):  # The incumbent may have improved since the node was queued.
             return
         subproblem = node.subproblem
         if subproblem.count <= 0 or int(subproblem.undecided.sum()) <= subproblem.count:
             self._close_leaf(node)
             return
+
         relaxation = solve_relaxation(self.view, subproblem, self.cutoff, stop=self.should_stop)
         if relaxation is not None and relaxation.points is not None:
-            index = self._store(relaxation.points)
-            bound = self._bound(subproblem, index)
+            embedding = self._store(relaxation.points)
+            bound = self._bound(subproblem, embedding)
             if bound < node.bound:
-                node.embedding, node.bound = index, bound
+                node.embedding = embedding
+                node.bound = bound
+            # Rounding the fractional selection may give a new incumbent.
             self.submit(kruskal_selection(self.view, subproblem, relaxation.share))
-        if node.bound <= self.cutoff:
-            self.pruned_bound = max(self.pruned_bound, node.bound)
+        if self._prune(node):
             return
+
         node = self._fix_by_reduced_cost(node)
-        share = None if relaxation is None else relaxation.share
-        self._branch(node, share)
+        self._branch(node, None if relaxation is None else relaxation.share)
 
     def _close_leaf(self, node: Node) -> None:
-        """Bound a fully determined selection by its own Fiedler vector."""
-        selected = node.subproblem.included | (
-            node.subproblem.undecided if node.subproblem.count > 0 else False
-        )
+        """Submit the only remaining selection of a node, and bound it by its own Fiedler vector."""
+        view, subproblem = self.view, node.subproblem
+        selected = subproblem.included.copy()
+        if subproblem.count > 0:
+            selected |= subproblem.undecided
         self.submit(selected)
-        matrix = dense_laplacian(
-            self.view.nodes, self.view.ends[selected], self.view.max_rate[selected]
-        )
-        node.embedding = self._store(np.linalg.eigh(matrix)[1][:, 1:2])
-        node.bound = self._bound(node.subproblem, node.embedding)
+
+        matrix = dense_laplacian(view.nodes, view.ends[selected], view.max_rate[selected])
+        _, eigenvectors = np.linalg.eigh(matrix)
+        node.embedding = self._store(eigenvectors[:, 1:2])
+        node.bound = self._bound(subproblem, node.embedding)
         self.pruned_bound = max(self.pruned_bound, node.bound)
 
     def _fix_by_reduced_cost(self, node: Node) -> Node:
         """Fix every edge whose reduced cost exceeds the gap; return the remaining descendant."""
-        contribution, subproblem = self.contributions[node.embedding], node.subproblem
-        edges = np.flatnonzero(subproblem.undecided)
-        order = edges[np.argsort(-contribution[edges], kind="stable")]
-        inside, outside = order[: subproblem.count], order[subproblem.count :]
-        if not len(inside) or not len(outside):
+        contribution = self.contributions[node.embedding]
+        count = node.subproblem.count
+        undecided = np.flatnonzero(node.subproblem.undecided)
+        ranked = undecided[np.argsort(-contribution[undecided], kind="stable")]
+        in_bound, outside = ranked[:count], ranked[count:]
+        if not len(in_bound) or not len(outside):
             return node
+
+        # Including an outside edge displaces the weakest edge that the bound counts. Excluding one
+        # that the bound counts admits the strongest outside edge.
+        loss_if_included = float(contribution[in_bound[-1]]) - contribution[outside]
+        loss_if_excluded = contribution[in_bound] - float(contribution[outside[0]])
         gap = node.bound - self.cutoff
-        weakest_inside = float(contribution[inside[-1]])
-        strongest_outside = float(contribution[outside[0]])
-        for edge in outside[weakest_inside - contribution[outside] > gap].tolist():
+        for edge in outside[loss_if_included > gap].tolist():
             node = self._fix_edge(node, edge, exclude=True)
-        for edge in inside[contribution[inside] - strongest_outside > gap].tolist():
+        for edge in in_bound[loss_if_excluded > gap].tolist():
             node = self._fix_edge(node, edge, exclude=False)
         return node
 
+    def _children(self, node: Node, edge: int) -> tuple[Node, Node]:
+        """Return the children with and without an edge, bounded by the node's embedding."""
+        including, excluding = node.subproblem.with_edge(edge), node.subproblem.without(edge)
+        return (
+            Node(including, node.embedding, self._bound(including, node.embedding)),
+            Node(excluding, node.embedding, self._bound(excluding, node.embedding)),
+        )
+
     def _fix_edge(self, node: Node, edge: int, *, exclude: bool) -> Node:
         """Record a fixing as a branch with one pruned child; return the other child."""
-        subproblems = node.subproblem.with_edge(edge), node.subproblem.without(edge)
-        bounds = [self._bound(subproblem, node.embedding) for subproblem in subproblems]
-        children = tuple(
-            Node(subproblem, node.embedding, bound)
-            for subproblem, bound in zip(subproblems, bounds, strict=True)
-        )
+        children = self._children(node, edge)
         pruned, surviving = children if exclude else reversed(children)
-        if pruned.bound > self.cutoff:
-            # Rounding: the edge is not decided after all.
-            return node
-        node.edge, node.children = edge, children
-        self.pruned_bound = max(self.pruned_bound, pruned.bound)
+        if not self._prune(pruned):
+            return node  # With its rounding margin, the bound does not decide the edge after all.
+
+        node.edge = edge
+        node.children = children
         return surviving
 
     def _branch(self, node: Node, share: FloatArray | None) -> None:
-        edges = np.flatnonzero(node.subproblem.undecided)
-        if not len(edges) or node.subproblem.count <= 0:
+        """Split a node on one edge; `share` holds the fractions of its relaxation, if solved."""
+        undecided = np.flatnonzero(node.subproblem.undecided)
+        if not len(undecided) or node.subproblem.count <= 0:
             self._push(node)
             return
-        contribution = self.contributions[node.embedding][edges]
-        # Branch on the most fractional edge, weighted by its rate.
-        fraction = None if share is None else share[edges]
-        score = (
-            contribution
-            if fraction is None
-            else self.view.max_rate[edges] * fraction * (1 - fraction)
-        )
-        edge = int(edges[score.argmax()])
-        subproblems = node.subproblem.with_edge(edge), node.subproblem.without(edge)
-        node.edge = edge
-        node.children = tuple(
-            Node(subproblem, node.embedding, self._bound(subproblem, node.embedding))
-            for subproblem in subproblems
-        )
+
+        if share is None:
+            score = self.contributions[node.embedding][undecided]
+        else:
+            # Prefer the most fractional edge, weighted by its rate.
+            fraction = share[undecided]
+            score = self.view.max_rate[undecided] * fraction * (1 - fraction)
+
+        node.edge = int(undecided[score.argmax()])
+        node.children = self._children(node, node.edge)
         for child in node.children:
             self._push(child)
 
-    def _multi_start(self, subproblem: Subproblem, orders: list[FloatArray]) -> None:
-        """Run local searches from packed trees and from greedy selections by several rankings."""
+    def _multi_start(self, subproblem: Subproblem, priorities: list[FloatArray]) -> None:
+        """Run local searches from good spanning trees, and from several rankings of the edges."""
+        view = self.view
         rng = self.run.rng("select")
-        is_tree = not subproblem.included.any() and subproblem.count == self.view.nodes - 1
-        packed = []
-        if is_tree and self.view.nodes > PACKING_ABOVE_NODES:
-            trees = packed_trees(self.view, rng, self.should_stop)
-            packed = sorted(trees, key=lambda selected: -self.submit(selected))
-        if packed and self.view.nodes > ONLY_PACKING_ABOVE_NODES:
-            self._improve_by_swaps(
-                subproblem, packed[: STARTS_IF_LARGE if self.view.nodes <= SMALL_NODES else 1]
-            )
+
+        # If the selection must be a spanning tree, a specialised heuristic gives the best starts.
+        is_tree = not subproblem.included.any() and subproblem.count == view.nodes - 1
+        trees = []
+        if is_tree and view.nodes > PACKING_ABOVE_NODES:
+            trees = self._submit_and_rank(packed_trees(view, rng, self.should_stop))
+        if trees and view.nodes > ONLY_PACKING_ABOVE_NODES:
+            start_count = STARTS_IF_LARGE if view.nodes <= SMALL_NODES else 1
+            self._improve_by_swaps(subproblem, trees[:start_count])
             return
-        orders = [*orders, self.view.max_rate]
-        orders += [order * rng.random(len(order)) for order in orders for _ in range(RANDOM_STARTS)]
-        starts = (
-            kruskal_selection(self.view, subproblem, np.where(self.view.usable, weight, 0.0))
-            for weight in [*breadth_first_rankings(self.view), *orders]
-        )
-        self._improve_by_swaps(subproblem, itertools.chain(packed or [self.best], starts))
+
+        priorities = [*priorities, view.max_rate]
+        perturbed = []
+        for priority in priorities:
+            for _ in range(RANDOM_STARTS):
+                perturbed.append(priority * rng.random(len(priority)))
+
+        # The selections are built lazily, because the time may run out.
+        rankings = [*breadth_first_rankings(view), *priorities, *perturbed]
+        selections = (self._selection_by(subproblem, ranking) for ranking in rankings)
+        self._improve_by_swaps(subproblem, itertools.chain(trees or [self.best], selections))
+
+    def _submit_and_rank(self, selections: Iterable[np.ndarray]) -> list[np.ndarray]:
+        """Submit the selections, and return them by decreasing lambda_2."""
+        return sorted(selections, key=lambda selected: -self.submit(selected))
+
+    def _selection_by(self, subproblem: Subproblem, priority: FloatArray) -> np.ndarray:
+        """Return the connected selection that prefers the usable edges of high `priority`."""
+        return kruskal_selection(self.view, subproblem, np.where(self.view.usable, priority, 0.0))
 
     def _improve_by_swaps(self, subproblem: Subproblem, starts: Iterable[np.ndarray]) -> None:
         """Submit the starts, and improve the best of them by edge swaps."""
         is_small = self.view.nodes <= SMALL_NODES
-        ranked = []
-        for start in starts:
+        scored = []
+        for selected in starts:
             if self.should_stop():
                 return
-            selected = (
-                reattach_leaves(self.view, subproblem, start, self.should_stop)[0]
-                if is_small
-                else start
-            )
-            ranked.append((self.submit(selected), selected))
-        ranked.sort(key=lambda pair: -pair[0])
-        for _, selected in ranked[: STARTS_IF_SMALL if is_small else STARTS_IF_LARGE]:
-            for improved in swap_search(self.view, subproblem, selected, self.should_stop):
-                self.submit(*improved)
+            if is_small:
+                selected = reattach_leaves(self.view, subproblem, selected, self.should_stop)
+            scored.append((self.submit(selected), selected))
+
+        scored.sort(key=lambda pair: -pair[0])
+        start_count = STARTS_IF_SMALL if is_small else STARTS_IF_LARGE
+        for _, selected in scored[:start_count]:
+            self._swap_search(subproblem, selected)
+
+    def _swap_search(self, subproblem: Subproblem, start: np.ndarray) -> None:
+        """Submit every selection on the way from `start` to a local optimum."""
+        for selected, connectivity in swap_search(self.view, subproblem, start, self.should_stop):
+            self.submit(selected, connectivity)

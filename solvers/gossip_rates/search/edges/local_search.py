@@ -1,10 +1,14 @@
 """Greedy construction and edge-swap local search for maximum algebraic connectivity lambda_2.
 
-With v the Fiedler vector, edge (i, j) of rate w changes lambda_2 by w (v_i - v_j)^2 to first order
-(Ghosh and Boyd 2006). This score ranks both additions and swaps. A selection is a mask of shape
-(m,), whose edges run at their maximum rates.
+A selection is a mask over the m edges, and each selected edge runs at its maximum rate. A
+`Subproblem` says which edges are already included or excluded, and how many (`count`) of the
+undecided ones may be selected. Only undecided edges are added or removed here.
+
+With v the Fiedler vector (the eigenvector of lambda_2), an edge (i, j) of rate w changes lambda_2
+by w (v_i - v_j)^2 to first order (Ghosh and Boyd 2006). This score ranks both additions and swaps.
 """
 
+import itertools
 from collections.abc import Callable, Iterator
 
 import numpy as np
@@ -17,11 +21,12 @@ from planner.models.gossip_rates.view import NetworkView
 
 MIN_IMPROVEMENT = 1e-9
 """Relative improvement below which a swap counts as none."""
-MAX_SWAPS = 2_000
-"""Swaps that are tried before a selection counts as a local optimum."""
-MIN_SWAPS = 20
 SMALL_NODES = 100
-"""Nodes up to which a swap takes well below a millisecond; beyond, fewer are tried."""
+"""Nodes up to which dense eigensolvers evaluate a swap in well below a millisecond."""
+
+# The numbers below are tuning values.
+MAX_SWAPS, MIN_SWAPS = 2_000, 20
+"""Swaps that are tried before a selection counts as a local optimum; fewer on larger graphs."""
 REMOVAL_CANDIDATES, ADDITION_CANDIDATES = 500, 2_000
 """Selected edges of lowest score, and other edges of highest score, that swaps may use."""
 SWAP_BATCH = 100
@@ -44,51 +49,63 @@ def fiedler_pair(view: NetworkView, selected: np.ndarray) -> tuple[float, FloatA
 def connectivity_of(view: NetworkView, selected: np.ndarray) -> float:
     """Return lambda_2 of a selection."""
     if view.nodes > SMALL_NODES:
-        return fiedler_pair(view, selected)[0]
+        connectivity, _ = fiedler_pair(view, selected)
+        return connectivity
     matrix = dense_laplacian(view.nodes, view.ends[selected], view.max_rate[selected])
     return float(np.linalg.eigvalsh(matrix)[1])
 
 
 def breadth_first_rankings(view: NetworkView) -> list[FloatArray]:
-    """Return edge priorities by distance from each of the nodes of highest weighted degree.
+    """Return edge priorities, shape (m,), for each of the nodes of highest weighted degree.
 
-    On a complete graph they yield stars, which are the optimal trees at equal rates.
+    Edges closer to that centre come first, and among those the faster ones. On a complete graph,
+    `kruskal_selection` then yields stars, which are the optimal trees at equal rates.
     """
     from scipy import sparse
     from scipy.sparse import csgraph
 
     rate = np.where(view.usable, view.max_rate, 0.0)
-    load = node_sums(view.nodes, view.ends, rate)
-    centre = np.argsort(-load, kind="stable")[:CENTRES]
-    ends = view.ends[view.usable]
-    shape = (view.nodes, view.nodes)
-    graph = sparse.csr_array((np.ones(len(ends)), (ends[:, 0], ends[:, 1])), shape=shape)
-    depth = csgraph.dijkstra(graph, directed=False, indices=centre, unweighted=True)
-    edge_depth = depth[:, view.ends].sum(axis=2)
-    # Positive, as forbidden edges have an order of zero.
+    weighted_degree = node_sums(view.nodes, view.ends, rate)
+    centres = np.argsort(-weighted_degree, kind="stable")[:CENTRES]
+
+    i, j = view.ends[view.usable].T
+    graph = sparse.csr_array((np.ones(len(i)), (i, j)), shape=(view.nodes, view.nodes))
+    node_depth = csgraph.dijkstra(graph, directed=False, indices=centres, unweighted=True)
+    edge_depth = node_depth[:, view.ends].sum(axis=2)  # Shape (centres, m).
+
+    # The offset keeps all priorities above zero, which is that of forbidden edges.
     return list(2 * view.nodes + 1 - edge_depth + 0.5 * rate / float(rate.max()))
 
 
-def kruskal_selection(view: NetworkView, subproblem: Subproblem, order: FloatArray) -> np.ndarray:
-    """Connect the graph by Kruskal's algorithm on decreasing `order`, then fill the budget."""
-    selected, remaining = subproblem.included.copy(), subproblem.count
-    label = components(view.nodes, view.ends[selected])
-    ranked = np.flatnonzero(subproblem.undecided)[
-        np.argsort(-order[subproblem.undecided], kind="stable")
-    ].tolist()
-    component_count = int(label.max()) + 1
+def kruskal_selection(
+    view: NetworkView, subproblem: Subproblem, priority: FloatArray
+) -> np.ndarray:
+    """Return a selection that takes edges by decreasing `priority`, connecting the graph first."""
+    selected = subproblem.included.copy()
+    remaining = subproblem.count
+    undecided = np.flatnonzero(subproblem.undecided)
+    ranked = undecided[np.argsort(-priority[undecided], kind="stable")].tolist()
+
+    # Kruskal's algorithm joins the components of the included edges.
+    component = components(view.nodes, view.ends[selected])
+    component_count = int(component.max()) + 1
     for edge in ranked:
         if remaining <= 0 or component_count == 1:
             break
-        a, b = label[view.ends[edge]].tolist()
+        a, b = component[view.ends[edge]].tolist()
         if a != b:
-            selected[edge], remaining, component_count = True, remaining - 1, component_count - 1
-            label[label == b] = a
+            selected[edge] = True
+            remaining -= 1
+            component[component == b] = a
+            component_count -= 1
+
+    # The rest of the budget goes to the best edges that were skipped.
     for edge in ranked:
         if remaining <= 0:
             break
         if not selected[edge]:
-            selected[edge], remaining = True, remaining - 1
+            selected[edge] = True
+            remaining -= 1
     return selected
 
 
@@ -99,29 +116,30 @@ def greedy_augmentation(
     steps: int,
     stop: Callable[[], bool],
 ) -> np.ndarray:
-    """Return a connected `tree`, augmented greedily up to the edge budget.
+    """Return the connected selection `tree`, augmented greedily up to the edge budget.
 
-    Each of at most `steps` steps adds the edges that the Fiedler vector stretches most. On `stop`,
-    the last vector chooses all remaining edges.
+    Each of at most `steps` steps computes a Fiedler vector, and adds a batch of the edges with the
+    highest score. Once `stop` returns true, the last vector chooses all remaining edges.
     """
     selected = tree.copy()
-    remaining = min(
-        subproblem.count - int((tree & subproblem.undecided).sum()),
-        int((subproblem.undecided & ~tree).sum()),
-    )
-    batch = -(-remaining // steps)
+    unspent_budget = subproblem.count - int((tree & subproblem.undecided).sum())
+    remaining = min(unspent_budget, int((subproblem.undecided & ~tree).sum()))
+    batch_size = -(-remaining // steps)  # Rounded up.
+
     while remaining > 0:
         if view.nodes > SMALL_NODES:
-            vector = lowest_vectors(
-                view.nodes, view.ends[selected], view.max_rate[selected], 1, RANKING_TOLERANCE
-            )[1]
+            ends, rate = view.ends[selected], view.max_rate[selected]
+            _, vector = lowest_vectors(view.nodes, ends, rate, 1, RANKING_TOLERANCE)
         else:
-            vector = fiedler_pair(view, selected)[1]
-        free = np.flatnonzero(subproblem.undecided & ~selected)
-        i, j = view.ends[free].T
-        score = view.max_rate[free] * (vector[i] - vector[j]).ravel() ** 2
-        count = remaining if stop() else min(batch, remaining)
-        selected[free[np.argpartition(-score, count - 1)[:count]]] = True
+            _, vector = fiedler_pair(view, selected)
+
+        candidates = np.flatnonzero(subproblem.undecided & ~selected)
+        i, j = view.ends[candidates].T
+        score = view.max_rate[candidates] * (vector[i] - vector[j]).ravel() ** 2
+
+        count = remaining if stop() else min(batch_size, remaining)
+        highest = np.argpartition(-score, count - 1)[:count]
+        selected[candidates[highest]] = True
         remaining -= count
     return selected
 
@@ -133,76 +151,106 @@ def swap_search(
     current: tuple[np.ndarray, float] | None = (selected, connectivity_of(view, selected))
     while current is not None:
         yield current
-        current = None if stop() else _improving_swap(view, subproblem, *current, stop)
+        if stop():
+            return
+        selected, connectivity = current
+        current = _improving_swap(view, subproblem, selected, connectivity, stop)
 
 
 def reattach_leaves(
     view: NetworkView, subproblem: Subproblem, selected: np.ndarray, stop: Callable[[], bool]
-) -> tuple[np.ndarray, float]:
-    """Move leaves to their best neighbours until none gains; return selection and lambda_2."""
-    best, stalled, node = connectivity_of(view, selected), 0, 0
-    incident = [np.flatnonzero((view.ends == index).any(axis=1)) for index in range(view.nodes)]
-    while stalled < view.nodes and not stop():
-        edges = incident[node]
+) -> np.ndarray:
+    """Return the selection with each leaf moved to its best neighbour, until no leaf gains.
+
+    The graph must have at most `SMALL_NODES` nodes.
+    """
+    connectivity = connectivity_of(view, selected)
+    incident = [np.flatnonzero((view.ends == node).any(axis=1)) for node in range(view.nodes)]
+
+    # Visit the nodes cyclically, until a whole cycle brings no gain.
+    visits_without_gain = 0
+    for edges in itertools.cycle(incident):
+        if visits_without_gain >= view.nodes or stop():
+            break
+        visits_without_gain += 1
+
         attached = edges[selected[edges]]
-        free = edges[subproblem.undecided[edges] & ~selected[edges]]
-        node, stalled = (node + 1) % view.nodes, stalled + 1
-        if len(attached) != 1 or not subproblem.undecided[attached[0]] or not len(free):
+        alternatives = edges[subproblem.undecided[edges] & ~selected[edges]]
+        is_movable_leaf = len(attached) == 1 and subproblem.undecided[attached[0]]
+        if not is_movable_leaf or not len(alternatives):
             continue
-        values = _evaluate_swaps(view, selected, np.repeat(attached, len(free)), free)
-        index = int(values.argmax())
-        if values[index] > best * (1 + MIN_IMPROVEMENT):
-            selected, best, stalled = selected.copy(), float(values[index]), 0
-            selected[attached[0]], selected[free[index]] = False, True
-    return selected, best
+
+        removed = np.repeat(attached, len(alternatives))
+        values = _evaluate_swaps(view, selected, removed, alternatives)
+        best = int(values.argmax())
+        if values[best] > connectivity * (1 + MIN_IMPROVEMENT):
+            selected = _swapped(selected, removed[best], alternatives[best])
+            connectivity = float(values[best])
+            visits_without_gain = 0
+    return selected
 
 
 def _improving_swap(
     view: NetworkView,
     subproblem: Subproblem,
     selected: np.ndarray,
-    best: float,
+    connectivity: float,
     stop: Callable[[], bool],
 ) -> tuple[np.ndarray, float] | None:
-    """Return a better selection one swap away and its lambda_2, or `None`."""
-    vector = fiedler_pair(view, selected)[1]
+    """Return a selection one swap away that exceeds `connectivity`, and its lambda_2, or `None`."""
+    _, vector = fiedler_pair(view, selected)
     i, j = view.ends.T
     score = np.where(view.usable, view.max_rate, 0.0) * (vector[i] - vector[j]) ** 2
-    inside = np.flatnonzero(selected & subproblem.undecided)
-    outside = np.flatnonzero(~selected & subproblem.undecided)
-    inside = inside[np.argsort(score[inside], kind="stable")[:REMOVAL_CANDIDATES]]
-    outside = outside[np.argsort(-score[outside], kind="stable")[:ADDITION_CANDIDATES]]
+
+    removable = np.flatnonzero(selected & subproblem.undecided)
+    removable = removable[np.argsort(score[removable], kind="stable")[:REMOVAL_CANDIDATES]]
+    addable = np.flatnonzero(~selected & subproblem.undecided)
+    addable = addable[np.argsort(-score[addable], kind="stable")[:ADDITION_CANDIDATES]]
+
+    # Rank all pairs by their first-order gain. The Rayleigh quotient bounds lambda_2 from above, so
+    # a swap without such a gain cannot help.
+    gain = score[addable][None, :] - score[removable][:, None]
     max_swaps = max(MIN_SWAPS, MAX_SWAPS * SMALL_NODES // max(SMALL_NODES, view.nodes))
-    gain = score[outside][None, :] - score[inside][:, None]
-    # The Rayleigh quotient bounds lambda_2, so a swap without first-order gain cannot help.
-    order = np.argsort(-gain, axis=None)[:max_swaps]
-    order = order[gain.flat[order] > 0]
-    size = SWAP_BATCH if view.nodes <= SMALL_NODES else 1
-    for start in range(0, len(order), size):
+    swaps = np.argsort(-gain, axis=None)[:max_swaps]  # Indices into the flattened `gain`.
+    swaps = swaps[gain.flat[swaps] > 0]
+
+    batch_size = SWAP_BATCH if view.nodes <= SMALL_NODES else 1
+    for start in range(0, len(swaps), batch_size):
         if stop():
             return None
-        row, column = np.divmod(order[start : start + size], len(outside))
-        values = _evaluate_swaps(view, selected, inside[row], outside[column])
-        index = int(values.argmax())
-        if values[index] > best * (1 + MIN_IMPROVEMENT):
-            trial = selected.copy()
-            trial[inside[row[index]]], trial[outside[column[index]]] = False, True
-            return trial, float(values[index])
+        row, column = np.divmod(swaps[start : start + batch_size], len(addable))
+        removed, added = removable[row], addable[column]
+        values = _evaluate_swaps(view, selected, removed, added)
+        best = int(values.argmax())
+        if values[best] > connectivity * (1 + MIN_IMPROVEMENT):
+            return _swapped(selected, removed[best], added[best]), float(values[best])
     return None
+
+
+def _swapped(selected: np.ndarray, removed: int, added: int) -> np.ndarray:
+    """Return a copy of the selection with one edge replaced by another."""
+    selected = selected.copy()
+    selected[removed] = False
+    selected[added] = True
+    return selected
 
 
 def _evaluate_swaps(
     view: NetworkView, selected: np.ndarray, removed: IntArray, added: IntArray
 ) -> FloatArray:
-    """Return lambda_2 after each swap of `removed[k]` for `added[k]`."""
+    """Return lambda_2 after each swap of `removed[k]` for `added[k]`; one swap on a large graph."""
     if view.nodes > SMALL_NODES:
-        trial = selected.copy()
-        trial[removed], trial[added] = False, True
-        return np.array([connectivity_of(view, trial)])
+        return np.array([connectivity_of(view, _swapped(selected, removed[0], added[0]))])
+
+    # Each swap changes its own copy of the Laplacian, and one call solves the whole stack.
     matrix = dense_laplacian(view.nodes, view.ends[selected], view.max_rate[selected])
-    trials, index = np.tile(matrix, (len(removed), 1, 1)), np.arange(len(removed))
+    stack = np.tile(matrix, (len(removed), 1, 1))
+    swap = np.arange(len(removed))
     for edges, sign in ((removed, -1), (added, 1)):
-        (i, j), rate = view.ends[edges].T, sign * view.max_rate[edges]
-        for a, b, change in ((i, i, rate), (j, j, rate), (i, j, -rate), (j, i, -rate)):
-            trials[index, a, b] += change
-    return np.asarray(np.linalg.eigvalsh(trials)[:, 1], dtype=np.float64)
+        i, j = view.ends[edges].T
+        change = sign * view.max_rate[edges]
+        stack[swap, i, i] += change
+        stack[swap, j, j] += change
+        stack[swap, i, j] -= change
+        stack[swap, j, i] -= change
+    return np.asarray(np.linalg.eigvalsh(stack)[:, 1], dtype=np.float64)

@@ -1,9 +1,13 @@
 """Multi-start add/drop local search for the subgraph with the lowest communication cost.
 
-The cost of accelerated gossip grows with the largest effective resistance of any edge, even a
-nearly unused one, so removing edges can lower it. Each candidate subgraph is scored by optimising
-its rates with the interior-point method. The lower bound, from Foster's theorem, is valid for all
-subgraphs.
+The objective `fewest_messages` is the total cost of the rates times sqrt(R / lambda_2), where R is
+the largest effective resistance of any edge and lambda_2 the algebraic connectivity. Even a nearly
+unused edge counts in R, so removing edges can lower the objective.
+
+A support is a connected subset of the edges. Each one is scored by optimising its rates with the
+interior-point method. From several starting supports, the search drops and adds single edges while
+that helps. The lower bound follows from Foster's theorem and the dual of maximising lambda_2, and
+is valid for all supports.
 """
 
 from collections.abc import Iterator
@@ -14,7 +18,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.evaluation.slow_links import subgraph
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.matrices import components, pseudo_inverse
+from planner.models.gossip_rates.laplacian.matrices import components, edge_forms, pseudo_inverse
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
@@ -25,15 +29,18 @@ from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.exact.programs import rates_model
 
 MAX_EDGES = 400
+"""Size limit, since every move is evaluated by a full optimisation of the rates."""
 RANDOM_TREES = 4
+"""Number of random spanning trees among the starts; a tuning value."""
 MIN_IMPROVEMENT = 1e-7
 """Relative improvement below which a change is rounding."""
 BOUND_TIME_SHARE = 0.3
 """Share of the remaining time that the lower bound may take."""
 COMPARISON_GAP = 1e-4
-"""Relative gap at which two sets of edges are compared."""
+"""Relative gap to which the rates are optimised when two supports are compared."""
 
 Mask = np.ndarray
+"""A boolean for each edge, shape (m,)."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -55,49 +62,50 @@ class Support:
     kept: Mask
     rate: FloatArray
     messages: float
+    """The objective at these rates."""
     theta: FloatArray
     """Multipliers of the resistance constraints, shape (m,)."""
 
 
 def solve(instance: GossipRates, run: Run) -> Answer:
-    """Return the best set of edges found, its rates, and the bound for every set."""
+    """Return the best support found, its rates, and a bound that holds for every support."""
     view = instance.view
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
     certificate, mixing_rate = _lower_bound(view, run)
     best = _optimise_support(view, view.usable.copy(), run)
     _report(run, view, best, certificate)
+
     for kept in _starts(view, best, mixing_rate, run):
         if run.stopping() is not None or _is_proved(best, certificate, run):
             break
-        candidate = _descend(
-            view, _optimise_support(view, kept, run, COMPARISON_GAP), run, certificate
-        )
+        start = _optimise_support(view, kept, run, COMPARISON_GAP)
+        candidate = _descend(view, start, run, certificate)
+
         if candidate.messages < best.messages * (1 - MIN_IMPROVEMENT):
-            best = min(
-                candidate,
-                _optimise_support(view, candidate.kept, run),
-                key=lambda support: support.messages,
-            )
+            # The precise rates can be worse than the rough ones if the time runs out.
+            precise = _optimise_support(view, candidate.kept, run)
+            best = min(candidate, precise, key=lambda support: support.messages)
             _report(run, view, best, certificate)
     return replace(_answer(view, best, certificate), stopped_by=run.stopping())
 
 
 def _sub_run(run: Run, share: float, gap: float) -> Run:
-    """Return a part of the run that stops at its own gap."""
-    part = run.part(share)
-    part.budget = replace(part.budget, gap=gap)
-    return part
+    """Return a run with a `share` of the remaining time, and its own target gap."""
+    sub_run = run.part(share)
+    sub_run.budget = replace(sub_run.budget, gap=gap)
+    return sub_run
 
 
 def _lower_bound(view: NetworkView, run: Run) -> tuple[EmbeddingCertificate | None, FloatArray]:
-    """Return the bound for every set of edges, and the rates that mix fastest."""
+    """Return the certificate of the lower bound, if any, and the rates that maximise lambda_2."""
     mixing = replace(view, objective="fastest_mixing")
     model = rates_model(mixing)
     assert model is not None
-    solution = newton.optimise(
-        mixing, model, _sub_run(run, BOUND_TIME_SHARE, Budget().gap), quiet=True
-    )
+
+    bound_run = _sub_run(run, BOUND_TIME_SHARE, Budget().gap)
+    solution = newton.optimise(mixing, model, bound_run, quiet=True)
     if not isinstance(solution.proof, EmbeddingCertificate):
         return None, solution.rate
     return with_bound(view, solution.proof), solution.rate
@@ -109,32 +117,40 @@ def _optimise_support(view: NetworkView, kept: Mask, run: Run, gap: float = 1e-6
     model = rates_model(support)
     assert model is not None
     assert model.resistance is not None
-    solution = newton.optimise(
-        support, model, _sub_run(run, 1.0, gap), quiet=True, prove=gap < COMPARISON_GAP
-    )
+
+    is_precise = gap < COMPARISON_GAP
+    solve_run = _sub_run(run, 1.0, gap)
+    solution = newton.optimise(support, model, solve_run, quiet=True, prove=is_precise)
+
     theta = np.zeros(view.edges)
     theta[model.used] = model.resistance.dual
     return Support(kept, solution.rate, solution.objective, theta)
 
 
-def _starts(view: NetworkView, best: Support, mixing: FloatArray, run: Run) -> Iterator[Mask]:
-    """Yield all edges, the support of fastest mixing, breadth-first trees and random trees."""
-    yield best.kept
-    yield (mixing > 1e-6 * mixing.max()) & view.usable
+def _starts(
+    view: NetworkView, all_edges: Support, mixing_rate: FloatArray, run: Run
+) -> Iterator[Mask]:
+    """Yield all edges, those that maximise lambda_2, two breadth-first trees and random trees."""
+    yield all_edges.kept
+    yield (mixing_rate > 1e-6 * mixing_rate.max()) & view.usable
+
     for centre in _centres(view):
         yield _spanning_tree(view, centre)
+
+    # The random trees prefer edges that have a high rate in the whole network.
     rng = run.rng("prune")
     for _ in range(RANDOM_TREES):
-        yield _spanning_tree(view, None, rng.random(view.edges) * (1e-3 + best.rate))
+        yield _spanning_tree(view, None, rng.random(view.edges) * (1e-3 + all_edges.rate))
 
 
 def _centres(view: NetworkView) -> list[int]:
+    """Return the two nodes of highest degree."""
     degree = np.bincount(view.ends[view.usable].ravel(), minlength=view.nodes)
     return [int(node) for node in np.argsort(-degree, kind="stable")[:2]]
 
 
 def _spanning_tree(view: NetworkView, centre: int | None, weight: FloatArray | None = None) -> Mask:
-    """Return a spanning tree: breadth first from a centre, or heaviest edges first."""
+    """Return a breadth-first tree from `centre`, or without one the tree of maximum `weight`."""
     from scipy.sparse import csgraph, csr_array
 
     used = np.flatnonzero(view.usable)
@@ -145,9 +161,10 @@ def _spanning_tree(view: NetworkView, centre: int | None, weight: FloatArray | N
         tree = csgraph.minimum_spanning_tree(graph)
     else:
         tree = csgraph.breadth_first_tree(graph, centre, directed=False)
-    pairs = {
-        tuple(sorted(pair)) for pair in zip(*(x.tolist() for x in tree.nonzero()), strict=True)
-    }
+
+    # The view lists the smaller end of each edge first.
+    tails, heads = tree.nonzero()
+    pairs = {tuple(sorted(pair)) for pair in zip(tails.tolist(), heads.tolist(), strict=True)}
     kept = np.zeros(view.edges, dtype=bool)
     kept[used] = [pair in pairs for pair in zip(i.tolist(), j.tolist(), strict=True)]
     return kept
@@ -156,26 +173,33 @@ def _spanning_tree(view: NetworkView, centre: int | None, weight: FloatArray | N
 def _descend(
     view: NetworkView, start: Support, run: Run, certificate: EmbeddingCertificate | None
 ) -> Support:
-    """Drop, then add edges while that helps; the most promising changes are tried first."""
-    current, moved = start, True
-    while moved and not _is_proved(current, certificate, run):
-        moved = False
-        for order in (_to_drop(view, current), _to_add(view, current)):
-            for edge in order:
-                if run.stopping() is not None:
-                    return current
-                kept = current.kept.copy()
-                kept[edge] = not kept[edge]
-                if components(view.nodes, view.ends[kept]).max() > 0:
-                    continue
-                candidate = _optimise_support(view, kept, run, COMPARISON_GAP)
-                if candidate.messages < current.messages * (1 - COMPARISON_GAP):
-                    current, moved = candidate, True
+    """Return a local optimum. Each pass tries to drop every kept edge, then to add every other."""
+    current = start
+    has_improved = True
+    while has_improved and not _is_proved(current, certificate, run):
+        has_improved = False
+        for edge in _to_drop(view, current) + _to_add(view, current):
+            if run.stopping() is not None:
+                return current
+
+            kept = current.kept.copy()
+            kept[edge] = not kept[edge]
+            is_disconnected = components(view.nodes, view.ends[kept]).max() > 0
+            if is_disconnected:
+                continue
+
+            candidate = _optimise_support(view, kept, run, COMPARISON_GAP)
+            if candidate.messages < current.messages * (1 - COMPARISON_GAP):
+                current = candidate
+                has_improved = True
     return current
 
 
 def _to_drop(view: NetworkView, current: Support) -> list[int]:
-    """Return the kept edges, by decreasing excess of their multiplier over their cost."""
+    """Return the kept edges, by their share of the multipliers minus their spending, descending.
+
+    A large multiplier means that the edge's resistance limits the objective.
+    """
     used = np.flatnonzero(current.kept)
     score = current.theta[used] / current.theta.sum() - current.rate[used] * view.cost[used]
     result: list[int] = used[np.argsort(-score, kind="stable")].tolist()
@@ -184,24 +208,24 @@ def _to_drop(view: NetworkView, current: Support) -> list[int]:
 
 def _to_add(view: NetworkView, current: Support) -> list[int]:
     """Return the dropped edges, by decreasing effective resistance per unit of cost."""
-    out = np.flatnonzero(view.usable & ~current.kept)
+    dropped = np.flatnonzero(view.usable & ~current.kept)
     inverse = pseudo_inverse(view.nodes, view.ends, np.where(current.kept, current.rate, 0.0))
-    i, j = view.ends[out].T
-    resistance = (inverse[i, i] + inverse[j, j] - 2 * inverse[i, j]) / view.cost[out]
-    result: list[int] = out[np.argsort(-resistance, kind="stable")].tolist()
+    resistance_per_cost = edge_forms(inverse, view.ends[dropped]) / view.cost[dropped]
+    result: list[int] = dropped[np.argsort(-resistance_per_cost, kind="stable")].tolist()
     return result
 
 
 def _is_proved(candidate: Support, certificate: EmbeddingCertificate | None, run: Run) -> bool:
-    return certificate is not None and candidate.messages <= certificate.value * (
-        1 + run.budget.gap
-    )
+    """Return whether a support is within the target gap of the lower bound."""
+    if certificate is None:
+        return False
+    return candidate.messages <= certificate.value * (1 + run.budget.gap)
 
 
 def _answer(
     view: NetworkView, candidate: Support, certificate: EmbeddingCertificate | None
 ) -> Answer:
-    """Return the plan; edges that are forbidden anyway are not called dropped."""
+    """Return a support as an answer; edges that the instance forbids do not count as dropped."""
     dropped: IntArray = np.flatnonzero(view.usable & ~candidate.kept)
     plan = RatesPlan(rate=np.where(candidate.kept, candidate.rate, 0.0), dropped=dropped)
     note = f"{len(dropped)} of {int(view.usable.sum())} edges are left out of the network."

@@ -1,7 +1,9 @@
 """SDP relaxation of edge selection: maximise lambda_2 with each edge selected fractionally.
 
-Fractions lie in [0, 1] and sum to at most the number of edges to select (Ghosh and Boyd 2006). Each
-dual iterate of the interior-point method is an embedding that bounds all integral selections.
+lambda_2 is the algebraic connectivity of the selected edges, each at its maximum rate. In the
+relaxation, the fractions lie in [0, 1] and sum to at most the number of edges to select (Ghosh and
+Boyd 2006). Each dual iterate of the interior-point method is an embedding of the nodes, whose
+Rayleigh quotient bounds lambda_2 of all integral selections from above.
 """
 
 from collections.abc import Callable
@@ -37,9 +39,9 @@ class Relaxation:
     """A fractional selection, with the best dual solution found."""
 
     share: FloatArray
-    """How much of each edge is taken, between 0 and 1, (m,)."""
+    """The selected fraction of each edge, between 0 and 1, shape (m,)."""
     points: FloatArray | None = None
-    """The embedding that gives `bound`, shape (n, r)."""
+    """The embedding that gives `bound`, shape (n, r); `None` if none was found."""
     bound: float = np.inf
 
 
@@ -52,8 +54,21 @@ def solve_relaxation(
 ) -> Relaxation | None:
     """Return the relaxation of a subproblem, or `None` if it has no interior point.
 
-    The solve stops early once the bound reaches `cutoff`, or clearly never will.
+    Parameters
+    ----------
+    view
+        The network.
+    subproblem
+        The edges that branching has included or excluded, and how many more may be selected.
+    cutoff
+        The bound that would prune the subproblem. The solve ends once it reaches this bound or,
+        except at the root, once it clearly never will.
+    gap
+        The relative duality gap at which the solve ends; `ROOT_GAP` marks the root.
+    stop
+        Polled at each iterate, to end the solve early.
     """
+    # An included edge is fixed at its maximum rate, and an excluded one at zero.
     max_rate = np.where(subproblem.excluded, 0.0, view.max_rate)
     relaxed = replace(
         view,
@@ -70,32 +85,36 @@ def solve_relaxation(
         return None
     if model is None or model.eigenvalue is None:
         return None
+
     eigenvalue, used = model.eigenvalue, model.used
-    barrier_degree = sum(cone.size for cone in model.program.cones)
+    barrier_degree = model.program.barrier_degree
+    is_inner_node = gap > ROOT_GAP
     best = Relaxation(np.zeros(view.edges))
 
     def on_iterate(z: FloatArray, mu: float) -> bool:
-        rate, tau = z[:-1], float(z[-1])
+        """Update `best` from the iterate z, and return whether to stop."""
+        # The iterate holds the rates times tau, and then tau, such that lambda_2 >= 1 / tau.
+        scaled_rate, tau = z[:-1], float(z[-1])
         duality_gap = mu * barrier_degree / tau
         if duality_gap > EXTRACTION_GAP:
             return stop()
-        best.share[used] = np.clip(rate / tau / max_rate[used], 0.0, 1.0)
+        best.share[used] = np.clip(scaled_rate / tau / max_rate[used], 0.0, 1.0)
+
         points = gram_factor(eigenvalue.dual)
-        size = (points * points).sum(axis=0)
-        points = points[:, size > RANK_TOLERANCE * size.max()] if gap > ROOT_GAP else points
+        if is_inner_node:
+            # The certificate stores an embedding for every leaf, so these must be small.
+            variance = (points * points).sum(axis=0)
+            points = points[:, variance > RANK_TOLERANCE * variance.max()]
         contribution = edge_contributions(view, points)
-        if (
-            contribution is not None
-            and (bound := subproblem_bound(subproblem, contribution, points.size)) < best.bound
-        ):
-            best.points, best.bound = points, bound
-        # The fractional selection attains lambda_2 >= 1 / tau, so no bound can be lower.
-        return (
-            best.bound <= cutoff
-            or duality_gap <= gap
-            or stop()
-            or (gap > ROOT_GAP and 1 / tau > GIVE_UP_RATIO * cutoff)
-        )
+        if contribution is not None:
+            bound = subproblem_bound(subproblem, contribution, points.size)
+            if bound < best.bound:
+                best.points = points
+                best.bound = bound
+
+        # No bound can be lower than the value 1 / tau of the fractional selection.
+        cannot_prune = is_inner_node and 1 / tau > GIVE_UP_RATIO * cutoff
+        return best.bound <= cutoff or duality_gap <= gap or stop() or cannot_prune
 
     follow_central_path(model.program, on_iterate)
     return best

@@ -1,24 +1,30 @@
-"""Spanning trees of high algebraic connectivity, by local search against a rising target.
+"""Spanning trees of high algebraic connectivity lambda_2, by local search against a rising target.
 
-Grounding a centre splits a tree into branches, whose lowest eigenvalue bounds lambda_2 from below
-(Cauchy interlacing). It exceeds a target s if Gaussian elimination of L - s I, from the leaves
-inwards, has only positive pivots. Every node starts with mass 1. A node of mass m on a parent edge
-of rate w has a positive pivot if s m < w, and adds the load m / (1 - s m / w) to its parent's mass.
+Root a tree at a centre, whose subtrees are its branches. Delete the centre's row and column from
+the Laplacian L. The lowest eigenvalue of the rest is a lower bound on lambda_2 (Cauchy
+interlacing). It exceeds a target s if Gaussian elimination of L - s I, from the leaves inwards, has
+only positive pivots. With the length of an edge defined as 1 / rate, this elimination is a
+recurrence:
 
-Each node thus has a capacity for more mass, as in bin packing, and all new parents of a subtree can
-be tested without an eigensolver. Starting from a shortest-path tree, subtrees are reattached,
-possibly ejecting others, until no node is overloaded. Then the target is raised.
+    mass(v) = 1 + the sum of the loads of v's children
+    load(v) = 1 / (1 / mass(v) - s * length of the edge from v to its parent)
+
+The pivot of v is positive if the denominator of its load is; otherwise v is "overloaded". Each node
+thus has a capacity for more mass, as in bin packing, and all new parents of a subtree can be tested
+without an eigensolver. Starting from a shortest-path tree, subtrees are reattached, possibly
+ejecting others, until no node is overloaded. Then the target is raised.
 """
 
 import math
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.view import NetworkView
 
+# The numbers below are tuning values.
 CENTRE_BUDGET = 1_200
 """Limit on the number of centres times the number of nodes."""
 MIN_CENTRES = 3
@@ -27,6 +33,7 @@ LANDMARKS = 6
 FIRST_RISE, LAST_RISE = 0.5, 2e-3
 """Range of the target's relative increase, which is halved after each failure."""
 SUBTREES_PER_MOVE = 6
+"""Random subtrees of an overloaded node that are considered for each move."""
 PATIENCE = 40
 """Moves without progress after which a target is abandoned."""
 
@@ -34,131 +41,190 @@ PATIENCE = 40
 def packed_trees(
     view: NetworkView, rng: np.random.Generator, stop: Callable[[], bool]
 ) -> Iterator[np.ndarray]:
-    """Yield spanning trees of the usable edges as masks, (m,): at least one, more until `stop`."""
+    """Yield the best spanning tree found for each candidate centre, as a mask over the edges.
+
+    At least one tree is yielded, even if `stop` returns true from the start.
+    """
     from scipy import sparse
     from scipy.sparse import csgraph
 
+    # The symmetric matrix of the lengths of the usable edges.
     i, j = view.ends.T
     entries = (1 / view.max_rate[view.usable], (i[view.usable], j[view.usable]))
     graph = sparse.csr_array(entries, shape=(view.nodes, view.nodes))
     graph = (graph + graph.T).tocsr()
+
     for centre in _centres(graph):
         distance, parent = csgraph.dijkstra(graph, indices=centre, return_predecessors=True)
-        # No eigenvalue of the inverse is above its trace, the sum of the distances.
-        achieved, rise = 1 / float(distance.sum()), FIRST_RISE
-        length = distance - distance[np.maximum(parent, 0)]
+        length = distance - distance[np.maximum(parent, 0)]  # Of each node's edge to its parent.
+        # The shortest-path tree achieves this target: no eigenvalue of the inverse matrix is above
+        # its trace, which is the sum of the distances.
+        achieved = 1 / float(distance.sum())
+
+        rise = FIRST_RISE
         while rise > LAST_RISE and not stop():
-            tree = _TreePacking(graph, centre, parent, length, achieved * (1 + rise))
+            tree = _TreePacking(graph, centre, parent, length, target=achieved * (1 + rise))
             if tree.pack(rng, stop):
-                parent, length, achieved = np.array(tree.parent), np.array(tree.length), tree.target
+                parent, length = np.array(tree.parent), np.array(tree.length)
+                achieved = tree.target
             else:
                 rise /= 2
+
         yield (parent[i] == j) | (parent[j] == i)
         if stop():
             return
 
 
 def _centres(graph: Any) -> list[int]:
-    """Return candidate centres, alternating between low eccentricity and high weighted degree."""
+    """Return candidate centres, taken in turn from two or three rankings of the nodes."""
     from scipy.sparse import csgraph
 
-    nodes, distance = graph.shape[0], [csgraph.dijkstra(graph, indices=0)]
+    # The first landmark is farthest from node 0, and each later one from the earlier landmarks.
+    nodes = graph.shape[0]
+    from_node_0 = csgraph.dijkstra(graph, indices=0)
+    from_landmarks: list[FloatArray] = []
     for _ in range(LANDMARKS):
-        distance.append(
-            csgraph.dijkstra(graph, indices=int(np.min(distance[1:] or distance, axis=0).argmax()))
-        )
-    ranks = [np.max(distance, axis=0), -graph.power(-1.0).sum(axis=1)]
-    # Among the centres of spanning stars, prefer the one whose slowest edge is fastest.
-    is_universal = np.diff(graph.indptr) == nodes - 1
-    if is_universal.any():
-        ranks.append(
-            np.where(is_universal, np.maximum.reduceat(graph.data, graph.indptr[:-1]), np.inf)
-        )
-    order = np.argsort(ranks[::-1], axis=1, kind="stable").T.ravel().tolist()
-    return list(dict.fromkeys(order))[: max(MIN_CENTRES, CENTRE_BUDGET // nodes)]
+        to_nearest = np.min(from_landmarks, axis=0) if from_landmarks else from_node_0
+        from_landmarks.append(csgraph.dijkstra(graph, indices=int(to_nearest.argmax())))
+
+    # In each ranking, a lower key is better.
+    eccentricity = np.max([from_node_0, *from_landmarks], axis=0)
+    weighted_degree = graph.power(-1.0).sum(axis=1)
+    keys = [-weighted_degree, eccentricity]
+
+    # Among the centres of spanning stars, prefer the one whose longest edge is shortest.
+    is_star_centre = np.diff(graph.indptr) == nodes - 1
+    if is_star_centre.any():
+        longest_edge = np.maximum.reduceat(graph.data, graph.indptr[:-1])
+        keys.insert(0, np.where(is_star_centre, longest_edge, np.inf))
+
+    interleaved = np.argsort(keys, axis=1, kind="stable").T.ravel().tolist()
+    distinct = list(dict.fromkeys(interleaved))
+    return distinct[: max(MIN_CENTRES, CENTRE_BUDGET // nodes)]
+
+
+class _Move(NamedTuple):
+    """A new parent for the subtree of `node`; the move with the lowest utilisation is best."""
+
+    utilisation: float
+    """The subtree's load over the parent's capacity. It is a random number between 1 and 2 if other
+    subtrees must be ejected, and infinite if there is no move."""
+    node: int
+    entry: int
+    """Position of the edge to the new parent in the CSR arrays of the graph."""
 
 
 class _TreePacking:
-    """A rooted tree and its masses at one target; edge lengths are inverse rates."""
+    """A rooted tree with the masses, loads and capacities of its nodes at one target.
+
+    Attributes
+    ----------
+    parent, length
+        Each node's parent, and the length of the edge to it.
+    capacity
+        The mass that a node can still accept without overloading itself or an ancestor.
+    max_capacity
+        The capacity that a node would have if its branch were only its path to the centre.
+    overloaded
+        Ordered set of the nodes without a positive pivot; they add no load to their parents.
+    """
 
     def __init__(
         self, graph: Any, centre: int, parent: IntArray, length: FloatArray, target: float
     ) -> None:
-        self.graph, self.centre, self.target = graph, centre, target
+        self.graph = graph
+        self.centre = centre
+        self.target = target
         self.parent: list[int] = parent.tolist()
         self.length: list[float] = length.tolist()
         self.children: list[list[int]] = [[] for _ in self.parent]
-        for node, above in enumerate(self.parent):
+        for node, parent_node in enumerate(self.parent):
             if node != centre:
-                self.children[above].append(node)
-        self.mass, self.load = [1.0] * len(parent), [0.0] * len(parent)
-        self.capacity, self.max_capacity = np.full((2, len(parent)), np.inf)
-        """Mass that a node can still accept: now, and if its branch were only its path to the
-        centre."""
+                self.children[parent_node].append(node)
+
+        # The centre is not eliminated, so its capacity stays infinite.
+        nodes = len(parent)
+        self.mass = [1.0] * nodes
+        self.load = [0.0] * nodes
+        self.capacity = np.full(nodes, np.inf)
+        self.max_capacity = np.full(nodes, np.inf)
         self.overloaded: dict[int, None] = {}
-        """Ordered set of the nodes without a positive pivot; they add no load to their parents."""
-        for top in self.children[centre]:
-            self._update_branch(top)
+        for child in self.children[centre]:
+            self._update_branch(child)
 
     def pack(self, rng: np.random.Generator, stop: Callable[[], bool]) -> bool:
         """Reattach subtrees of overloaded nodes; return whether none remains overloaded."""
-        fewest, stalled = len(self.overloaded), 0
-        while self.overloaded and stalled < PATIENCE and not stop():
+        fewest_overloaded = len(self.overloaded)
+        stalled_moves = 0
+        while self.overloaded and stalled_moves < PATIENCE and not stop():
+            # Relieve the most recently overloaded node, by moving it or one of its descendants.
             subtree = self._subtree(next(reversed(self.overloaded)))
-            tried = [
-                subtree[index]
-                for index in rng.permutation(len(subtree))[:SUBTREES_PER_MOVE].tolist()
-            ]
-            utilisation, node, entry = min(self._best_parent(node, rng) for node in tried)
-            if utilisation < math.inf:
-                self._reattach(node, entry)
+            sample = rng.permutation(len(subtree))[:SUBTREES_PER_MOVE].tolist()
+            move = min(self._best_move(subtree[index], rng) for index in sample)
+            if move.utilisation < math.inf:
+                self._reattach(move.node, move.entry)
             elif len(subtree) <= SUBTREES_PER_MOVE:
-                break
-            stalled = stalled + 1 if len(self.overloaded) >= fewest else 0
-            fewest = min(fewest, len(self.overloaded))
+                break  # The sample was the whole subtree, so no move exists.
+
+            if len(self.overloaded) < fewest_overloaded:
+                fewest_overloaded = len(self.overloaded)
+                stalled_moves = 0
+            else:
+                stalled_moves += 1
         return not self.overloaded
 
-    def _best_parent(self, node: int, rng: np.random.Generator) -> tuple[float, int, int]:
-        """Return the best move of a subtree: capacity utilisation, node, and CSR entry of the edge.
+    def _best_move(self, node: int, rng: np.random.Generator) -> _Move:
+        """Return the move of a node's subtree to the neighbour where it fits best.
 
-        If it fits nowhere, pick a random parent at which it would fit after ejecting others, with a
-        utilisation above 1. The utilisation is infinite if there is no such parent.
+        If it fits nowhere, pick a random neighbour at which it would fit after ejecting others.
         """
         first, last = self.graph.indptr[node : node + 2]
-        peer = self.graph.indices[first:last]
-        # Descendants of an overloaded node have no capacity, so a move cannot create a cycle.
-        inverse_load = np.maximum(
-            1 / self.mass[node] - self.target * self.graph.data[first:last], 1e-300
-        )
-        fit = np.where(inverse_load > 1e-300, inverse_load * self.capacity[peer], 0.0)
-        if fit[best := int(fit.argmax())] > 1:
-            return 1 / float(fit[best]), node, first + best
-        ejecting = np.flatnonzero((fit > 0) & (inverse_load * self.max_capacity[peer] > 1))
+        neighbours = self.graph.indices[first:last]
+        edge_length = self.graph.data[first:last]
+
+        # `fit` is each neighbour's capacity over the load that it would get, or 0 if the edge
+        # itself is too long. Descendants of an overloaded node have no capacity, so no cycle can
+        # arise.
+        inverse_load = np.maximum(1 / self.mass[node] - self.target * edge_length, 1e-300)
+        fit = np.where(inverse_load > 1e-300, inverse_load * self.capacity[neighbours], 0.0)
+        best = int(fit.argmax())
+        if fit[best] > 1:
+            return _Move(1 / float(fit[best]), node, first + best)
+
+        ejecting = np.flatnonzero((fit > 0) & (inverse_load * self.max_capacity[neighbours] > 1))
         if not len(ejecting):
-            return math.inf, node, 0
-        return 1 + rng.random(), node, first + int(ejecting[rng.integers(len(ejecting))])
+            return _Move(math.inf, node, 0)
+        return _Move(1 + rng.random(), node, first + int(ejecting[rng.integers(len(ejecting))]))
 
     def _reattach(self, node: int, entry: int) -> None:
-        old, new = self.parent[node], int(self.graph.indices[entry])
-        self.children[old].remove(node)
-        self.children[new].append(node)
-        self.parent[node], self.length[node] = new, float(self.graph.data[entry])
-        if old != self.centre:
-            self._update_branch(old)
+        """Attach a node by the edge at position `entry` of the CSR arrays."""
+        old_parent = self.parent[node]
+        new_parent = int(self.graph.indices[entry])
+        self.children[old_parent].remove(node)
+        self.children[new_parent].append(node)
+        self.parent[node] = new_parent
+        self.length[node] = float(self.graph.data[entry])
+
+        if old_parent != self.centre:
+            self._update_branch(old_parent)
         self._update_branch(node)
 
     def _subtree(self, top: int) -> list[int]:
-        """Return the workers of a subtree, parents first."""
+        """Return the nodes of a subtree in breadth-first order, so parents come first."""
         nodes = [top]
         for node in nodes:
             nodes += self.children[node]
         return nodes
 
-    def _update_branch(self, top: int) -> None:
-        """Recompute the masses (bottom-up) and capacities (top-down) of a node's branch."""
+    def _update_branch(self, member: int) -> None:
+        """Recompute the masses, loads and capacities of the branch that contains a node."""
+        top = member
         while self.parent[top] != self.centre:
             top = self.parent[top]
-        branch, mass, load = self._subtree(top), self.mass, self.load
+        branch = self._subtree(top)
+        mass, load = self.mass, self.load
+
+        # Masses and loads, from the leaves up.
         for node in reversed(branch):
             mass[node] = 1 + sum([load[child] for child in self.children[node]])
             inverse_load = 1 / mass[node] - self.target * self.length[node]
@@ -166,12 +232,15 @@ class _TreePacking:
             self.overloaded.pop(node, None)
             if inverse_load <= 0:
                 self.overloaded[node] = None
+
+        # Capacities, from the top down: solve the recurrence for the mass at which a node's load
+        # would be all that its parent can take.
         for node in branch:
-            above, compliance = self.parent[node], self.target * self.length[node]
-            if not load[node] or self.capacity[above] <= 0:
+            parent = self.parent[node]
+            if not load[node] or self.capacity[parent] <= 0:
                 self.capacity[node] = self.max_capacity[node] = 0.0
                 continue
-            self.capacity[node] = (
-                1 / (compliance + 1 / (self.capacity[above] + load[node])) - mass[node]
-            )
-            self.max_capacity[node] = 1 / (compliance + 1 / self.max_capacity[above]) - 1
+            scaled_length = self.target * self.length[node]
+            max_load = self.capacity[parent] + load[node]
+            self.capacity[node] = 1 / (scaled_length + 1 / max_load) - mass[node]
+            self.max_capacity[node] = 1 / (scaled_length + 1 / self.max_capacity[parent]) - 1

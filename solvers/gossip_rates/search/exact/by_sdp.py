@@ -19,18 +19,23 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     view = instance.view
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
     backend = str(run.options.get("backend", "clarabel"))
     program = sdp.build(view)
     options = CLARABEL_TOLERANCES if backend == "clarabel" else {}
     outcome = solve_cvxpy(program.problem, run=run, backend=backend, options=options)
     if outcome.values is None:
         return Answer(stopped_by=outcome.stopped_by, backends={backend: outcome.version})
+
     proof = with_bound(view, decoding.certificate(program))
     if isinstance(proof, MessagesCertificate | ReferenceCertificate):
         proof = polished(view, proof, lambda: run.stopping() is not None)
+
     plan = decoding.plan(program)
+    if view.clock is None:
+        plan = without_negligible(view, plan)
     return Answer(
-        plan=without_negligible(view, plan) if view.clock is None else plan,
+        plan=plan,
         certificate=proof,
         stopped_by=outcome.stopped_by,
         backends={backend: outcome.version},

@@ -1,8 +1,21 @@
 """Recovery of edge rates and dual certificates from an iterate of the interior-point method.
 
-The iterate z holds the rates times a scale tau, which is its last entry. The dual matrix of the
-eigenvalue constraint is factorised into an embedding of the nodes. The duals of the normalised
-budget rows are converted to the units of the instance.
+The iterate z holds the rates times a scale tau, which is its last entry. For a synchronous mixing
+matrix, it holds the unscaled weights and the spectral radius instead. The multipliers are read from
+the constraints of the `RateModel`.
+
+A certificate is a dual solution from which a bound is recomputed without a solver. It bounds the
+objective by a linear function of the rates, and that function by the duals of the budgets. Its kind
+depends on the objective:
+
+- `EmbeddingCertificate`, for the algebraic connectivity lambda_2: one point per node, from a
+  factorisation of the dual matrix of the eigenvalue constraint.
+- `ReferenceCertificate`, for the total resistance: reference rates at which it is linearised.
+- `MessagesCertificate`, for lambda_2 over the largest edge resistance: points, reference rates, a
+  weight theta for each edge's resistance, and a factor beta that balances these against lambda_2.
+- `RadiusCertificate`, for the spectral radius: the dual matrices of both ends of the spectrum.
+
+`sets` are the node sets of odd size whose constraints the model has, for rounds of matchings.
 """
 
 from typing import Any, TypeVar
@@ -33,30 +46,32 @@ from planner.solvers.gossip_rates.search.exact.programs import RateModel
 
 MIN_REFERENCE_SHARE = 1e-9
 """Lower limit on reference rates, relative to the largest."""
-
-P = TypeVar("P", bound=DualCertificate)
 SATURATION_TOLERANCE = 1e-9
 """Relative slack below which an odd set counts as saturated."""
 
+P = TypeVar("P", bound=DualCertificate)
+
 
 def rates(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray:
-    """Return the rates of a point, within the limits; weights for synchronous objectives."""
+    """Return the rates or mixing weights of an iterate, shape (m,), within each edge's limits."""
     by_edge = _on_edges(view, model, z[: len(model.used)])
-    if model.min_eigenvalue is not None:
+    is_mixing_matrix = model.min_eigenvalue is not None
+    if is_mixing_matrix:
         return by_edge
-    result: FloatArray = np.clip(by_edge / z[-1], view.min_rate, view.max_rate)
+    tau = z[-1]
+    result: FloatArray = np.clip(by_edge / tau, view.min_rate, view.max_rate)
     return result
 
 
-def _on_edges(view: NetworkView, model: RateModel, column: FloatArray) -> FloatArray:
+def _on_edges(view: NetworkView, model: RateModel, by_variable: FloatArray) -> FloatArray:
     """Return per-variable values summed by edge; forbidden edges get zero."""
-    return np.asarray(np.bincount(model.used, column, view.edges), dtype=np.float64)
+    return np.asarray(np.bincount(model.used, by_variable, view.edges), dtype=np.float64)
 
 
 def certificate(
     view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...] = ()
 ) -> Proof | None:
-    """Return the certificate that the multipliers make, `None` if they prove nothing."""
+    """Return the certificate of an iterate with its bound as `value`; `None` if it proves none."""
     proof = _dual_solution(view, model, z, sets)
     if sets and isinstance(proof, DualCertificate):
         proof = _with_saturated_sets(view, proof, sets)
@@ -68,31 +83,36 @@ def _dual_solution(
 ) -> Proof | None:
     """Return the certificate of the objective's kind, with its `value` not yet computed."""
     if model.min_eigenvalue is not None and model.eigenvalue is not None:
-        return _radius(view, model, model.eigenvalue, model.min_eigenvalue)
-    reference = _on_edges(view, model, z[: len(model.used)])
+        return _radius_certificate(model, model.eigenvalue, model.min_eigenvalue)
+
     # A reference must be positive on every usable edge, even one that a budget forces to zero.
-    reference[view.usable] = np.maximum(
-        reference[view.usable], MIN_REFERENCE_SHARE * float(reference.max())
-    )
-    if model.trace is not None:
-        reference /= z[-1]
-        duals = _budget_duals(view, model, sets, float(z[-1]) / float(model.trace.dual[0]))
-        return ReferenceCertificate(value=0.0, reference=reference, **duals)
+    reference = _on_edges(view, model, z[: len(model.used)])
+    min_reference = MIN_REFERENCE_SHARE * float(reference.max())
+    reference[view.usable] = np.maximum(reference[view.usable], min_reference)
+
+    if model.trace is not None:  # The objective is the total resistance.
+        tau = float(z[-1])
+        duals = _budget_duals(view, model, sets, tau / float(model.trace.dual[0]))
+        return ReferenceCertificate(value=0.0, reference=reference / tau, **duals)
+
     assert model.eigenvalue is not None
     points = gram_factor(model.eigenvalue.dual)
-    if model.resistance is None:
-        return EmbeddingCertificate(
-            value=0.0, points=points, **_budget_duals(view, model, sets, 1.0)
-        )
+    if model.resistance is None:  # The objective is lambda_2.
+        duals = _budget_duals(view, model, sets, 1.0)
+        return EmbeddingCertificate(value=0.0, points=points, **duals)
+
     theta = _on_edges(view, model, model.resistance.dual)
-    trace = float(np.trace(model.eigenvalue.dual))
-    beta, duals = 1.0, _budget_duals(view, model, sets, 1 / trace)
+    gram_trace = float(np.trace(model.eigenvalue.dual))
+    beta = 1.0
+    duals = _budget_duals(view, model, sets, 1 / gram_trace)
     if view.objective == "fewest_messages":
+        # This objective ignores the budgets, and takes the beta that gives the tightest bound.
         terms = unscaled_terms(view, points, theta, reference)
         if terms is None:
             return None
-        used, (stretch, sensitivity, _) = view.usable, terms
-        beta = minimax_scale((stretch / view.cost)[used], (sensitivity / view.cost)[used])
+        stretch_per_cost = terms.stretch / view.cost
+        sensitivity_per_cost = terms.sensitivity / view.cost
+        beta = minimax_scale(stretch_per_cost[view.usable], sensitivity_per_cost[view.usable])
         duals = {}
     return MessagesCertificate(
         value=0.0, points=points, theta=theta, reference=reference, beta=beta, **duals
@@ -102,28 +122,31 @@ def _dual_solution(
 def _budget_duals(
     view: NetworkView, model: RateModel, sets: tuple[IntArray, ...], scale: float
 ) -> dict[str, Any]:
-    dual = np.zeros(0) if model.rows is None else model.rows.dual * scale
-    return dual_fields(view, model.names, dual, sets)
+    """Return the duals of the budgets, multiplied by `scale`, as the fields of a certificate."""
+    dual = np.zeros(0) if model.budgets is None else model.budgets.dual * scale
+    return dual_fields(view, model.budget_names, dual, sets)
 
 
-def _radius(
-    view: NetworkView, model: RateModel, upper: LaplacianLmi, lower: LaplacianLmi
+def _radius_certificate(
+    model: RateModel, upper: LaplacianLmi, lower: LaplacianLmi
 ) -> RadiusCertificate:
-    """Return Z = X_- - X_+ split by its eigenvalues.
+    """Return the certificate of the spectral radius of a mixing matrix.
 
-    The multiplier of r P - (P - L) >= 0 belongs to the largest eigenvalue of P - L.
+    `upper` and `lower` limit its eigenvalues from above and below. The difference of their dual
+    matrices is stored as positive positive^T - negative negative^T.
     """
     values, vectors = np.linalg.eigh(upper.dual - lower.dual)
     threshold = RANK_TOLERANCE * float(np.abs(values).max())
     positive, negative = values > threshold, values < -threshold
-    multiplier = np.zeros(0)
-    if model.rows is not None:
-        multiplier = np.array(model.rows.dual)
+
+    node_dual = np.zeros(0)
+    if model.budgets is not None:
+        node_dual = np.array(model.budgets.dual)
     return RadiusCertificate(
         value=0.0,
         positive=vectors[:, positive] * np.sqrt(values[positive]),
         negative=vectors[:, negative] * np.sqrt(-values[negative]),
-        node_price=multiplier,
+        node_price=node_dual,
     )
 
 
@@ -135,16 +158,20 @@ def _with_saturated_sets(view: NetworkView, proof: P, sets: tuple[IntArray, ...]
     coefficient = _edge_coefficients(view, proof)
     if coefficient is None:
         return proof
+
     for nodes in sets:
-        inside = np.isin(view.ends, nodes).all(axis=1)
-        size = (len(nodes) - 1) / 2
+        is_inside = np.isin(view.ends, nodes).all(axis=1)
+        min_load = view.duration @ (view.min_rate * is_inside)
+        capacity = (len(nodes) - 1) / 2
         duals = duals_of(view, proof)
-        if duals is None or view.duration @ (view.min_rate * inside) < size * (
-            1 - SATURATION_TOLERANCE
-        ):
+        if duals is None or min_load < capacity * (1 - SATURATION_TOLERANCE):
             continue
-        deficit = ((coefficient - dual_terms(view, duals)[0]) / view.duration)[inside & view.usable]
-        if (multiplier := float(deficit.max(initial=0.0))) > 0:
+
+        # Take the smallest dual with which the dual costs cover the coefficients within the set.
+        dual_cost, _ = dual_terms(view, duals)
+        deficit = (coefficient - dual_cost) / view.duration
+        multiplier = float(deficit[is_inside & view.usable].max(initial=0.0))
+        if multiplier > 0:
             proof = _with_set(proof, nodes, multiplier)
     return proof
 
@@ -163,11 +190,12 @@ def _edge_coefficients(view: NetworkView, proof: DualCertificate) -> FloatArray 
 
 
 def _with_set(proof: P, nodes: IntArray, multiplier: float) -> P:
-    before = proof.set_start if len(proof.set_start) else np.zeros(1, dtype=np.int64)
+    """Return the certificate with one more odd set and its dual."""
+    set_start = proof.set_start if len(proof.set_start) else np.zeros(1, dtype=np.int64)
     return proof.model_copy(
         update={
             "set_price": np.append(proof.set_price, multiplier),
-            "set_start": np.append(before, before[-1] + len(nodes)),
+            "set_start": np.append(set_start, set_start[-1] + len(nodes)),
             "set_node": np.append(proof.set_node, nodes),
         }
     )

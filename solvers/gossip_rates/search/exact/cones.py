@@ -1,9 +1,14 @@
 """Constraint interface of the primal-dual interior-point method, and its linear inequalities.
 
-The iterate z holds a rate per edge, followed by auxiliary variables. A constraint has a slack s(z)
-> 0 with Jacobian J, and a multiplier y > 0. Eliminating ds and dy from the linearised condition s y
-= mu leaves a condensed system in dz. Each constraint adds J^T diag(y / s) J to its matrix and J^T
-(mu / s) to its right-hand side.
+The iterate z holds a rate per edge, followed by auxiliary variables. A constraint has a slack
+s(z) > 0 with Jacobian J, and a multiplier (dual) y > 0. The method drives every product s y to a
+common target mu, which shrinks to zero. Newton's method for this condition gives the directions
+
+    ds = J dz,    dy = (mu - y ds) / s - y - corrector,
+
+where the corrector is Mehrotra's second-order term. Eliminating ds and dy leaves a condensed system
+in dz. Each constraint adds J^T diag(y / s) J to its matrix, and J^T (mu / s - corrector) to its
+right-hand side.
 """
 
 from abc import ABC, abstractmethod
@@ -14,7 +19,12 @@ from planner.models.base.arrays import FloatArray, IntArray
 
 
 class Cone(ABC):
-    """A block of constraints, with its slacks and multipliers."""
+    """A block of constraints, with its slacks and multipliers.
+
+    The method starts with `set_point` and `init_duals`. Each iteration calls `add_hessian` once;
+    then `set_corrector`, `rhs` and `set_direction` for both the predictor and the corrector
+    direction; and finally `set_point` and `take_step`.
+    """
 
     size: int
     """Number of complementarity pairs: the degree of the barrier."""
@@ -45,11 +55,11 @@ class Cone(ABC):
 
     @abstractmethod
     def gap_after(self, primal: float, dual: float) -> float:
-        """Return the gap after steps of these lengths."""
+        """Return the gap after a primal and a dual step of these lengths along the direction."""
 
     @abstractmethod
     def set_corrector(self, *, on: bool) -> None:
-        """Keep the second-order term of the last direction, or forget it."""
+        """Compute the corrector from the last direction if `on`, or else clear it."""
 
     @abstractmethod
     def take_step(self, primal: float, dual: float) -> None:
@@ -57,7 +67,10 @@ class Cone(ABC):
 
 
 class ScalarCone(Cone):
-    """Scalar inequalities (the non-negative orthant); subclasses define the slack function."""
+    """Scalar inequalities (the non-negative orthant); subclasses define the slack function.
+
+    The attributes `slack`, `dual`, `dslack` and `ddual` hold the vectors s, y, ds and dy.
+    """
 
     @abstractmethod
     def slack_at(self, z: FloatArray) -> FloatArray:
@@ -88,7 +101,9 @@ class ScalarCone(Cone):
     def rhs(self, mu: float) -> FloatArray:
         """Return J^T (mu / slack - corrector)."""
         weight = mu / self.slack
-        return self.adjoint_times(weight if self.corrector is None else weight - self.corrector)
+        if self.corrector is not None:
+            weight = weight - self.corrector
+        return self.adjoint_times(weight)
 
     def set_direction(self, dz: FloatArray, mu: float) -> tuple[float, float]:
         """Derive ds and dy from dz; return the longest primal and dual steps."""
@@ -96,6 +111,7 @@ class ScalarCone(Cone):
         return self._set_dual_direction(mu)
 
     def _set_dual_direction(self, mu: float) -> tuple[float, float]:
+        """Derive dy from ds; return the longest primal and dual steps."""
         self.ddual = (mu - self.dual * self.dslack) / self.slack - self.dual
         if self.corrector is not None:
             self.ddual -= self.corrector
@@ -116,10 +132,27 @@ class ScalarCone(Cone):
 
 
 class VariableBounds(ScalarCone):
-    """sign (z_i - limit z_last) > 0 for single variables."""
+    """Bounds on single variables that scale with the last one: sign (z_i - limit_i z_last) > 0.
 
-    def __init__(self, index: IntArray, sign: float, limit: FloatArray, count: int) -> None:
-        self.index, self.sign, self.limit, self.count = index, sign, limit, count
+    Parameters
+    ----------
+    index
+        Positions i of the bounded variables in z.
+    sign
+        1 for lower bounds, -1 for upper bounds.
+    limit
+        The bound of each of these variables, per unit of the last variable.
+    variable_count
+        Length of z.
+    """
+
+    def __init__(
+        self, index: IntArray, sign: float, limit: FloatArray, variable_count: int
+    ) -> None:
+        self.index = index
+        self.sign = sign
+        self.limit = limit
+        self.variable_count = variable_count
         self.size = len(index)
 
     def slack_at(self, z: FloatArray) -> FloatArray:
@@ -128,20 +161,21 @@ class VariableBounds(ScalarCone):
         return result
 
     def jacobian_times(self, dz: FloatArray) -> FloatArray:
-        """Return how the distances change along a direction."""
+        """Return J dz, which is the slack at dz because the slack has no constant term."""
         return self.slack_at(dz)
 
     def adjoint_times(self, weight: FloatArray) -> FloatArray:
         """Return the transposed Jacobian times the weights."""
-        product = np.zeros(self.count)
+        product = np.zeros(self.variable_count)
         product[self.index] = self.sign * weight
         product[-1] -= self.sign * float(self.limit @ weight)
         return product
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add a diagonal, and a row where limits grow with the last variable."""
+        """Add J^T diag(y / s) J: a diagonal, and the row and column of the last variable."""
         ratio = self.dual / self.slack
         hessian[self.index, self.index] += ratio
+
         cross = -self.limit * ratio
         hessian[self.index, -1] += cross
         hessian[-1, self.index] += cross
@@ -149,33 +183,37 @@ class VariableBounds(ScalarCone):
 
 
 class LinearRows(ScalarCone):
-    """constant + table z > 0."""
+    """Dense linear inequalities, constant + matrix z > 0, with one row for each."""
 
-    def __init__(self, table: FloatArray, constant: FloatArray) -> None:
-        self.table, self.constant, self.size = table, constant, len(table)
+    def __init__(self, matrix: FloatArray, constant: FloatArray) -> None:
+        self.matrix = matrix
+        self.constant = constant
+        self.size = len(matrix)
 
     def slack_at(self, z: FloatArray) -> FloatArray:
         """Return the slack of every row."""
-        result: FloatArray = self.constant + self.table @ z
+        result: FloatArray = self.constant + self.matrix @ z
         return result
 
     def jacobian_times(self, dz: FloatArray) -> FloatArray:
-        """Return the table times a direction."""
-        result: FloatArray = self.table @ dz
+        """Return the matrix times a direction."""
+        result: FloatArray = self.matrix @ dz
         return result
 
     def adjoint_times(self, weight: FloatArray) -> FloatArray:
-        """Return the transposed table times the weights."""
-        result: FloatArray = weight @ self.table
+        """Return the transposed matrix times the weights."""
+        result: FloatArray = weight @ self.matrix
         return result
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add table^T diag(dual / slack) table."""
-        half = self.table * np.sqrt(self.dual / self.slack)[:, None]
-        hessian += half.T @ half
+        """Add matrix^T diag(dual / slack) matrix."""
+        scaled_rows = self.matrix * np.sqrt(self.dual / self.slack)[:, None]
+        hessian += scaled_rows.T @ scaled_rows
 
 
 def _ratio_test(value: FloatArray, change: FloatArray) -> float:
     """Return the longest step along `change` that keeps `value` non-negative."""
     falling = change < 0
-    return float((-value[falling] / change[falling]).min()) if falling.any() else np.inf
+    if not falling.any():
+        return np.inf
+    return float((-value[falling] / change[falling]).min())

@@ -1,9 +1,18 @@
 """Linear matrix inequality on a graph Laplacian, for a primal-dual interior-point method.
 
-S is the slack matrix, X its dual, B the incidence matrix, and P = I - 11^T / n. The iterate z holds
-the edge rates, then auxiliary variables ("extras"). Each rate enters S with rank one, so the Schur
-complement is a Hadamard product. The search direction is HKM (Helmberg, Rendl, Vanderbei and
-Wolkowicz 1996).
+The iterate z holds the rates of the m edges, followed by auxiliary variables ("extras"). With L the
+Laplacian of the rates on n nodes and P = I - 11^T / n, the slack matrix is
+
+    S = sign L(rate) + (constant + slope^T extras) P.
+
+It must be positive definite on the vectors with sum zero, which bounds the non-zero eigenvalues of
+L. S and its multiplier X both map the all-ones vector to zero, so a multiple of 11^T is added
+before either is factorised, and S^-1 stands for the pseudo-inverse.
+
+The search direction is HKM (Helmberg, Rendl, Vanderbei and Wolkowicz 1996). With mu the barrier
+parameter, dX is the symmetric part of mu S^-1 - X - X dS S^-1. Each rate enters S with rank one,
+so the matrix of the Newton system (the Schur complement) is the entrywise product
+(B^T X B) o (B^T S^-1 B), where B is the incidence matrix.
 """
 
 import numpy as np
@@ -15,15 +24,32 @@ from planner.solvers.gossip_rates.search.exact.cones import Cone
 BLOCK_ENTRIES = 30_000
 """Entries of the Schur complement that are formed together, so that they stay in the cache."""
 LARGE_NODES = 150
-"""Nodes from which products are sparse, and the step to the boundary is estimated."""
+"""Node count from which products may be sparse, and the step to the boundary is only estimated."""
 LANCZOS_STEPS = 24
-"""Steps of that estimate."""
+"""Lanczos steps for that estimate; a tuning value."""
 SPARSE_SHARE = 0.05
 """Share of non-zero entries below which a sparse product is faster."""
 
 
 class LaplacianLmi(Cone):
-    """sign L(rate) + (constant + slope^T extras) P is positive definite orthogonal to constants."""
+    """The constraint that S is positive definite on the vectors with sum zero.
+
+    The attributes `slack`, `dual`, `dslack`, `ddual` and `inverse` hold S, X, dS, dX and S^-1, each
+    of shape (n, n).
+
+    Parameters
+    ----------
+    nodes
+        Number of nodes.
+    ends
+        The two nodes of each edge, shape (m, 2).
+    slope
+        Coefficient of each extra variable in the multiple of P.
+    sign
+        1 to bound the eigenvalues of L from below, -1 to bound them from above.
+    constant
+        Constant term in the multiple of P.
+    """
 
     def __init__(
         self,
@@ -33,13 +59,18 @@ class LaplacianLmi(Cone):
         sign: float = 1.0,
         constant: float = 0.0,
     ) -> None:
-        self.nodes, self.ends, self.slope = nodes, ends, slope
-        self.sign, self.constant = sign, constant
+        self.nodes = nodes
+        self.ends = ends
+        self.slope = slope
+        self.sign = sign
+        self.constant = constant
         self.size = nodes - 1
 
     def set_point(self, z: FloatArray) -> bool:
-        """Factorise S, with its zero eigenvalue lifted; return whether it is definite."""
+        """Compute and factorise S at z; return whether it is positive definite."""
         self.slack = self._matrix(z, self.constant)
+
+        # Adding lift / n to every entry raises the zero eigenvalue to `lift`, the mean eigenvalue.
         self.lift = max(float(np.trace(self.slack)), 1e-300) / self.nodes
         try:
             self.cholesky = np.asarray(np.linalg.cholesky(self.slack + self.lift / self.nodes))
@@ -48,7 +79,7 @@ class LaplacianLmi(Cone):
         return bool(self.cholesky.diagonal().min() > 0)
 
     def init_duals(self, mu: float) -> None:
-        """Set the multiplier matrix to mu times the inverse."""
+        """Set X = mu S^-1, which lies on the central path."""
         self._invert()
         self.dual = mu * self.inverse
         self.corrector: FloatArray | None = None
@@ -58,68 +89,74 @@ class LaplacianLmi(Cone):
         return float((self.dual * self.slack).sum())
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add (B^T X B) o (B^T S^-1 B) and the terms of the extras."""
+        """Add <dS/dz_k X, S^-1 dS/dz_l> for all pairs of variables k and l."""
         self._invert()
-        m, i, j = len(self.ends), *self.ends.T
-        # These are X B and S^-1 B, (n, m), laid out so that only whole rows are gathered.
-        left = np.ascontiguousarray((self.dual[i] - self.dual[j]).T)
-        right = np.ascontiguousarray((self.inverse[i] - self.inverse[j]).T)
+        m = len(self.ends)
+        i, j = self.ends.T
+
+        # X B and S^-1 B, shape (n, m), laid out so that only whole rows are gathered below.
+        dual_b = np.ascontiguousarray((self.dual[i] - self.dual[j]).T)
+        inverse_b = np.ascontiguousarray((self.inverse[i] - self.inverse[j]).T)
+
+        # Pairs of rates: (B^T X B) o (B^T S^-1 B), in blocks of rows.
         block_rows = BLOCK_ENTRIES // m + 1
         for first in range(0, m, block_rows):
             rows = slice(first, min(first + block_rows, m))
             tail, head = i[rows], j[rows]
-            hessian[rows, :m] += (left[tail] - left[head]) * (right[tail] - right[head])
+            hessian[rows, :m] += (dual_b[tail] - dual_b[head]) * (inverse_b[tail] - inverse_b[head])
         if not self.slope.any():
             return
 
-        cross = np.einsum("ne,ne->e", left, right)
-        column = self.sign * np.outer(cross, self.slope)
-        hessian[:m, m:] += column
-        hessian[m:, :m] += column.T
+        # A rate and an extra: b_e^T X S^-1 b_e. Two extras: <X, S^-1>.
+        rate_terms = np.einsum("ne,ne->e", dual_b, inverse_b)
+        cross_block = self.sign * np.outer(rate_terms, self.slope)
+        hessian[:m, m:] += cross_block
+        hessian[m:, :m] += cross_block.T
         hessian[m:, m:] += np.outer(self.slope, self.slope) * np.vdot(self.dual, self.inverse)
 
     def rhs(self, mu: float) -> FloatArray:
         """Return the term of the right-hand side: the adjoint of mu S^-1 - corrector."""
         matrix = mu * self.inverse
-        return self.adjoint_times(matrix if self.corrector is None else matrix - self.corrector)
+        if self.corrector is not None:
+            matrix = matrix - self.corrector
+        return self.adjoint_times(matrix)
 
     def adjoint_times(self, matrix: FloatArray) -> FloatArray:
         """Return <dS / dz_k, matrix> for every variable."""
         i, j = self.ends.T
-        edges = matrix[i, i] + matrix[j, j] - 2 * matrix[i, j]
-        return np.concatenate([self.sign * edges, self.slope * np.trace(matrix)])
+        by_edge = matrix[i, i] + matrix[j, j] - 2 * matrix[i, j]  # b_e^T matrix b_e
+        return np.concatenate([self.sign * by_edge, self.slope * np.trace(matrix)])
 
     def set_direction(self, dz: FloatArray, mu: float) -> tuple[float, float]:
         """Derive dS and dX from dz; return the longest primal and dual steps."""
         self.dslack = self._matrix(dz, 0.0)
-        self.relative_dslack = _times_centred(self.dslack, self.inverse)
-        product = self.dual @ self.relative_dslack
+        self.dslack_times_inverse = _times_centred(self.dslack, self.inverse)
+        product = self.dual @ self.dslack_times_inverse
         self.ddual = mu * self.inverse - self.dual - (product + product.T) / 2
         if self.corrector is not None:
             self.ddual -= self.corrector
 
-        primal = _step_to_boundary(self.cholesky, self.dslack)
-        ones = 1 / self.nodes
-        size = max(float(np.trace(self.dual)), 1e-300) / self.nodes
+        primal_step = _step_to_boundary(self.cholesky, self.dslack)
+        dual_lift = max(float(np.trace(self.dual)), 1e-300) / self.nodes
         try:
-            root: FloatArray = np.linalg.cholesky(self.dual + size * ones)
+            dual_cholesky: FloatArray = np.linalg.cholesky(self.dual + dual_lift * (1 / self.nodes))
         except np.linalg.LinAlgError:
-            return primal, 0.0
-        return primal, _step_to_boundary(root, self.ddual)
+            return primal_step, 0.0  # Rounding has put X on the boundary, so it cannot move.
+        return primal_step, _step_to_boundary(dual_cholesky, self.ddual)
 
     def gap_after(self, primal: float, dual: float) -> float:
         """Return <X + dual dX, S + primal dS>."""
         return float(((self.dual + dual * self.ddual) * (self.slack + primal * self.dslack)).sum())
 
     def set_corrector(self, *, on: bool) -> None:
-        """Keep dX dS S^-1 of the last direction (Mehrotra's correction)."""
+        """Store Mehrotra's corrector, the symmetric part of dX dS S^-1, if `on`; else clear it."""
         self.corrector = None
         if on:
-            product = self.ddual @ self.relative_dslack
+            product = self.ddual @ self.dslack_times_inverse
             self.corrector = (product + product.T) / 2
 
     def take_step(self, primal: float, dual: float) -> None:
-        """Move the multiplier matrix, kept symmetric and orthogonal to constants."""
+        """Move X by the dual step, and restore its symmetry and zero row sums after rounding."""
         del primal
         matrix = self.dual + dual * self.ddual
         matrix = (matrix + matrix.T) / 2
@@ -127,6 +164,7 @@ class LaplacianLmi(Cone):
         self.dual = matrix - mean - mean[:, None] + mean.mean()
 
     def _matrix(self, z: FloatArray, constant: float) -> FloatArray:
+        """Return S at a point z, or dS for a direction z and a `constant` of zero."""
         m = len(self.ends)
         level = constant + float(self.slope @ z[m:])
         matrix = self.sign * dense_laplacian(self.nodes, self.ends, z[:m])
@@ -134,6 +172,7 @@ class LaplacianLmi(Cone):
         return matrix - level / self.nodes
 
     def _invert(self) -> None:
+        """Compute S^-1 from the Cholesky factor, without the lifted eigenvalue."""
         from scipy.linalg import cho_solve
 
         full = cho_solve((self.cholesky, True), np.eye(self.nodes))
@@ -152,35 +191,42 @@ def _times_centred(matrix: FloatArray, centred: FloatArray) -> FloatArray:
     return matrix @ centred
 
 
-def _congruence(root: FloatArray, matrix: FloatArray) -> FloatArray:
-    """Return R^-1 M R^-T for the lower triangular R."""
+def _congruence(cholesky: FloatArray, matrix: FloatArray) -> FloatArray:
+    """Return R^-1 M R^-T for a lower triangular Cholesky factor R and a symmetric matrix M."""
     from scipy.linalg import solve_triangular
 
-    half = solve_triangular(root, matrix, lower=True, check_finite=False)
-    result: FloatArray = solve_triangular(root, half.T, lower=True, check_finite=False)
+    half = solve_triangular(cholesky, matrix, lower=True, check_finite=False)
+    result: FloatArray = solve_triangular(cholesky, half.T, lower=True, check_finite=False)
     return (result + result.T) / 2
 
 
-def _step_to_boundary(root: FloatArray, change: FloatArray) -> float:
-    """Return the longest t for which R R^T + t M stays positive, infinity for every t."""
+def _step_to_boundary(cholesky: FloatArray, change: FloatArray) -> float:
+    """Return the largest t, possibly infinite, for which R R^T + t change is semidefinite.
+
+    With R the Cholesky factor, t is -1 over the smallest eigenvalue of R^-1 change R^-T.
+    """
     from scipy.linalg import eigvalsh
 
-    if len(root) >= LARGE_NODES:
-        smallest = _least_eigenvalue_by_lanczos(root, change)
+    if len(cholesky) >= LARGE_NODES:
+        smallest = _smallest_eigenvalue_by_lanczos(cholesky, change)
     else:
-        matrix = _congruence(root, change)
+        matrix = _congruence(cholesky, change)
         smallest = float(eigvalsh(matrix, subset_by_index=[0, 0], check_finite=False)[0])
     return -1 / smallest if smallest < 0 else np.inf
 
 
-def _least_eigenvalue_by_lanczos(root: FloatArray, matrix: FloatArray) -> float:
-    """Return the least Ritz value of R^-1 M R^-T, lowered by the norm of its residual."""
+def _smallest_eigenvalue_by_lanczos(cholesky: FloatArray, matrix: FloatArray) -> float:
+    """Estimate the smallest eigenvalue of R^-1 M R^-T, without forming that matrix.
+
+    The estimate is the smallest Ritz value, lowered by the norm of its residual for safety.
+    """
     from scipy.linalg.blas import dtrsv
 
-    upper = np.asfortranarray(root.T)
-    basis = np.zeros((LANCZOS_STEPS, len(root)))
+    # The rows of `basis` span the Krylov space, and `image` holds the operator times each of them.
+    upper = np.asfortranarray(cholesky.T)
+    basis = np.zeros((LANCZOS_STEPS, len(cholesky)))
     image = np.zeros_like(basis)
-    vector = np.random.default_rng(0).normal(size=len(root))
+    vector = np.random.default_rng(0).normal(size=len(cholesky))
     for step in range(LANCZOS_STEPS):
         # One pass of Gram-Schmidt leaves too large an error once a Ritz value has converged.
         for _ in range(2):
@@ -188,6 +234,6 @@ def _least_eigenvalue_by_lanczos(root: FloatArray, matrix: FloatArray) -> float:
         basis[step] = vector / (np.linalg.norm(vector) or 1.0)
         vector = image[step] = dtrsv(upper, matrix @ dtrsv(upper, basis[step]), trans=1)
 
-    values, vectors = np.linalg.eigh(basis @ image.T)
-    residual = vectors[:, 0] @ (image - values[0] * basis)
-    return float(values[0] - np.linalg.norm(residual))
+    ritz_values, ritz_vectors = np.linalg.eigh(basis @ image.T)
+    residual = ritz_vectors[:, 0] @ (image - ritz_values[0] * basis)
+    return float(ritz_values[0] - np.linalg.norm(residual))

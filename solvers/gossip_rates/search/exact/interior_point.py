@@ -1,8 +1,11 @@
 """Primal-dual interior-point method with Mehrotra's (1992) predictor-corrector steps.
 
 It minimises f^T z subject to a list of `Cone` constraints, starting from a strictly feasible point.
-Each step factorises one condensed Newton system in dz, and solves it twice. The caller sees every
-iterate, from which it extracts a plan and a dual bound, and decides when to stop.
+Each cone keeps its own slacks and multipliers. Their mean product mu measures the distance from the
+optimum: the duality gap is mu times the number of such pairs, the barrier degree.
+
+Each step factorises one Newton system in the direction dz, and solves it twice. The caller sees
+every iterate, from which it extracts a plan and a dual bound, and decides when to stop.
 """
 
 from collections.abc import Callable
@@ -14,43 +17,63 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.solvers.gossip_rates.search.exact.cones import Cone
 
+# The numbers below are tuning values.
 MAX_STEPS = 100
 MIN_STEP = 1e-7
+"""Step length below which the method counts as having broken down."""
 BACKTRACKING = 0.7
-BOUNDARY_FRACTION, BOUNDARY_BONUS = 0.9, 0.09
-"""Fraction of the step to the boundary that is taken, and its increase after a full predictor."""
+"""Factor by which a step is shortened while it leaves the feasible region."""
+BOUNDARY_FRACTION = 0.9
+"""Fraction of the step to the boundary that is always taken."""
+BOUNDARY_BONUS = 0.09
+"""Increase of that fraction if the predictor could take a full step."""
 RIDGES = (0.0, 1e-15, 1e-13, 1e-11)
 """Regularisations that are tried until the Cholesky factorisation succeeds."""
 REFINEMENT_STEPS = 2
-
+"""Steps of iterative refinement, which reduce the error of the ridge and of rounding."""
 
 NO_INTERIOR = "the limits leave no strictly feasible rates; relax the tightest one"
 
 
 @dataclass(frozen=True, slots=True)
 class ConicProgram:
-    """A convex program in the rates of edges and a few more variables."""
+    """A convex program whose N variables are the rates of edges, and a few auxiliary ones."""
 
     objective: FloatArray
+    """The vector f, shape (N,)."""
     cones: tuple[Cone, ...]
     start: FloatArray
     """A point strictly inside every cone."""
     basis: FloatArray | None = None
-    """Basis of the allowed directions, shape (N, free), or `None` for all. It keeps fixed rates
-    proportional to the last variable."""
+    """Columns that span the allowed directions dz, or `None` if all are allowed. This is how linear
+    equations, such as fixed rates, are kept."""
+
+    @property
+    def barrier_degree(self) -> int:
+        """Number of pairs of a slack and a multiplier."""
+        return sum(cone.size for cone in self.cones)
 
 
 def follow_central_path(
     program: ConicProgram, on_iterate: Callable[[FloatArray, float], bool]
 ) -> FloatArray:
-    """Return the last iterate; `on_iterate(z, mu)` sees each one and returns whether to stop."""
-    cones, z = program.cones, program.start
-    inside = [cone.set_point(z) for cone in cones]
-    if not all(inside):
+    """Run the method and return its last iterate; the cones then hold the matching multipliers.
+
+    `on_iterate(z, mu)` is called before each step, and returns whether to stop. The method also
+    stops after `MAX_STEPS` steps, or on numerical breakdown.
+    """
+    cones = program.cones
+    z = program.start
+    is_inside = [cone.set_point(z) for cone in cones]
+    if not all(is_inside):
         raise CapabilityError(NO_INTERIOR)
-    degree = sum(cone.size for cone in cones)
+
+    # The initial duality gap equals the initial objective.
+    degree = program.barrier_degree
+    initial_mu = max(float(program.objective @ z), 1e-300) / degree
     for cone in cones:
-        cone.init_duals(max(float(program.objective @ z), 1e-300) / degree)
+        cone.init_duals(initial_mu)
+
     for _ in range(MAX_STEPS):
         mu = sum(cone.gap() for cone in cones) / degree
         if on_iterate(z, mu):
@@ -64,33 +87,39 @@ def follow_central_path(
 
 def _step(program: ConicProgram, z: FloatArray, mu: float, degree: int) -> FloatArray | None:
     """Return the next iterate, or `None` on numerical breakdown."""
-    cones, size = program.cones, len(z)
-    hessian = np.zeros((size, size))
+    cones = program.cones
+    hessian = np.zeros((len(z), len(z)))
     for cone in cones:
         cone.add_hessian(hessian)
     solve = _factorise(hessian, program.basis)
     if solve is None:
         return None
+
     # Predictor: the affine-scaling direction, whose progress sets the target for mu.
     for cone in cones:
         cone.set_corrector(on=False)
     dz = solve(sum(cone.rhs(0.0) for cone in cones) - program.objective)
-    primal, dual = _step_lengths(cones, dz, 0.0, 1.0)
-    affine_mu = sum(cone.gap_after(primal, dual) for cone in cones) / degree
-    target = mu * min(1.0, max(affine_mu / mu, 0.0)) ** 3
+    primal_step, dual_step = _step_lengths(cones, dz, mu=0.0, fraction=1.0)
+    affine_mu = sum(cone.gap_after(primal_step, dual_step) for cone in cones) / degree
+    target_mu = mu * min(1.0, max(affine_mu / mu, 0.0)) ** 3
+
     # Corrector: aim at that target, with the predictor's second-order term.
     for cone in cones:
         cone.set_corrector(on=True)
-    dz = solve(sum(cone.rhs(target) for cone in cones) - program.objective)
-    primal, dual = _step_lengths(
-        cones, dz, target, BOUNDARY_FRACTION + BOUNDARY_BONUS * min(primal, dual)
-    )
-    while primal > MIN_STEP:
-        if all(cone.set_point(z + primal * dz) for cone in cones):
+    dz = solve(sum(cone.rhs(target_mu) for cone in cones) - program.objective)
+    fraction = BOUNDARY_FRACTION + BOUNDARY_BONUS * min(primal_step, dual_step)
+    primal_step, dual_step = _step_lengths(cones, dz, target_mu, fraction)
+
+    # The step to the boundary is only an estimate for some cones, so backtrack until it is inside.
+    while primal_step > MIN_STEP:
+        next_point = z + primal_step * dz
+        if all(cone.set_point(next_point) for cone in cones):
             for cone in cones:
-                cone.take_step(primal, dual)
-            return z + primal * dz
-        primal *= BACKTRACKING
+                cone.take_step(primal_step, dual_step)
+            return next_point
+        primal_step *= BACKTRACKING
+
+    # Restore the slacks of the last feasible point.
     for cone in cones:
         cone.set_point(z)
     return None
@@ -99,16 +128,20 @@ def _step(program: ConicProgram, z: FloatArray, mu: float, degree: int) -> Float
 def _step_lengths(
     cones: tuple[Cone, ...], dz: FloatArray, mu: float, fraction: float
 ) -> tuple[float, float]:
-    """Return the primal and dual step lengths, as a fraction of those to the boundary."""
-    reach = [cone.set_direction(dz, mu) for cone in cones]
-    primal, dual = (fraction * min(side) for side in zip(*reach, strict=True))
-    return min(1.0, primal), min(1.0, dual)
+    """Set the cones' direction, and return a `fraction` of the longest primal and dual steps."""
+    steps_to_boundary = [cone.set_direction(dz, mu) for cone in cones]
+    longest_primal = min(primal for primal, _ in steps_to_boundary)
+    longest_dual = min(dual for _, dual in steps_to_boundary)
+    return min(1.0, fraction * longest_primal), min(1.0, fraction * longest_dual)
 
 
 def _factorise(
     hessian: FloatArray, basis: FloatArray | None
 ) -> Callable[[FloatArray], FloatArray] | None:
-    """Return a function that solves the Newton system, scaled in place by its diagonal."""
+    """Return a function that solves hessian @ dz = rhs within the span of `basis`.
+
+    `hessian` may be overwritten. The result is `None` if it is not numerically positive definite.
+    """
     from scipy.linalg import LinAlgError, cho_factor, cho_solve
 
     if basis is not None:
@@ -116,6 +149,8 @@ def _factorise(
     diagonal = hessian.diagonal()
     if not np.isfinite(diagonal).all() or (diagonal <= 0).any():
         return None
+
+    # Scale to a unit diagonal, in place because the matrix is large.
     scale = 1 / np.sqrt(diagonal)
     scaled = hessian
     scaled *= scale[:, None]
@@ -135,11 +170,12 @@ def _factorise(
     def solve(rhs: FloatArray) -> FloatArray:
         reduced = rhs if basis is None else basis.T @ rhs
         reduced = reduced * scale
+
         solution = cho_solve(factors, reduced, check_finite=False)
         for _ in range(REFINEMENT_STEPS):
-            solution = solution + cho_solve(
-                factors, reduced - scaled @ solution, check_finite=False
-            )
+            residual = reduced - scaled @ solution
+            solution = solution + cho_solve(factors, residual, check_finite=False)
+
         solution = solution * scale
         result: FloatArray = solution if basis is None else basis @ solution
         return result

@@ -1,8 +1,13 @@
 """Driver of the interior-point method: optimal gossip rates on up to a few thousand edges.
 
-Every iterate is scaled to a feasible plan, and its multipliers are turned into a verified bound;
-the best of each are kept. Large graphs first get an incumbent from multiplicative reweighting. If
-rounding leaves a gap, the certificate is polished, and small graphs restart from a random point.
+The same method finds the weights of a synchronous mixing matrix. `solve` has four steps:
+
+1. A large graph first gets an incumbent from multiplicative reweighting (`unfolding`).
+2. `optimise` runs the interior-point method. Every iterate is scaled to a feasible plan, and its
+   multipliers give a certificate, or proof: a dual solution whose `value` is a verified bound. The
+   best plan and the best certificate are kept.
+3. If rounding leaves a gap between the two, a small graph is solved again from a random start.
+4. The tiny rates that an interior point leaves on unused edges are removed.
 """
 
 import math
@@ -40,28 +45,38 @@ from planner.solvers.gossip_rates.search.exact.programs import (
 from planner.solvers.gossip_rates.search.large import unfolding
 
 MAX_EDGES = 5_000
-QUICK_EDGES, REWEIGHTING_SHARE = 600, 0.5
-"""Edges up to which it takes about a second; above, reweighting has this share of a time limit."""
-SLOW_EDGES, REWEIGHTING_GAP = 1_500, 0.05
-"""Edges above which it takes minutes, and the gap to which reweighting goes first on those."""
+"""Largest graph that is accepted; the Newton system is dense, with one row per edge."""
+SLOW_EDGES = 1_500
+"""Above this many edges the method takes minutes, so reweighting always runs first."""
+QUICK_EDGES = 600
+"""Up to this many edges the method takes about a second."""
 MAX_RESTART_EDGES = 600
-"""Edges up to which a second run, where the first leaves a gap, takes about a second."""
+"""Up to this many edges a second run is affordable."""
+
+REWEIGHTING_SHARE = 0.5
+"""Share of a time limit that reweighting gets between `QUICK_EDGES` and `SLOW_EDGES`."""
+REWEIGHTING_GAP = 0.05
+"""Relative gap at which reweighting hands over to the interior-point method; a tuning value."""
+
 ACCURACY = 1e-8
 """Smallest relative gap that is sought; rounding errors dominate far below it."""
 EXTRACTION_GAP = 1e-2
 """Duality gap above which the iterates of a quiet run or a large graph are not evaluated."""
+STALL_GAP = 1e-6
+PATIENCE = 4
+"""Steps without a better bound after which the run stops, once below `STALL_GAP`."""
+
 NEGLIGIBLE_ROUNDS = 0.01
 """Share of the averaging rounds that the default search does not try to save on a large graph."""
 NEGLIGIBLE_ROUNDS_NOTE = (
     "The search ended once the gap was worth less than one round in a hundred. "
     "The method `newton` closes it."
 )
-PATIENCE = 4
-"""Steps without a better bound after which the run stops, once below `STALL_GAP`."""
-STALL_GAP = 1e-6
 NEGLIGIBLE_SHARES = (1e-4, 1e-5, 1e-6)
-"""Shares of the largest rate below which rates are set to zero, if the objective stays."""
+"""Fractions of the largest rate that are tried, in order, as the threshold for a zero rate."""
+
 MAXIMISED = ("fastest_mixing", "gradient_rate")
+"""The objectives for which more is better; all others are minimised."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -71,6 +86,8 @@ def refuses(instance: GossipRates) -> str | None:
         return "choosing edges is for `select_edges`"
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
+
+    # With clocks, each edge has two variables: the call rates of its ends.
     threshold = MAX_EDGES if view.clock is None else MAX_EDGES // 2
     if view.edges > threshold:
         return f"there are {view.edges:,} edges, more than {threshold:,}"
@@ -78,68 +95,90 @@ def refuses(instance: GossipRates) -> str | None:
 
 
 def solve(instance: GossipRates, run: Run) -> Answer:
-    """Return the optimal rates and their dual certificate."""
+    """Return the optimal rates and their dual certificate, or the best found when the run stops."""
     view = instance.view
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
     with blas_threads(run.budget.workers):
         model = weights_model(view) if view.objective in SYNCHRONOUS else rates_model(view)
         assert model is not None, "the minimum rates are feasible"
-        best = _reweighted(instance, run)
-    if best is None or (best.is_open(run.budget.gap) and best.stopped_by is None):
+        best = _incumbent_by_reweighting(instance, run)
+
+    target_gap = run.budget.gap
+    if best is None or (best.gap() > target_gap and best.stopped_by is None):
         best = optimise(view, model, run, best=best)
-    if best.is_open(run.budget.gap) and view.edges <= MAX_RESTART_EDGES and run.stopping() is None:
+    if best.gap() > target_gap and view.edges <= MAX_RESTART_EDGES and run.stopping() is None:
         best = _restart(view, best, run)
+
     plan = RatesPlan(rate=best.rate, calls=best.calls)
     if run.stopping() is None:
         plan = without_negligible(view, plan, run)
+
+    has_gap = best.gap() > target_gap
     notes: tuple[str, ...] = ()
     if view.objective == "fewest_messages":
         notes = ("The method `prune` may find a better plan by dropping links.",)
-    if best.is_open(run.budget.gap) and _saves_too_few_rounds(view, best, run):
+    if has_gap and _saves_too_few_rounds(view, best, run):
         notes = (NEGLIGIBLE_ROUNDS_NOTE,)
     return Answer(
         plan=plan,
         certificate=best.proof,
-        stopped_by=best.stopped_by if best.is_open(run.budget.gap) else None,
+        stopped_by=best.stopped_by if has_gap else None,
         notes=notes,
     )
 
 
 def without_negligible(view: NetworkView, plan: RatesPlan, run: Run | None = None) -> RatesPlan:
-    """Remove the tiny rates that an interior point leaves on edges which the optimum avoids."""
+    """Remove the tiny rates that an interior point leaves on edges which the optimum avoids.
+
+    The plan stays as it is if that would change its objective. Given a `run`, the remaining weights
+    of a small mixing matrix are optimised again.
+    """
     for share in NEGLIGIBLE_SHARES:
-        used = (abs(plan.rate) >= share * plan.rate.max()) | (view.min_rate > 0)
-        if not plan.rate[~used].any():
+        is_kept = (abs(plan.rate) >= share * plan.rate.max()) | (view.min_rate > 0)
+        if not plan.rate[~is_kept].any():
             break
-        rate = scale_to_boundary(view, plan.rate * used) if view.clock is None else plan.rate * used
+
+        rate = plan.rate * is_kept
+        if view.clock is None:
+            rate = scale_to_boundary(view, rate)
         if run is not None and view.objective in SYNCHRONOUS and view.edges <= MAX_RESTART_EDGES:
             # Both ends of the spectrum are tight, so the other weights must make up for the change.
-            support = replace(view, max_rate=view.max_rate * used)
+            support = replace(view, max_rate=view.max_rate * is_kept)
             rate = optimise(support, weights_model(support), run, quiet=True).rate
+
         before, after = objective_of(view, plan.rate), objective_of(view, rate)
         if before and after and agrees(after, before, CONTINUOUS / 2):
-            return RatesPlan(rate=rate, calls=plan.calls * used[: len(plan.calls)])
+            # Without clocks, `calls` is empty.
+            return RatesPlan(rate=rate, calls=plan.calls * is_kept[: len(plan.calls)])
     return plan
 
 
-def _reweighted(instance: GossipRates, run: Run) -> "BestRates | None":
+def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> "BestRates | None":
     """Return an incumbent for a large graph, in case the interior-point method runs out of time."""
     view = instance.view
-    threshold = SLOW_EDGES if run.remaining() is None else QUICK_EDGES
-    if view.edges <= threshold or unfolding.refuses(instance) is not None:
+    has_time_limit = run.remaining() is not None
+    min_edges = QUICK_EDGES if has_time_limit else SLOW_EDGES
+    if view.edges <= min_edges or unfolding.refuses(instance) is not None:
         return None
-    part = run if view.edges > SLOW_EDGES else run.part(REWEIGHTING_SHARE)
+
+    is_slow = view.edges > SLOW_EDGES
+    reweighting_run = run if is_slow else run.part(REWEIGHTING_SHARE)
     # Under a time limit, Newton's steps on so many edges may not get anywhere.
-    is_last = view.edges > SLOW_EDGES and run.remaining() is not None
-    answer = unfolding.solve(instance, part, 0.0 if is_last else REWEIGHTING_GAP)
+    handover_gap = 0.0 if is_slow and has_time_limit else REWEIGHTING_GAP
+    answer = unfolding.solve(instance, reweighting_run, handover_gap)
     assert isinstance(answer.plan, RatesPlan), "the instance is feasible"
-    rate, proof = answer.plan.rate, answer.certificate
-    if (objective := objective_of(view, rate)) is None or not isinstance(proof, Proof):
+
+    objective = objective_of(view, answer.plan.rate)
+    proof = answer.certificate
+    if objective is None or not isinstance(proof, Proof):
         return None
     run.report("unfolding", answer=answer, objective=objective, bound=proof.value)
-    stopped_by = answer.stopped_by if part is run else None
-    return BestRates(rate, objective, proof, answer.plan.calls, stopped_by)
+
+    # The end of a mere share of the time does not stop the method.
+    stopped_by = answer.stopped_by if is_slow else None
+    return BestRates(answer.plan.rate, objective, proof, answer.plan.calls, stopped_by)
 
 
 def _restart(view: NetworkView, best: "BestRates", run: Run) -> "BestRates":
@@ -152,14 +191,18 @@ def _restart(view: NetworkView, best: "BestRates", run: Run) -> "BestRates":
     model = rates_model(view, perturbation=run.rng("newton").uniform(0.3, 1.0, view.edges))
     if model is None:
         return best
-    other, sign = optimise(view, model, run), -1.0 if view.objective in MAXIMISED else 1.0
-    best.submit(other.rate, other.calls, other.objective, sign)
-    if other.proof is not None and (
-        best.proof is None or sign * (other.proof.value - best.proof.value) > 0
-    ):
-        best.proof = other.proof
-    best.stopped_by = other.stopped_by
+
+    second = optimise(view, model, run)
+    sign = minimising_sign(view)
+    best.submit(second.rate, second.calls, second.objective, sign)
+    best.submit_proof(second.proof, sign)
+    best.stopped_by = second.stopped_by
     return best
+
+
+def minimising_sign(view: NetworkView) -> float:
+    """Return 1 or -1, such that a smaller sign * objective is better."""
+    return -1.0 if view.objective in MAXIMISED else 1.0
 
 
 @dataclass(slots=True)
@@ -176,16 +219,27 @@ class BestRates:
     def submit(
         self, rate: FloatArray, calls: FloatArray, objective: float | None, sign: float
     ) -> None:
-        """Keep the rates if they are better; `sign` is -1 where more is better."""
-        if objective is not None and not sign * objective >= sign * self.objective:
-            self.rate, self.calls, self.objective = rate, calls, objective
+        """Keep the rates if they are better; `sign` is -1 if the objective is maximised."""
+        if objective is None:
+            return
+        # The comparison with the initial NaN is false, so the first rates are always kept.
+        is_no_better = sign * objective >= sign * self.objective
+        if not is_no_better:
+            self.rate = rate
+            self.calls = calls
+            self.objective = objective
 
-    def is_open(self, gap: float) -> bool:
-        """Return whether the relative gap is larger."""
-        return self.gap() > gap
+    def submit_proof(self, proof: Proof | None, sign: float) -> bool:
+        """Keep a certificate if its bound is tighter, and return whether it is."""
+        if proof is None:
+            return False
+        is_tighter = self.proof is None or sign * (proof.value - self.proof.value) > 0
+        if is_tighter:
+            self.proof = proof
+        return is_tighter
 
     def gap(self) -> float:
-        """Return the relative gap, infinity without a bound."""
+        """Return the relative gap between objective and bound, or infinity without a bound."""
         if self.proof is None:
             return math.inf
         if self.proof.value == 0:
@@ -203,64 +257,92 @@ def optimise(
     prove: bool = True,
     best: BestRates | None = None,
 ) -> BestRates:
-    """Return the best rates and the best certificate on the way to the optimum.
+    """Run the interior-point method, and return the best rates and certificate of its iterates.
 
-    `sets` are the odd sets of the model. A `quiet` run reports no progress. Without `prove`, no
-    certificate is built, and the run stops by its duality gap.
+    Parameters
+    ----------
+    view
+        The network, its limits and its objective.
+    model
+        The conic program of `view`.
+    run
+        Gives the target gap and the time limit, and receives progress reports.
+    sets
+        The node sets of odd size whose constraints the model has, for rounds of matchings.
+    quiet
+        Whether to omit the progress reports.
+    prove
+        Whether to build certificates. Without them, the method stops by its own duality gap.
+    best
+        An incumbent to improve on, which is updated in place.
     """
     best = best or BestRates(rates(view, model, model.program.start), math.nan, None)
     accuracy = max(ACCURACY, 0.1 * run.budget.gap)
-    sign, stalled = (-1.0 if view.objective in MAXIMISED else 1.0), 0
-    barrier_degree = sum(cone.size for cone in model.program.cones)
+    sign = minimising_sign(view)
+    barrier_degree = model.program.barrier_degree
     deadline = run.part(recheck=verification_seconds(view))
+    skips_early_iterates = quiet or not prove or view.edges > QUICK_EDGES
+    stalled_steps = 0
 
     def on_iterate(z: FloatArray, mu: float) -> bool:
-        nonlocal stalled
-        stopping, duality_gap = deadline.is_late(), mu * barrier_degree / abs(float(z[-1]))
-        if stopping:
+        """Update the incumbent from the iterate z, and return whether to stop."""
+        nonlocal stalled_steps
+        is_late = deadline.is_late()
+        if is_late:
             best.stopped_by = deadline.ended_by
-        skips_early = quiet or not prove or view.edges > QUICK_EDGES
-        if skips_early and duality_gap > EXTRACTION_GAP and not stopping:
+
+        # The program minimises its last variable; mu is the barrier parameter.
+        duality_gap = mu * barrier_degree / abs(float(z[-1]))
+        if skips_early_iterates and duality_gap > EXTRACTION_GAP and not is_late:
             return False
+
         rate, calls = rates_at(view, model, z, sets)
-        objective = objective_of(view, rate)
-        best.submit(rate, calls, objective, sign)
+        best.submit(rate, calls, objective_of(view, rate), sign)
         if not prove:
-            return duality_gap <= run.budget.gap or stopping
-        stalled += 1
-        proof = certificate(view, model, z, sets)
-        if proof is not None and (
-            best.proof is None or sign * (proof.value - best.proof.value) > 0
-        ):
-            best.proof, stalled = proof, 0
+            return duality_gap <= run.budget.gap or is_late
+
+        if best.submit_proof(certificate(view, model, z, sets), sign):
+            stalled_steps = 0
+        else:
+            stalled_steps += 1
         if not quiet:
-            bound = None if best.proof is None else best.proof.value
-            plan = RatesPlan(rate=best.rate, calls=best.calls)
-            answer = Answer(plan=plan, certificate=best.proof)
-            objective = None if math.isnan(best.objective) else best.objective
-            run.report("newton", answer=answer, objective=objective, bound=bound)
-        has_stalled = stalled > PATIENCE and duality_gap < STALL_GAP
+            _report(run, best)
+
+        has_stalled = stalled_steps > PATIENCE and duality_gap < STALL_GAP
         is_close = best.gap() <= accuracy or _saves_too_few_rounds(view, best, run)
-        return is_close or has_stalled or stopping
+        return is_close or has_stalled or is_late
 
     with blas_threads(run.budget.workers):
-        last = follow_central_path(model.program, on_iterate)
-    if math.isnan(best.objective):
-        best.rate, best.calls = rates_at(view, model, last, sets)
+        last_iterate = follow_central_path(model.program, on_iterate)
+
+    if math.isnan(best.objective):  # The method ended before it evaluated an iterate.
+        best.rate, best.calls = rates_at(view, model, last_iterate, sets)
         best.objective = objective_of(view, best.rate) or math.nan
     if prove and best.gap() > accuracy and view.objective not in SYNCHRONOUS:
-        _polish(view, best, (certificate(view, model, last, sets), best.proof), sets, run)
+        last_proof = certificate(view, model, last_iterate, sets)
+        _polish(view, best, (last_proof, best.proof), sets, run)
     return best
 
 
+def _report(run: Run, best: BestRates) -> None:
+    answer = Answer(plan=RatesPlan(rate=best.rate, calls=best.calls), certificate=best.proof)
+    objective = None if math.isnan(best.objective) else best.objective
+    bound = None if best.proof is None else best.proof.value
+    run.report("newton", answer=answer, objective=objective, bound=bound)
+
+
 def _saves_too_few_rounds(view: NetworkView, best: BestRates, run: Run) -> bool:
-    """Return whether the default search for the weights of a large graph may end at this gap."""
+    """Return whether closing the gap of a large mixing matrix would save too few averaging rounds.
+
+    This ends only the default search, in which the user has asked for no gap or time limit.
+    """
     is_default = run.budget.is_default_effort and run.budget.gap >= Budget().gap
     if not is_default or view.objective not in SYNCHRONOUS:
         return False
     if view.edges <= QUICK_EDGES or best.proof is None or best.proof.value <= 0:
         return False
-    # The rounds to any accuracy are inversely proportional to the logarithm of the factor.
+
+    # The rounds to any accuracy are inversely proportional to the logarithm of the objective.
     return math.pow(best.objective, 1 + NEGLIGIBLE_ROUNDS) <= best.proof.value
 
 
@@ -271,27 +353,29 @@ def _polish(
     sets: tuple[IntArray, ...],
     run: Run,
 ) -> None:
-    """Polish the certificates' reference rates, and try those rates as a plan."""
-    sign = -1.0 if view.objective in MAXIMISED else 1.0
+    """Tighten the certificates that linearise the objective at reference rates; update `best`."""
+    sign = minimising_sign(view)
     for proof in proofs:
         if best.proof is None or not isinstance(proof, MessagesCertificate | ReferenceCertificate):
             continue
         improved = polished(view, proof, lambda: run.stopping() is not None)
-        if sign * (improved.value - best.proof.value) > 0:
-            best.proof = improved
-        # Reference rates have no call directions, and may violate minimum rates.
-        is_plan = isinstance(improved, ReferenceCertificate) and view.clock is None
-        if is_plan and not view.min_rate.any():
+        best.submit_proof(improved, sign)
+
+        # The new reference rates of a total resistance may also be a better plan. But they have no
+        # call directions, and may violate minimum rates.
+        can_be_plan = view.clock is None and not view.min_rate.any()
+        if isinstance(improved, ReferenceCertificate) and can_be_plan:
             rate = scale_to_boundary(view, improved.reference, sets)
             best.submit(rate, best.calls, objective_of(view, rate), sign)
 
 
 def objective_of(view: NetworkView, rate: FloatArray) -> float | None:
-    """Return the objective of rates on every edge, as the evaluation finds it."""
+    """Return the objective of rates, shape (m,), with no edge dropped; `None` if not computable."""
     if view.objective in SYNCHRONOUS:
         return spectrum(view.nodes, view.ends, rate, dense=True).radius
     if view.objective == "total_resistance":
         return total_resistance(view, rate)
+
     with_resistances = view.objective != "fastest_mixing"
     spectral = spectral_values(view, rate, view.usable, needs_resistances=with_resistances)
     if view.objective == "fastest_mixing":
@@ -302,7 +386,7 @@ def objective_of(view: NetworkView, rate: FloatArray) -> float | None:
 def rates_at(
     view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...] = ()
 ) -> tuple[FloatArray, FloatArray]:
-    """Return the rates of a point, scaled to the limits, and calls where workers have clocks."""
+    """Return an iterate's rates and first ends' calls (empty without clocks), scaled to fit."""
     rate = rates(view, model, z)
     if view.clock is None:
         return scale_to_boundary(view, rate, sets), np.zeros(0)

@@ -1,12 +1,14 @@
 """Tightens a dual bound by multiplicative updates of the certificate's reference rates.
 
-The bound linearises the objective at reference rates, and is limited by the edge with the largest
-ratio of gradient coefficient to dual cost. The interior-point method leaves this ratio inaccurate
-on edges that barely affect the optimum, such as very cheap ones.
+A certificate for an objective with effective resistances linearises the objective at reference
+rates, which gives each edge a gradient coefficient. The duals of the budgets give each edge a dual
+cost. At the optimum the two agree, and the bound is weakened by the edge with the largest ratio of
+coefficient to dual cost. The interior-point method leaves this ratio inaccurate on edges that
+barely affect the optimum, such as very cheap ones.
 
-A reference need not be feasible, and raising an edge's rate lowers its coefficient. Each rate is
-therefore multiplied by the square root of its ratio (Silvey, Titterington and Torsney 1978), which
-converges in one step if the edges are independent.
+Reference rates need not be feasible, and raising an edge's rate lowers its coefficient. Each rate
+is therefore multiplied by the square root of its ratio (Silvey, Titterington and Torsney 1978),
+which converges in one step if the edges are independent.
 """
 
 from collections.abc import Callable
@@ -22,11 +24,13 @@ from planner.models.gossip_rates.proofs.check import bound_of, duals_of
 from planner.models.gossip_rates.proofs.duals import dual_terms
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
 
-MAX_STEPS, PATIENCE = 60, 3
+MAX_STEPS = 60
+PATIENCE = 3
+"""Consecutive steps without improvement that are tolerated. Both limits are tuning values."""
 MIN_IMPROVEMENT = 1e-10
 """Relative improvement below which a step counts as none."""
 MIN_FACTOR = 0.5
-"""Factor by which a step lowers a rate at most, so that no edge is lost to rounding."""
+"""Smallest factor by which a step multiplies a rate, so that no edge is lost to rounding."""
 
 Referenced = MessagesCertificate | ReferenceCertificate
 
@@ -40,52 +44,80 @@ class _Linearisation:
 
 
 def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> Referenced:
-    """Return the certificate with the best reference rates found; its bound is never weaker."""
+    """Return the certificate with the best reference rates found; its bound is never weaker.
+
+    `proof.value` must hold the certificate's bound. `stop` is polled before each step.
+    """
     duals = duals_of(view, proof)
     if duals is None:
         return proof
-    is_scale_free = view.objective == "fewest_messages"
-    dual_cost = view.cost if is_scale_free else dual_terms(view, duals)[0]
-    fixed = ~view.usable | (not is_scale_free and view.max_rate < NO_LIMIT)
+
+    if view.objective == "fewest_messages":
+        # This objective does not depend on the scale of the rates, so no limit applies.
+        dual_cost = view.cost
+        is_fixed = ~view.usable
+    else:
+        dual_cost, _ = dual_terms(view, duals)
+        is_fixed = ~view.usable | (view.max_rate < NO_LIMIT)
+    is_adjustable = (proof.reference > 0) & (dual_cost > 0) & ~is_fixed
+
+    # `gradient_rate` is maximised, so its bound is tighter if it is lower.
     sign = -1.0 if view.objective == "gradient_rate" else 1.0
-    free = (proof.reference > 0) & (dual_cost > 0) & ~fixed
-    best, stalled, rate = proof, 0, proof.reference
+    best = proof
+    reference = proof.reference
+    stalled_steps = 0
     for _ in range(MAX_STEPS):
-        linearised = None if stop() else _linearise(view, proof, rate)
-        value = None if linearised is None else bound_of(view, linearised.proof)
-        if linearised is None or value is None:
+        if stop():
             break
-        stalled = (
-            0 if sign * (value - best.value) > MIN_IMPROVEMENT * abs(best.value) else stalled + 1
-        )
-        if sign * (value - best.value) > 0:
-            best = linearised.proof.model_copy(update={"value": value})
-        if stalled > PATIENCE:
+        linearised = _linearise(view, proof, reference)
+        if linearised is None:
             break
-        ratio = np.where(free, linearised.coefficient / np.where(free, dual_cost, 1.0), 1.0)
-        rate = rate * np.maximum(np.sqrt(ratio), MIN_FACTOR)
+        bound = bound_of(view, linearised.proof)
+        if bound is None:
+            break
+
+        improvement = sign * (bound - best.value)
+        if improvement > MIN_IMPROVEMENT * abs(best.value):
+            stalled_steps = 0
+        else:
+            stalled_steps += 1
+        if improvement > 0:
+            best = linearised.proof.model_copy(update={"value": bound})
+        if stalled_steps > PATIENCE:
+            break
+
+        divisor = np.where(is_adjustable, dual_cost, 1.0)
+        ratio = np.where(is_adjustable, linearised.coefficient / divisor, 1.0)
+        reference = reference * np.maximum(np.sqrt(ratio), MIN_FACTOR)
     return best
 
 
 def _linearise(view: NetworkView, proof: Referenced, rate: FloatArray) -> _Linearisation | None:
-    """Return the certificate at other reference rates; `None` if they prove nothing."""
+    """Return the certificate at the reference rates `rate`; `None` if they prove nothing."""
+    usable = view.usable
     if isinstance(proof, ReferenceCertificate):
-        used = view.usable
-        inverse, coefficient = pseudo_inverse(view.nodes, view.ends[used], rate[used]), 0 * rate
-        coefficient[used] = squared_lengths(inverse, view.ends[used]) / float(np.trace(inverse))
+        # Total resistance: with L^+ the inverse Laplacian and b_e an edge's incidence vector, the
+        # coefficient is |L^+ b_e|^2 / tr L^+.
+        ends = view.ends[usable]
+        inverse = pseudo_inverse(view.nodes, ends, rate[usable])
+        coefficient = 0 * rate
+        coefficient[usable] = squared_lengths(inverse, ends) / float(np.trace(inverse))
         return _Linearisation(proof.model_copy(update={"reference": rate}), coefficient)
+
+    # Otherwise the coefficient is stretch + beta^2 sensitivity: the effect of an edge's rate on the
+    # algebraic connectivity, and on the weighted mean of the edge resistances.
     terms = unscaled_terms(view, proof.points, proof.theta, rate)
     if terms is None:
         return None
-    stretch, sensitivity, _ = terms
+    stretch, sensitivity = terms.stretch, terms.sensitivity
     if view.objective == "gradient_rate":
         moved = proof.model_copy(update={"reference": rate})
         return _Linearisation(moved, stretch + proof.beta**2 * sensitivity)
-    used = view.usable
-    beta = minimax_scale((stretch / view.cost)[used], (sensitivity / view.cost)[used])
+
+    # `fewest_messages` takes the beta that gives the tightest bound. Its dual costs are a multiple
+    # of the costs, so the coefficients are normalised to a cost-weighted mean ratio of 1.
+    beta = minimax_scale((stretch / view.cost)[usable], (sensitivity / view.cost)[usable])
     coefficient = stretch + beta * beta * sensitivity
-    # The dual costs are a multiple of the costs; normalise to a cost-weighted mean ratio of 1.
     scale = float(view.cost @ rate) / float(coefficient @ rate)
-    return _Linearisation(
-        proof.model_copy(update={"reference": rate, "beta": beta}), coefficient * scale
-    )
+    moved = proof.model_copy(update={"reference": rate, "beta": beta})
+    return _Linearisation(moved, coefficient * scale)

@@ -1,20 +1,24 @@
 """Conic formulations of the gossip objectives, with strictly feasible starting points.
 
-The budgets on the rates lambda are homogenised: the variables are mu = tau lambda and the scale
-tau, which is minimised. With L the Laplacian, P = I - 11^T / n and R_e the effective resistance of
-edge e, each objective becomes one or two constraints:
+An objective on edge rates improves in proportion to the rates. Instead of optimising it within the
+budgets, the program fixes it at 1 and minimises the factor tau by which the budgets must grow. Its
+variables are the scaled rates x = tau * rate, possibly a level s, and lastly tau. Each budget
+weight @ rate <= 1 becomes weight @ x <= tau.
 
-    fastest_mixing    L(mu) >= P                        lambda_2  = 1 / tau
-    fewest_messages   L(mu) >= s P,  R_e(mu) <= s       F         = tau * total cost
-    gradient_rate     L(mu) >= s P,  R_e(mu) <= s       gamma     = 1 / tau
-    total_resistance  1 / (n tr L(mu)^+) >= 1               n tr L^+  = tau
-    fdla, fmmc        -r P <= P - L(w) <= r P           radius    = r
+With L the Laplacian on n nodes, P = I - 11^T / n, and R_e the effective resistance of edge e:
 
-F is the communication cost and gamma the gradient rate. Fixed rates, including those in a budget
-that the minimum rates saturate, have no interior and are kept proportional to tau.
+    objective         constraints                    optimal value
+    fastest_mixing    L(x) >= P                      lambda_2 = 1 / tau
+    fewest_messages   L(x) >= s P,  R_e(x) <= s      messages = tau * total budget
+    gradient_rate     L(x) >= s P,  R_e(x) <= s      gradient rate = 1 / tau
+    total_resistance  1 / (n tr L(x)^+) >= 1         n tr L^+ = tau
+
+The objectives `fdla` and `fmmc` choose the weights w of a mixing matrix, and have no budgets. They
+minimise its spectral radius r, the last variable, subject to -r P <= P - L(w) <= r P.
 """
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
@@ -23,6 +27,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.gossip_rates.laplacian.matrices import (
     components,
     dense_laplacian,
+    edge_forms,
     pseudo_inverse,
 )
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
@@ -45,62 +50,96 @@ from planner.solvers.gossip_rates.search.exact.resistance_cones import (
 
 @dataclass(frozen=True, slots=True)
 class RateModel:
-    """A program, with the constraints whose duals form the certificate."""
+    """A program, with the constraints whose duals form the certificate; `None` if it lacks one."""
 
     program: ConicProgram
     used: IntArray
-    """The edge of each rate variable. With clocks, every usable edge occurs twice."""
+    """The edge of each rate variable. If workers have clocks, each usable edge occurs twice: once
+    for the calls of each of its ends."""
     eigenvalue: LaplacianLmi | None = None
-    """The constraint on lambda_2, whose dual is the Gram matrix of the embedding."""
+    """The constraint on lambda_2, whose dual is the Gram matrix of an embedding of the nodes."""
     min_eigenvalue: LaplacianLmi | None = None
-    """The constraint on the smallest eigenvalue (synchronous averaging)."""
+    """The constraint on the smallest eigenvalue of a mixing matrix."""
+    resistance: ResistanceCone | None = None
+    """The constraint on the resistance of each edge."""
+    trace: TotalResistanceCone | None = None
+    """The constraint on the total resistance."""
+    budgets: LinearRows | None = None
+    budget_names: tuple[tuple[str, int], ...] = ()
+    """The kind and index of each budget row: ("total", 0), ("node", i), ("count", 0), ("set", k),
+    ("clock", i), ("nic", i) or ("edge", e)."""
+
+
+class _ObjectiveConstraints(NamedTuple):
+    """The constraints that express an objective on rates, and a point strictly inside them."""
+
+    start: FloatArray
+    eigenvalue: LaplacianLmi | None = None
     resistance: ResistanceCone | None = None
     trace: TotalResistanceCone | None = None
-    rows: LinearRows | None = None
-    names: tuple[tuple[str, int], ...] = ()
-    """What each row limits: ("total", 0), ("node", i), ("count", 0), ("set", k), ("clock", i),
-    ("nic", i) or ("edge", e)."""
 
 
 def weights_model(view: NetworkView) -> RateModel:
-    """Return the program of `fdla` or `fmmc`; variables are the weights and the radius."""
+    """Return the program of `fdla` or `fmmc`; its variables are the weights and the radius."""
     used = np.flatnonzero(view.usable)
-    ends, m = view.ends[used], len(used)
-    degree = np.bincount(ends.ravel(), minlength=view.nodes)
-    weight = np.full(m, 0.5 / float(degree.max()))
-    values = np.linalg.eigvalsh(np.eye(view.nodes) - dense_laplacian(view.nodes, ends, weight))
-    radius = float(max(values[-2], -values[0]))
-    slope = np.ones(1)
-    upper = LaplacianLmi(view.nodes, ends, slope, 1.0, -1.0)
-    lower = LaplacianLmi(view.nodes, ends, slope, -1.0, 1.0)
+    ends = view.ends[used]
+    m = len(used)
+
+    # L + (r - 1) P >= 0 and -L + (r + 1) P >= 0.
+    radius_slope = np.ones(1)
+    upper = LaplacianLmi(view.nodes, ends, radius_slope, sign=1.0, constant=-1.0)
+    lower = LaplacianLmi(view.nodes, ends, radius_slope, sign=-1.0, constant=1.0)
     cones: list[Cone] = [upper, lower]
-    rows: LinearRows | None = None
+
+    # A Markov chain has non-negative weights, which sum to at most 1 at each node.
+    node_limits: LinearRows | None = None
     names: tuple[tuple[str, int], ...] = ()
     if view.objective == "fmmc":
         cones.append(VariableBounds(np.arange(m), 1.0, np.zeros(m), m + 1))
-        table = np.zeros((view.nodes, m + 1))
+        matrix = np.zeros((view.nodes, m + 1))
         for end in ends.T:
-            table[end, np.arange(m)] = -1.0
-        rows = LinearRows(table, np.ones(view.nodes))
+            matrix[end, np.arange(m)] = -1.0
+        node_limits = LinearRows(matrix, np.ones(view.nodes))
         names = tuple(("node", node) for node in range(view.nodes))
-        cones.append(rows)
+        cones.append(node_limits)
+
+    # Start at half of the maximum-degree weights, with r safely above their radius.
+    degree = np.bincount(ends.ravel(), minlength=view.nodes)
+    weight = np.full(m, 0.5 / float(degree.max()))
+    eigenvalues = np.linalg.eigvalsh(np.eye(view.nodes) - dense_laplacian(view.nodes, ends, weight))
+    radius = float(max(eigenvalues[-2], -eigenvalues[0]))
     start = np.append(weight, radius + 0.5 * (1 - radius) + 0.01)
+
     program = ConicProgram(np.append(np.zeros(m), 1.0), tuple(cones), start)
-    return RateModel(program, used, eigenvalue=upper, min_eigenvalue=lower, rows=rows, names=names)
+    return RateModel(
+        program,
+        used,
+        eigenvalue=upper,
+        min_eigenvalue=lower,
+        budgets=node_limits,
+        budget_names=names,
+    )
 
 
 def rates_model(
     view: NetworkView, sets: tuple[IntArray, ...] = (), *, perturbation: FloatArray | None = None
 ) -> RateModel | None:
-    """Return the program of an objective on rates; `None` if the minimum rates are infeasible.
+    """Return the program of an objective on rates; `None` if the minimum rates exceed a budget.
 
-    `sets` adds odd-set constraints. `perturbation`, shape (m,) in (0, 1], scales the starting
-    rates.
+    Parameters
+    ----------
+    view
+        The network, its limits and its objective.
+    sets
+        Node sets of odd size, each of which adds Edmonds' constraint for rounds of matchings.
+    perturbation
+        Factors in (0, 1], shape (m,), on the starting rates' excess over the minimum rates.
     """
     used = np.flatnonzero(view.usable)
     if view.clock is not None:
         used = np.tile(used, 2)
     min_rate, max_rate = view.min_rate[used], view.max_rate[used]
+
     rows = [BudgetRow(row.name, row.weight[used]) for row in limit_rows(view, sets)]
     if view.clock is not None:
         # A maximum rate limits the sum of an edge's two call rates, so it becomes a row.
@@ -108,80 +147,97 @@ def rates_model(
         rows += [*clock_rows(view, used), *max_rate_rows(view, used)]
     if any(row.weight @ min_rate > 1 + 1e-9 for row in rows):
         return None
-    fixed = max_rate - min_rate <= SATURATION_TOLERANCE * max_rate
+
+    # A rate is fixed if its two limits coincide, or if the minimum rates saturate one of its
+    # budgets. Such constraints have no interior, so a basis of directions replaces them.
+    is_fixed = max_rate - min_rate <= SATURATION_TOLERANCE * max_rate
     for row in rows:
         if row.weight @ min_rate >= 1 - SATURATION_TOLERANCE:
-            fixed |= row.weight > 0
-    rows = [row for row in rows if (row.weight[~fixed] > 0).any()]
-    interior = interior_rates(rows, min_rate, max_rate, fixed)
+            is_fixed |= row.weight > 0
+    rows = [row for row in rows if (row.weight[~is_fixed] > 0).any()]
+
+    interior = interior_rates(rows, min_rate, max_rate, is_fixed)
     if perturbation is not None:
         interior = min_rate + perturbation[used] * (interior - min_rate)
-    model = _objective_cones(view, used, interior)
-    m, size = len(used), len(model.program.start)
-    free = np.flatnonzero(~fixed)
-    lower_bounds = VariableBounds(free, 1.0, min_rate[free], size)
-    capped = np.flatnonzero(~fixed & (max_rate < NO_LIMIT))
-    upper_bounds = VariableBounds(capped, -1.0, max_rate[capped], size)
-    table = np.zeros((len(rows), size))
-    for index, row in enumerate(rows):
-        table[index, :m] = -row.weight
-        table[index, -1] = 1.0
-    budgets = LinearRows(table, np.zeros(len(rows)))
-    cones = (*model.program.cones, lower_bounds, upper_bounds, budgets)
+    start, eigenvalue, resistance, trace = _objective_constraints(view, used, interior)
+    variable_count = len(start)
+
+    adjustable = np.flatnonzero(~is_fixed)
+    capped = np.flatnonzero(~is_fixed & (max_rate < NO_LIMIT))
+    lower_bounds = VariableBounds(adjustable, 1.0, min_rate[adjustable], variable_count)
+    upper_bounds = VariableBounds(capped, -1.0, max_rate[capped], variable_count)
+    budgets = _scaled_budgets(rows, variable_count)
+
+    cones: list[Cone | None] = [eigenvalue, resistance, trace, lower_bounds, upper_bounds, budgets]
     program = ConicProgram(
-        np.append(np.zeros(size - 1), 1.0),
-        tuple(cone for cone in cones if cone.size),
-        model.program.start,
-        _free_basis(fixed, min_rate, size),
+        objective=np.append(np.zeros(variable_count - 1), 1.0),
+        cones=tuple(cone for cone in cones if cone is not None and cone.size),
+        start=start,
+        basis=_direction_basis(is_fixed, min_rate, variable_count),
     )
     return RateModel(
         program,
         used,
-        model.eigenvalue,
-        resistance=model.resistance,
-        trace=model.trace,
-        rows=budgets if rows else None,
-        names=tuple(row.name for row in rows),
+        eigenvalue=eigenvalue,
+        resistance=resistance,
+        trace=trace,
+        budgets=budgets if rows else None,
+        budget_names=tuple(row.name for row in rows),
     )
 
 
-def _objective_cones(view: NetworkView, used: IntArray, interior: FloatArray) -> RateModel:
-    """Return the constraints of the objective and a start strictly inside, from inner rates."""
-    ends, m = view.ends[used], len(used)
+def _objective_constraints(
+    view: NetworkView, used: IntArray, interior: FloatArray
+) -> _ObjectiveConstraints:
+    """Return the constraints of the objective, as in the table above, and a starting point.
+
+    `interior` holds rates strictly within the budgets. The start multiplies them by twice the
+    smallest tau that satisfies the constraints.
+    """
+    ends = view.ends[used]
     if components(view.nodes, ends[interior > 0]).max() > 0:
         raise CapabilityError(NO_INTERIOR)
+
     if view.objective == "total_resistance":
+        tau = 2 * view.nodes * float(np.trace(pseudo_inverse(view.nodes, ends, interior)))
         trace = TotalResistanceCone(view.nodes, ends)
-        scale = 2 * view.nodes * float(np.trace(pseudo_inverse(view.nodes, ends, interior)))
-        return RateModel(_partial((trace,), interior, scale), used, trace=trace)
+        return _ObjectiveConstraints(np.append(interior * tau, tau), trace=trace)
+
     connectivity = float(np.linalg.eigvalsh(dense_laplacian(view.nodes, ends, interior))[1])
     if view.objective == "fastest_mixing":
-        eigenvalue = LaplacianLmi(view.nodes, ends, np.zeros(1), 1.0, -1.0)
-        return RateModel(_partial((eigenvalue,), interior, 2 / connectivity), used, eigenvalue)
-    inverse, (i, j) = pseudo_inverse(view.nodes, ends, interior), ends.T
-    max_resistance = float((inverse[i, i] + inverse[j, j] - 2 * inverse[i, j]).max())
-    eigenvalue = LaplacianLmi(view.nodes, ends, np.array([-1.0, 0.0]))
-    resistance = ResistanceCone(view.nodes, ends, m)
-    # Scaling the rates by k gives R / k and k lambda_2. This k leaves slack on both sides of s.
-    scale = 2 * np.sqrt(max_resistance / connectivity)
+        tau = 2 / connectivity
+        eigenvalue = LaplacianLmi(view.nodes, ends, slope=np.zeros(1), constant=-1.0)
+        return _ObjectiveConstraints(np.append(interior * tau, tau), eigenvalue)
+
+    # Scaling the rates by tau gives R / tau and tau lambda_2. The level s starts between the two.
+    max_resistance = float(edge_forms(pseudo_inverse(view.nodes, ends, interior), ends).max())
+    tau = 2 * np.sqrt(max_resistance / connectivity)
     level = np.sqrt(max_resistance * connectivity)
-    program = _partial((eigenvalue, resistance), interior, scale, level)
-    return RateModel(program, used, eigenvalue, resistance=resistance)
+    eigenvalue = LaplacianLmi(view.nodes, ends, slope=np.array([-1.0, 0.0]))
+    resistance = ResistanceCone(view.nodes, ends, limit_index=len(used))
+    return _ObjectiveConstraints(np.append(interior * tau, [level, tau]), eigenvalue, resistance)
 
 
-def _partial(
-    cones: tuple[Cone, ...], interior: FloatArray, scale: float, *extras: float
-) -> ConicProgram:
-    start = np.concatenate([interior * scale, extras, [scale]])
-    return ConicProgram(np.zeros(0), cones, start)
+def _scaled_budgets(rows: list[BudgetRow], variable_count: int) -> LinearRows:
+    """Return the constraints tau - weight @ x > 0."""
+    matrix = np.zeros((len(rows), variable_count))
+    for index, row in enumerate(rows):
+        matrix[index, : len(row.weight)] = -row.weight
+        matrix[index, -1] = 1.0
+    return LinearRows(matrix, np.zeros(len(rows)))
 
 
-def _free_basis(fixed: np.ndarray, min_rate: FloatArray, size: int) -> FloatArray | None:
-    """Return a basis of the directions that keep the fixed rates at tau times their value."""
-    if not fixed.any():
+def _direction_basis(
+    is_fixed: np.ndarray, min_rate: FloatArray, variable_count: int
+) -> FloatArray | None:
+    """Return columns that span the directions with x = tau * min_rate on the fixed rates.
+
+    `None` stands for all directions, if no rate is fixed.
+    """
+    if not is_fixed.any():
         return None
-    fixed_index = np.flatnonzero(fixed)
-    table = np.eye(size)
-    table[fixed_index, -1] = min_rate[fixed_index]
-    result: FloatArray = np.delete(table, fixed_index, axis=1)
+    fixed = np.flatnonzero(is_fixed)
+    basis = np.eye(variable_count)
+    basis[fixed, -1] = min_rate[fixed]
+    result: FloatArray = np.delete(basis, fixed, axis=1)
     return result

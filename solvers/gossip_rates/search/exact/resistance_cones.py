@@ -1,14 +1,20 @@
 """Nonlinear interior-point constraints on the effective resistances of edges, and on their total.
 
-With L the Laplacian of the rates and B the incidence matrix, G = B^T L^+ B has the resistances R_e
-on its diagonal. They are convex in the rates (Ghosh, Boyd and Saberi 2008). Below, theta denotes
-the multipliers, J the Jacobian, and "o" the Hadamard product.
+The iterate z holds the rates of the m edges, followed by auxiliary variables. L is the Laplacian of
+the rates on n nodes, L^+ its pseudo-inverse, and B the incidence matrix with columns b_e. The
+matrix G = B^T L^+ B has the resistances R_e on its diagonal, which are convex in the rates (Ghosh,
+Boyd and Saberi 2008).
+
+Each constraint has a slack s > 0 with Jacobian J, and a multiplier y (`dual`). It adds two terms to
+the matrix of the Newton system: J^T diag(y / s) J, and its curvature, which is -y times the Hessian
+of s. Below, "o" is the entrywise product. `add_hessian` also computes J, so it must be called
+before the products with J at each new point.
 """
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian.matrices import edge_gram, pseudo_inverse
+from planner.models.gossip_rates.laplacian.matrices import edge_forms, edge_gram, pseudo_inverse
 from planner.solvers.gossip_rates.search.exact.cones import ScalarCone
 
 
@@ -21,6 +27,7 @@ class ConcaveCone(ScalarCone):
     """
 
     edges: int
+    """Number of rates at the start of z."""
 
     def set_point(self, z: FloatArray) -> bool:
         """Evaluate the functions; return false for negative rates or a singular Laplacian."""
@@ -33,14 +40,14 @@ class ConcaveCone(ScalarCone):
         return bool(np.isfinite(self.function_value).all())
 
     def init_duals(self, mu: float) -> None:
-        """Start with the functions as slacks."""
+        """Set the slacks to the function values, and the multipliers to mu / slack."""
         self.slack = self.function_value
         super().init_duals(mu)
 
     def rhs(self, mu: float) -> FloatArray:
         """Return the term of the right-hand side, corrected for the residual of the slacks."""
-        residual = self.adjoint_times(self.dual / self.slack * (self.function_value - self.slack))
-        return super().rhs(mu) - residual
+        residual = self.function_value - self.slack
+        return super().rhs(mu) - self.adjoint_times(self.dual / self.slack * residual)
 
     def set_direction(self, dz: FloatArray, mu: float) -> tuple[float, float]:
         """Derive ds and dy from dz and the residual; return the longest steps."""
@@ -54,64 +61,73 @@ class ConcaveCone(ScalarCone):
 
 
 class ResistanceCone(ConcaveCone):
-    """R_e(rate) < z_s for every edge: convex, with d R_e / d rate_k = -G_ek^2."""
+    """R_e < z[limit_index] for every edge e. The derivative of R_e by the rate k is -G_ek^2.
 
-    def __init__(self, nodes: int, ends: IntArray, level: int) -> None:
-        self.nodes, self.ends, self.level = nodes, ends, level
+    z has two auxiliary variables: this common limit, and a last one that does not occur here.
+    """
+
+    def __init__(self, nodes: int, ends: IntArray, limit_index: int) -> None:
+        self.nodes = nodes
+        self.ends = ends
+        self.limit_index = limit_index
         self.size = self.edges = len(ends)
 
     def slack_at(self, z: FloatArray) -> FloatArray:
-        """Return z_s - R_e, and keep the matrix that R is read from."""
+        """Return the limit minus each edge's resistance, and store L^+."""
         self.inverse = pseudo_inverse(self.nodes, self.ends, z[: self.size])
-        i, j = self.ends.T
-        inverse = self.inverse
-        result: FloatArray = z[self.level] - (inverse[i, i] + inverse[j, j] - 2 * inverse[i, j])
+        result: FloatArray = z[self.limit_index] - edge_forms(self.inverse, self.ends)
         return result
 
     def jacobian_times(self, dz: FloatArray) -> FloatArray:
         """Return the Jacobian times a direction."""
-        result: FloatArray = self.jacobian @ dz[: self.size] + dz[self.level]
+        result: FloatArray = self.jacobian @ dz[: self.size] + dz[self.limit_index]
         return result
 
     def adjoint_times(self, weight: FloatArray) -> FloatArray:
         """Return the transposed Jacobian times the weights."""
         product = np.zeros(self.size + 2)
         product[: self.size] = weight @ self.jacobian
-        product[self.level] += weight.sum()
+        product[self.limit_index] += weight.sum()
         return product
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add J^T diag(theta / slack) J and the curvature 2 (G diag(theta) G) o G."""
-        m, ratio = self.size, self.dual / self.slack
+        """Add the curvature 2 (G diag(y) G) o G, and J^T diag(y / s) J."""
+        m = self.size
         gram = edge_gram(self.inverse, self.ends)
-        self.jacobian = gram * gram
-        # Both tables are symmetric; a product with its own transpose costs half of any other.
-        half = gram * np.sqrt(self.dual)
-        hessian[:m, :m] += 2 * gram * (half @ half.T)
-        half = self.jacobian * np.sqrt(ratio)
-        hessian[:m, :m] += half @ half.T
-        column = ratio @ self.jacobian
-        hessian[:m, self.level] += column
-        hessian[self.level, :m] += column
-        hessian[self.level, self.level] += ratio.sum()
+        self.jacobian = gram * gram  # For the rates; the column of the limit is all ones.
+
+        # Both terms have the form F F^T, which costs half as much as a general product.
+        factor = gram * np.sqrt(self.dual)
+        hessian[:m, :m] += 2 * gram * (factor @ factor.T)
+        ratio = self.dual / self.slack
+        factor = self.jacobian * np.sqrt(ratio)
+        hessian[:m, :m] += factor @ factor.T
+
+        limit_column = ratio @ self.jacobian
+        hessian[:m, self.limit_index] += limit_column
+        hessian[self.limit_index, :m] += limit_column
+        hessian[self.limit_index, self.limit_index] += ratio.sum()
 
 
 class TotalResistanceCone(ConcaveCone):
-    """1 / (n tr L^+) > 1: concave and of degree 1, which is closer to linear than its inverse.
+    """The total resistance f = n tr L^+ is below 1, written as 1 / f - 1 > 0.
 
-    With f = n tr L^+ the derivative of f is -g_k = -n |L^+ b_k|^2, and that of 1 / f is g / f^2.
+    1 / f is concave and homogeneous of degree 1 in the rates, and thus closer to linear than f. Its
+    derivative by the rate k is n |L^+ b_k|^2 / f^2.
     """
 
     size = 1
 
     def __init__(self, nodes: int, ends: IntArray) -> None:
-        self.nodes, self.ends, self.edges = nodes, ends, len(ends)
+        self.nodes = nodes
+        self.ends = ends
+        self.edges = len(ends)
 
     def slack_at(self, z: FloatArray) -> FloatArray:
-        """Return 1 / (n tr L^+) - 1, and keep the inverse."""
+        """Return 1 / f - 1, and store L^+ and f."""
         self.inverse = pseudo_inverse(self.nodes, self.ends, z[: self.edges])
-        self.value = self.nodes * float(np.trace(self.inverse))
-        return np.array([1 / self.value - 1])
+        self.total_resistance = self.nodes * float(np.trace(self.inverse))
+        return np.array([1 / self.total_resistance - 1])
 
     def jacobian_times(self, dz: FloatArray) -> FloatArray:
         """Return the Jacobian times a direction."""
@@ -122,12 +138,15 @@ class TotalResistanceCone(ConcaveCone):
         return np.append(self.gradient * weight[0], 0.0)
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add the square of the gradient and the curvature of -1 / f."""
-        m, f = self.edges, self.value
-        squared_gram = edge_gram(self.inverse @ self.inverse, self.ends)
+        """Add (y / s - 2 f y) g g^T + (2 n y / f^2) G o H, where g is the gradient of 1 / f."""
+        m = self.edges
+        f = self.total_resistance
+        y = float(self.dual[0])
+        squared_gram = edge_gram(self.inverse @ self.inverse, self.ends)  # H = B^T L^+ L^+ B
         self.gradient = self.nodes * squared_gram.diagonal() / f**2
-        dual = float(self.dual[0])
-        ratio = dual / float(self.slack[0]) - 2 * f * dual
-        hessian[:m, :m] += ratio * np.outer(self.gradient, self.gradient)
-        weight = 2 * self.nodes * dual / f**2
-        hessian[:m, :m] += weight * edge_gram(self.inverse, self.ends) * squared_gram
+
+        gradient_weight = y / float(self.slack[0]) - 2 * f * y
+        hessian[:m, :m] += gradient_weight * np.outer(self.gradient, self.gradient)
+
+        gram_weight = 2 * self.nodes * y / f**2
+        hessian[:m, :m] += gram_weight * edge_gram(self.inverse, self.ends) * squared_gram

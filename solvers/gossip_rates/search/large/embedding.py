@@ -1,8 +1,11 @@
 """Low-rank spectral embedding that tracks a changing Laplacian by block inverse iteration.
 
-The iteration X <- L^+ X does not orthogonalise its columns, so a direction gains weight while its
-eigenvalue is lower than the others. At a joint fixed point with the rates, X X^T is the dual
-solution of fastest mixing: the maximum variance unfolding (Sun, Boyd, Xiao and Diaconis 2006).
+The embedding X places each of the n nodes at a point in r dimensions. While the edge rates are
+being optimised, each step applies the pseudo-inverse of their Laplacian L: X <- L^+ X. The columns
+are not orthogonalised, so a direction gains weight while its eigenvalue is lower than the others.
+
+At a joint fixed point with the rates, X X^T is the dual solution of maximising the algebraic
+connectivity: the maximum variance unfolding (Sun, Boyd, Xiao and Diaconis 2006).
 """
 
 from collections.abc import Callable
@@ -22,102 +25,136 @@ from planner.models.gossip_rates.laplacian.matrices import (
 from planner.models.gossip_rates.laplacian.selected_inverse import sparse_lu
 from planner.models.gossip_rates.view import NetworkView
 
-INITIAL_RANK, MAX_RANK, MAX_COORDINATES = 8, 64, 2_000_000
-"""Limits on the embedding, which grows by `INITIAL_RANK` dimensions at a time."""
+# The numbers below are tuning values.
+INITIAL_RANK = 8
+"""Dimensions at the start, and the number that is added at a time."""
+MAX_RANK = 64
+MAX_COORDINATES = 2_000_000
+"""Limit on nodes times dimensions."""
+FULL_RANK_RATIO = 0.2
+"""Ratio of the shortest to the longest principal axis above which dimensions are added."""
 MIN_AXIS_NORM = 0.02
 """Lower limit on the norm of an axis, so that it can grow quickly once its eigenvalue is lowest."""
-FULL_RANK_RATIO = 0.2
-"""Ratio of the smallest to the largest axis above which dimensions are added."""
 AXIS_DECAY_STEP = 32
-"""Step from which `MIN_AXIS_NORM` decays as 1 / t."""
-MAX_FILL_PER_EDGE, MAX_CG_STEPS = 80, 100
-"""Fill-in above which conjugate gradients replace the factorisation, and their iteration limit."""
+"""Step from which `MIN_AXIS_NORM` decays as 1 / steps."""
 WARM_UP_STEPS = 2
+"""Steps at the initial rates, which turn the random start into a rough embedding."""
+
+MAX_FILL_PER_EDGE = 80
+"""Non-zeros of the sparse factors per edge above which conjugate gradients replace them."""
+MAX_CG_STEPS = 100
 
 Inverse = Callable[[FloatArray], FloatArray]
+"""A function that applies L^+ to the columns of a matrix."""
 
 
 class Embedding:
-    """Centred points, (n, r), whose squares sum to 1."""
+    """Block inverse iteration on the iterate `_state`.
+
+    The resulting embedding is `points`, shape (n, r), which is centred and has Frobenius norm 1.
+    """
 
     def __init__(self, view: NetworkView, rate: FloatArray) -> None:
-        self._view, self._uses_cg = view, has_heavy_fill(view.nodes, view.ends)
-        self._columns = incidence(view.nodes, view.ends).tocsr()
-        self._rows = self._columns.T.tocsr()
-        self._rng, self._steps = np.random.default_rng(0), 0
-        self.points = self._source = self._random(min(INITIAL_RANK, view.nodes - 1))
+        self._view = view
+        self._uses_cg = has_heavy_fill(view.nodes, view.ends)
+        self._incidence = incidence(view.nodes, view.ends).tocsr()
+        self._incidence_transpose = self._incidence.T.tocsr()
+        self._rng = np.random.default_rng(0)
+        self._steps = 0
+
+        self.points = self._state = self._random_points(min(INITIAL_RANK, view.nodes - 1))
         inverse = self._inverse(rate)
         for _ in range(WARM_UP_STEPS):
             self.iterate(rate, inverse)
-            self._source = self.points
+            self._state = self.points
 
     def iterate(self, rate: FloatArray, inverse: Inverse | None = None) -> FloatArray:
-        """Take a step and return the squared lengths of the edges, (m,); `inverse` applies L^+.
+        """Take a step at these rates, and return the squared length of each edge, shape (m,).
 
-        The points are one step ahead of the iterate: they are the potentials that it induces as
-        injected currents. Without this look-ahead, the rates would oscillate indefinitely.
+        A caller that has already factorised the Laplacian can pass its `inverse`.
         """
         self._steps += 1
         inverse = inverse or self._inverse(rate)
-        source = inverse(self._adapt_rank())
-        self._source = source / np.linalg.norm(source)
-        points = inverse(self._source)
+        state = inverse(self._adapt_rank())
+        self._state = state / np.linalg.norm(state)
+
+        # The points are one step ahead of the iterate. Without this look-ahead, the rates would
+        # oscillate indefinitely.
+        points = inverse(self._state)
         self.points = points / np.linalg.norm(points)
-        difference = self._rows @ self.points
-        return np.asarray(np.einsum("er,er->e", difference, difference))
+
+        edge_vectors = self._incidence_transpose @ self.points
+        return np.asarray(np.einsum("er,er->e", edge_vectors, edge_vectors))
 
     def _adapt_rank(self) -> FloatArray:
-        """Rotate to principal axes, boost vanishing ones, and add dimensions if all are in use."""
-        squares, axes = np.linalg.eigh(self._source.T @ self._source)
-        size = np.sqrt(np.maximum(squares, 1e-16))
-        min_norm, nodes = MIN_AXIS_NORM * min(1.0, AXIS_DECAY_STEP / self._steps), self._view.nodes
-        points: FloatArray = self._source @ (axes * np.maximum(1.0, min_norm / size))
-        added = min(INITIAL_RANK, min(MAX_RANK, MAX_COORDINATES // nodes, nodes - 1) - len(size))
-        if added > 0 and self._steps > WARM_UP_STEPS and size[0] > FULL_RANK_RATIO * size[-1]:
-            return np.hstack([points, self._random(added)])
+        """Return the iterate on its principal axes, with short axes boosted or new ones added."""
+        squared_norms, axes = np.linalg.eigh(self._state.T @ self._state)
+        axis_norms = np.sqrt(np.maximum(squared_norms, 1e-16))  # In ascending order.
+        min_norm = MIN_AXIS_NORM * min(1.0, AXIS_DECAY_STEP / self._steps)
+        points: FloatArray = self._state @ (axes * np.maximum(1.0, min_norm / axis_norms))
+
+        # If even the shortest axis is in use, the optimum may need more dimensions.
+        nodes = self._view.nodes
+        max_rank = min(MAX_RANK, MAX_COORDINATES // nodes, nodes - 1)
+        new_dimensions = min(INITIAL_RANK, max_rank - len(axis_norms))
+        uses_all_axes = axis_norms[0] > FULL_RANK_RATIO * axis_norms[-1]
+        if new_dimensions > 0 and self._steps > WARM_UP_STEPS and uses_all_axes:
+            return np.hstack([points, self._random_points(new_dimensions)])
         return points
 
-    def _random(self, count: int) -> FloatArray:
-        points = self._rng.standard_normal((self._view.nodes, count))
+    def _random_points(self, dimensions: int) -> FloatArray:
+        points = self._rng.standard_normal((self._view.nodes, dimensions))
         points -= points.mean(axis=0)
         return points / np.linalg.norm(points)
 
     def _inverse(self, rate: FloatArray) -> Inverse:
         """Return a function that applies L^+; approximately if factorising would be slower."""
-        view, points = self._view, self._source
+        view = self._view
         if not self._uses_cg:
+            # Without its last row and column, the Laplacian is invertible.
             factors = sparse_lu(laplacian(view.nodes, view.ends, rate).tocsc()[:-1, :-1])
-            self._uses_cg = (
-                view.nodes > DENSE_SOLVE_NODES and factors.nnz > MAX_FILL_PER_EDGE * view.edges
-            )
+            has_large_factors = factors.nnz > MAX_FILL_PER_EDGE * view.edges
+            self._uses_cg = view.nodes > DENSE_SOLVE_NODES and has_large_factors
             inverse: Inverse = grounded_solver(factors)
             return inverse
-        matrix = (self._columns * rate).tocsr() @ self._rows
+
+        # Conjugate gradients need about sqrt(condition number) steps. The Rayleigh quotient of the
+        # iterate estimates the lowest eigenvalue of the preconditioned matrix, and so that number.
+        matrix = (self._incidence * rate).tocsr() @ self._incidence_transpose
         degree = matrix.diagonal()[:, None]
+        points = self._state
         condition = float(np.vdot(points, degree * points) / np.vdot(points, matrix @ points))
-        return partial(
-            _conjugate_gradients, matrix, steps=min(2 + int(condition**0.5), MAX_CG_STEPS)
-        )
+        steps = min(2 + int(condition**0.5), MAX_CG_STEPS)
+        return partial(_conjugate_gradients, matrix, steps=steps)
 
 
 def _conjugate_gradients(matrix: Any, rhs: FloatArray, steps: int) -> FloatArray:
-    """Approximate L^+ X by Jacobi-preconditioned CG, starting as if X held eigenvectors."""
+    """Approximate L^+ rhs, column by column, by Jacobi-preconditioned conjugate gradients."""
 
-    def dots(a: FloatArray, b: FloatArray) -> FloatArray:
+    def column_dots(a: FloatArray, b: FloatArray) -> FloatArray:
+        """Return the dot products of corresponding columns, kept positive for use as divisors."""
         return np.asarray(np.maximum(np.einsum("nr,nr->r", a, b), 1e-300))
 
+    # The start would be exact if the columns were eigenvectors, which they nearly are.
     image = matrix @ rhs
-    scale, degree = dots(rhs, rhs) / dots(rhs, image), matrix.diagonal()[:, None]
-    solution, residual = rhs * scale, rhs - image * scale
-    direction, previous_rho = np.zeros_like(rhs), np.ones(rhs.shape[1])
-    tolerance = 1e-20 * dots(rhs, rhs / degree)
+    inverse_eigenvalue = column_dots(rhs, rhs) / column_dots(rhs, image)
+    solution = rhs * inverse_eigenvalue
+    residual = rhs - image * inverse_eigenvalue
+
+    degree = matrix.diagonal()[:, None]
+    tolerance = 1e-20 * column_dots(rhs, rhs / degree)
+    direction = np.zeros_like(rhs)
+    previous_rho = np.ones(rhs.shape[1])
     for _ in range(steps):
         preconditioned = residual / degree
-        rho = dots(residual, preconditioned)
+        rho = column_dots(residual, preconditioned)
         direction *= rho / previous_rho
         direction += preconditioned
-        image, previous_rho = matrix @ direction, rho
-        length = np.where(rho > tolerance, rho, 0.0) / dots(direction, image)
-        solution += length * direction
-        residual -= length * image
+        previous_rho = rho
+
+        # A column that has converged takes no further step.
+        image = matrix @ direction
+        step_length = np.where(rho > tolerance, rho, 0.0) / column_dots(direction, image)
+        solution += step_length * direction
+        residual -= step_length * image
     return np.asarray(solution - solution.mean(axis=0))

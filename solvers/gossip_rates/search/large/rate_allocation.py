@@ -1,9 +1,15 @@
 """Minimum-energy allocation of edge rates under budgets, by multiplicative dual updates.
 
-For fixed currents f, it minimises sum_e f_e^2 / rate_e subject to A rate <= 1. With duals y, the
-KKT conditions give rate_e = f_e / sqrt((A^T y)_e), clipped to the edge's limits. A budget's load
-falls with the square root of its dual, so each dual is multiplied by its squared load, as in matrix
-scaling (Sinkhorn 1964). With clocks, an edge's calls shift towards the end with the smaller dual.
+The rates of the m edges are the conductances of an electrical network. For fixed currents f, the
+allocation minimises the energy sum_e f_e^2 / rate_e subject to the budgets A rate <= 1. With duals
+y, the KKT conditions give rate_e = f_e / sqrt((A^T y)_e), clipped to the edge's own limits; A^T y
+is called the dual cost. A budget's load falls with the square root of its dual, so each dual is
+multiplied by its squared load, as in matrix scaling (Sinkhorn 1964).
+
+The rows of A are, in this order and as far as the instance has them: the concurrent exchanges of
+each node, the clock of each node, the NICs that have a rate, and the total cost. A clock limits the
+calls that its node initiates. Its row therefore depends on how each edge's rate is split between
+the two ends, and this split shifts towards the end with the smaller dual.
 """
 
 import numpy as np
@@ -25,71 +31,88 @@ MIN_CALL_SHARE = 1e-3
 
 
 class RateAllocator:
-    """The budget rows of a graph without forbidden edges, and their current duals."""
+    """The budget matrix A of a graph without forbidden edges, and its current duals y.
+
+    Attributes
+    ----------
+    free_share
+        Share of each budget that the minimum rates leave free.
+    call_share
+        Share of each edge's rate that its first end initiates, shape (m,); empty without clocks.
+    """
 
     def __init__(self, view: NetworkView) -> None:
         from scipy import sparse
 
         self.view = view
-        self._first, self._second = view.ends.T.copy()
-        rows = [sparse.csr_array((0, view.edges))]
+        self._first_end, self._second_end = view.ends.T.copy()
+        self._nic_time = np.zeros(view.nodes) if view.nic_time is None else view.nic_time
+        self._nic_nodes = np.flatnonzero(self._nic_time)
+
+        blocks = [sparse.csr_array((0, view.edges))]
         touches = abs(incidence(view.nodes, view.ends))
         if view.concurrency is not None:
-            rows.append(touches * view.duration / view.concurrency[:, None])
+            blocks.append(touches * view.duration / view.concurrency[:, None])
+
+        first_clock_row = sum(block.shape[0] for block in blocks)
+        self._clock_rows = slice(first_clock_row, first_clock_row + view.nodes)
         if view.clock is not None:
-            rows.append(touches)
-        nic_time = np.zeros(view.nodes) if view.nic_time is None else view.nic_time
-        self._nic_time, self._nic_nodes = nic_time, np.flatnonzero(nic_time)
-        self._nics = sum(block.shape[0] for block in rows) + np.arange(len(self._nic_nodes))
+            blocks.append(touches)  # `_set_call_shares` fills in the values.
+
+        first_nic_row = sum(block.shape[0] for block in blocks)
+        self._nic_rows = first_nic_row + np.arange(len(self._nic_nodes))
         if view.nic_time is not None:
-            rows.append(sparse.csr_array(touches * nic_time[:, None])[self._nic_nodes])
+            blocks.append(sparse.csr_array(touches * self._nic_time[:, None])[self._nic_nodes])
+
         if view.total is not None:
-            rows.append(sparse.csr_array(view.cost[None] / view.total))
-        # Workers first, then clocks, NICs and the total; each row times the rates is at most 1.
-        self._rows = sparse.vstack(rows, format="csr")
-        self._columns, self._members = self._rows.T, self._rows.sign()
-        self.spare: FloatArray = 1 - self._rows @ view.min_rate
-        """Share of each limit that the minimum rates leave."""
-        self._dual = np.full(len(self.spare), 1 / view.nodes)
-        first_clock = 0 if view.concurrency is None else view.nodes
-        self._clocks = slice(first_clock, first_clock + view.nodes)
+            blocks.append(sparse.csr_array(view.cost[None] / view.total))
+
+        self._matrix = sparse.vstack(blocks, format="csr")
+        self._transpose = self._matrix.T  # It shares its entries with `_matrix`.
+        self._membership = self._matrix.sign()
+        self.free_share: FloatArray = 1 - self._matrix @ view.min_rate
+        self._dual = np.full(len(self.free_share), 1 / view.nodes)
+
         self.call_share = np.zeros(0)
-        """Share of each rate that the first end initiates, (m,); empty without clocks."""
         if view.clock is not None:
             rate, calls = uniform_calls(view)
-            self._set_calling(calls / rate, view.clock)
+            self._set_call_shares(calls / rate, view.clock)
 
-    def _set_calling(self, call_share: FloatArray, clock: FloatArray) -> None:
-        """Write the shares of the calls into the rows of the clocks, which `_columns` shares."""
+    def _set_call_shares(self, call_share: FloatArray, clock: FloatArray) -> None:
+        """Set each entry of the clock rows to the node's share of the edge, over its clock."""
         self.call_share = call_share
-        starts = self._rows.indptr[self._clocks.start : self._clocks.stop + 1]
-        entries = slice(starts[0], starts[-1])
-        node, edge = np.repeat(np.arange(len(clock)), np.diff(starts)), self._rows.indices[entries]
-        share = np.where(self._first[edge] == node, call_share[edge], 1 - call_share[edge])
-        self._rows.data[entries] = share / clock[node]
 
-    def _shift_calls(self, before: FloatArray, clock: FloatArray) -> None:
-        """Reweight the call shares `before` by the inverse square root of each end's dual."""
-        root = np.sqrt(self._dual[self._clocks] / clock)
-        first, second = before / root[self._first], (1 - before) / root[self._second]
-        self._set_calling(
-            np.clip(first / (first + second), MIN_CALL_SHARE, 1 - MIN_CALL_SHARE), clock
-        )
+        # The entries of these rows are contiguous in the CSR arrays. Find their nodes and edges.
+        row_starts = self._matrix.indptr[self._clock_rows.start : self._clock_rows.stop + 1]
+        entries = slice(row_starts[0], row_starts[-1])
+        node = np.repeat(np.arange(len(clock)), np.diff(row_starts))
+        edge = self._matrix.indices[entries]
+
+        share = np.where(self._first_end[edge] == node, call_share[edge], 1 - call_share[edge])
+        self._matrix.data[entries] = share / clock[node]
+
+    def _shift_calls(self, old_share: FloatArray, clock: FloatArray) -> None:
+        """Reweight the call shares by the inverse square root of each end's dual per call."""
+        dual_root = np.sqrt(self._dual[self._clock_rows] / clock)
+        first_weight = old_share / dual_root[self._first_end]
+        second_weight = (1 - old_share) / dual_root[self._second_end]
+        new_share = first_weight / (first_weight + second_weight)
+        self._set_call_shares(np.clip(new_share, MIN_CALL_SHARE, 1 - MIN_CALL_SHARE), clock)
 
     @property
     def dual_cost(self) -> FloatArray:
-        """A^T y, shape (m,); a small positive value for an edge in no shared budget."""
-        cost = self._columns @ self._dual
+        """A^T y, shape (m,); a small positive value for an edge that is in no budget."""
+        cost = self._transpose @ self._dual
         if cost.all():
             return np.asarray(cost)
         return np.where(cost > 0, cost, MIN_DUAL_SHARE / self.view.edges / self.view.max_rate)
 
     def _by_nic(self, by_row: FloatArray) -> FloatArray:
-        """Return the values of the NICs' rows by node, shape (n,)."""
-        return sums_by_index(self._nic_nodes, by_row[self._nics], self.view.nodes)
+        """Return the values of the NICs' rows by node, shape (n,); zero for nodes without one."""
+        return sums_by_index(self._nic_nodes, by_row[self._nic_rows], self.view.nodes)
 
     def balanced(self) -> FloatArray:
-        """Return roughly proportionally fair rates, which maximise the product of all, (m,)."""
+        """Return initial rates, shape (m,), that roughly maximise the product of all rates."""
         if self.view.clock is not None:
             return uniform_calls_plan(self.view).rate
         for _ in range(SWEEPS):
@@ -97,76 +120,102 @@ class RateAllocator:
         return rate
 
     def allocate(self, desired: FloatArray) -> FloatArray:
-        """Return feasible rates for the currents that would get `desired` at the current duals."""
-        view, current = self.view, desired * np.sqrt(self.dual_cost)
-        if not len(self._dual):
+        """Return rates that are close to `desired`, shape (m,), and fit the budgets.
+
+        The currents f are those for which `desired` is optimal at the present duals. The duals are
+        then updated so that the optimal rates for f just fill the budgets.
+        """
+        view = self.view
+        current = desired * np.sqrt(self.dual_cost)
+        has_budgets = len(self._dual) > 0
+        if not has_budgets:
             return view.max_rate
-        call_share = self.call_share
+
+        initial_call_share = self.call_share
         for _ in range(SWEEPS):
             if view.clock is not None:
-                self._shift_calls(call_share, view.clock)
+                self._shift_calls(initial_call_share, view.clock)
             rate = np.clip(current / np.sqrt(self.dual_cost), view.min_rate, view.max_rate)
-            load = self._rows @ rate
+            load = self._matrix @ rate
             if abs(load - 1).max() < 1e-12:
                 break
-            lowest = MIN_DUAL_SHARE * (self._members @ (current * current / rate))
-            self._dual = np.maximum(self._dual * load * load, lowest)
+
+            energy_by_row = self._membership @ (current * current / rate)
+            self._dual = np.maximum(self._dual * load * load, MIN_DUAL_SHARE * energy_by_row)
         return self.rescale(rate)
 
     def rescale(self, rate: FloatArray) -> FloatArray:
-        """Scale each edge's excess over its minimum rate by the load of its tightest budget."""
-        view, excess = self.view, rate - self.view.min_rate
-        load, overload = self._rows @ excess / self.spare, np.full(view.edges, MIN_DUAL_SHARE)
+        """Return feasible rates: each excess over a minimum rate, over its most loaded budget."""
+        view = self.view
+        excess = rate - view.min_rate
+        load = self._matrix @ excess / self.free_share
+
+        peak_load = np.full(view.edges, MIN_DUAL_SHARE)
         if view.concurrency is not None:
-            overload = np.maximum(overload, np.maximum(load[self._first], load[self._second]))
+            busier_end_load = np.maximum(load[self._first_end], load[self._second_end])
+            peak_load = np.maximum(peak_load, busier_end_load)
         if view.clock is not None:
-            overload = np.maximum(overload, load[self._clocks][view.ends].max(axis=1))
+            peak_load = np.maximum(peak_load, load[self._clock_rows][view.ends].max(axis=1))
         if view.nic_time is not None:
-            overload = np.maximum(overload, self._by_nic(load)[view.ends].max(axis=1))
+            peak_load = np.maximum(peak_load, self._by_nic(load)[view.ends].max(axis=1))
         if view.total is not None:
-            overload = np.maximum(overload, load[-1])
-        return np.asarray(np.minimum(view.min_rate + excess / overload, view.max_rate))
+            peak_load = np.maximum(peak_load, load[-1])
+        return np.asarray(np.minimum(view.min_rate + excess / peak_load, view.max_rate))
 
     def certificate_duals(self, coefficient: FloatArray, rate: FloatArray) -> BudgetDuals:
-        """Return small duals y that aim at A^T y >= `coefficient`, shape (m,), for a bound.
+        """Return duals for a bound on a linear function of the rates, given the current `rate`.
 
-        Each node's dual is multiplied by the largest ratio of coefficient to dual cost among its
-        edges. One such sweep reaches feasibility, and further sweeps only lower the duals.
+        By LP duality, the bound needs dual costs that cover the function's `coefficient` on every
+        edge, and is tighter for smaller duals. The total cost and the NICs keep their current
+        duals, and those of the clocks and nodes are fitted to the remainder. `linear_bound` repairs
+        any shortfall. The duals refer to the budgets before their division by the limits.
         """
-        view, total, node = self.view, 0.0, np.zeros(0)
-        if view.total is not None:
-            total = float(self._dual[-1]) / view.total
+        view = self.view
+        no_duals = np.zeros(0)
+        total = 0.0 if view.total is None else float(self._dual[-1]) / view.total
         nic = None if view.nic_time is None else self._by_nic(self._dual)
+
         if view.concurrency is None and view.clock is None and nic is None:
-            # Without rate limits on edges, the optimal dual is the largest coefficient per cost.
             has_edge_limits = view.min_rate.any() or (view.max_rate < NO_LIMIT).any()
-            return BudgetDuals(
-                total if has_edge_limits else float((coefficient / view.cost).max()), node
-            )
+            if not has_edge_limits:
+                # With the total cost as the only limit, the optimal dual is known.
+                total = float((coefficient / view.cost).max())
+            return BudgetDuals(total, no_duals)
+
         # Near its maximum rate, the dual of the edge's own limit covers the remainder.
-        coefficient = np.where(
-            rate > NEARLY_CAPPED * view.max_rate,
-            np.minimum(coefficient, self.dual_cost),
-            coefficient,
-        )
-        uncovered, clock = coefficient - total * view.cost, None
+        is_capped = rate > NEARLY_CAPPED * view.max_rate
+        coefficient = np.where(is_capped, np.minimum(coefficient, self.dual_cost), coefficient)
+        uncovered = coefficient - total * view.cost
         if nic is not None:
             uncovered = uncovered - (self._nic_time * nic)[view.ends].sum(axis=1)
+
+        clock = None
         if view.clock is not None:
-            # A clock's dual need not exceed its largest coefficient; as the only budget, it equals
-            # it.
+            # A clock's dual need not exceed the largest remainder at its node, and must equal that
+            # remainder if there is no other budget.
             clock = np.zeros(view.nodes)
             np.maximum.at(clock, view.ends.ravel(), np.repeat(uncovered, 2))
-            if len(self._dual) > view.nodes:
-                clock = np.minimum(clock, self._dual[self._clocks] / view.clock)
+            has_other_budgets = len(self._dual) > view.nodes
+            if has_other_budgets:
+                clock = np.minimum(clock, self._dual[self._clock_rows] / view.clock)
             uncovered = uncovered - clock[view.ends].min(axis=1)
-        if view.concurrency is None:
-            return BudgetDuals(total, node, clock=clock, nic=nic)
-        node, uncovered = self._dual[: view.nodes] / view.concurrency, uncovered / view.duration
-        for _ in range(SWEEPS):
-            ratio = uncovered / (node[self._first] + node[self._second])
-            factor = np.full(view.nodes, 0.1)
-            np.maximum.at(factor, self._first, ratio)
-            np.maximum.at(factor, self._second, ratio)
-            node = node * factor
+
+        node = no_duals
+        if view.concurrency is not None:
+            node = self._node_duals(uncovered / view.duration, view.concurrency)
         return BudgetDuals(total, node, clock=clock, nic=nic)
+
+    def _node_duals(self, required: FloatArray, concurrency: FloatArray) -> FloatArray:
+        """Return small node duals y with y_i + y_j >= `required` on every edge (i, j).
+
+        Each dual is multiplied by the largest ratio of required to present sum among its edges. One
+        such sweep reaches feasibility, and further sweeps only lower the duals.
+        """
+        dual: FloatArray = self._dual[: self.view.nodes] / concurrency
+        for _ in range(SWEEPS):
+            ratio = required / (dual[self._first_end] + dual[self._second_end])
+            factor = np.full(self.view.nodes, 0.1)  # The duals must stay positive.
+            np.maximum.at(factor, self._first_end, ratio)
+            np.maximum.at(factor, self._second_end, ratio)
+            dual = dual * factor
+        return dual

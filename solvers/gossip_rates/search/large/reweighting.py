@@ -1,20 +1,26 @@
 """Multiplicative reweighting of edge rates by electrical flows, with a dual bound at each step.
 
-By Thomson's principle, each objective is a minimum energy sum_e f_e^2 / rate_e of currents f. They
-flow between all pairs for the total resistance, are injected by the lowest eigenvectors for 1 /
-lambda_2, and flow between the ends of each edge, weighted by theta, for the largest resistance.
+The rates act as the conductances of an electrical network with Laplacian L, algebraic connectivity
+lambda_2 and effective edge resistances R_e. Each objective is maximised as a "merit", which is
+concave and grows in proportion to the rates: lambda_2, the inverse of the total resistance, or
+sqrt(lambda_2 / max_e R_e). One step of the method:
 
-A step computes the currents, then multiplies each rate by the square root of its gain: the gradient
-of the log-objective divided by the edge's dual cost in the budgets (Silvey, Titterington and
-Torsney 1978). Theta grows with the resistances (Lawson 1961). The same gradient gives the bound.
+1. Compute the gradient of the log-merit, from the currents in the network.
+2. Maximise the linear function with this gradient over the budgets. By concavity, that gives an
+   upper bound on the merit, and a certificate of the bound.
+3. Multiply each rate by the square root of its gain (Silvey, Titterington and Torsney 1978). The
+   gain is the edge's gradient divided by its dual cost in the budgets, and is 1 at the optimum.
+4. Fit the new rates into the budgets with the `RateAllocator`, which also updates the dual costs.
 
-Every objective is maximised as a "merit" that is concave and homogeneous of degree 1 in the rates:
-lambda_2, the inverse of the total resistance, or sqrt(lambda_2 / R_max).
+The gradient of lambda_2 is the "stretch": the squared length of each edge in an embedding of the
+nodes by the lowest eigenvectors. The largest resistance is replaced by a weighted mean, sum_e
+theta_e R_e, whose weights grow on the edges of high resistance (Lawson 1961). Minus the gradient of
+a resistance is called its sensitivity.
 """
 
 import math
 from abc import ABC, abstractmethod
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -39,42 +45,69 @@ from planner.solvers.gossip_rates.search.large.rate_allocation import RateAlloca
 
 Proof = EmbeddingCertificate | MessagesCertificate | ReferenceCertificate
 
+# The numbers below are tuning values.
 MOMENTUM = 0.95
-"""Share of its last change that a rate keeps while its gain points the same way."""
+"""Largest share of its last change that a rate repeats while its gain points the same way."""
 MOMENTUM_BACKOFF = 0.7
+"""Factor by which that share is lowered when the rates oscillate."""
 MIN_GAIN = 1e-2
-EXACT_EIGENVALUE_NODES, LANCZOS_TOLERANCE = 200, 1e-3
-MIN_RATE_SHARE, DECAY_STEP = 0.1, 6
-"""Lower limit on a rate relative to its start, and the step from which it decays as 1 / t^2."""
+"""Lower limit on a gain, so that one step cannot remove an edge."""
+MIN_RATE_SHARE = 0.1
+"""Lower limit on a rate, relative to its initial value."""
+DECAY_STEP = 6
+"""Step from which that limit decays as 1 / steps^2."""
 AVERAGING_WEIGHT = 0.4
 """Weight of the newest rates in the moving average that damps oscillations."""
+
+EXACT_EIGENVALUE_NODES = 200
+"""Nodes up to which the lambda_2 of a plan is computed exactly, instead of by Lanczos iteration."""
+LANCZOS_TOLERANCE = 1e-3
+
 LAWSON_EXPONENT = 1.5
 """Power of the resistances by which theta is multiplied."""
 ADDITIVE_DAMPING = 0.5
 """Largest share of the additive step that an edge would take if it moved alone."""
 TILTS = (1.0, 0.98, 0.95, 0.9, 0.8)
-"""Weights of lengths against resistances that are tried for a bound; 1 is best at the optimum."""
+"""Weights of stretch against sensitivity that are tried for a bound; 1 is best at the optimum."""
 FOSTER_ITERATIONS = 8
 """Iterations that calibrate estimated resistances to Foster's theorem."""
 CLIPPING_LEVELS = 16
-"""Quantiles of the resistances that are tried as R_max of a plan."""
+"""Number of quantiles of the resistances that are tried as the largest resistance of a plan."""
 
 
 class Reweighting(ABC):
-    """The current rates, the incumbent and the best bound, on a graph without forbidden edges."""
+    """State of the search on a graph without forbidden edges; subclasses implement one objective.
+
+    Attributes
+    ----------
+    rate
+        The current rates, shape (m,).
+    best_rate, merit
+        The incumbent and its merit, which is 0 before the first plan has been evaluated.
+    best_calls
+        If workers have clocks, the part of `best_rate` that each edge's first end initiates.
+    upper_bound, proof
+        The best bound on the merit, and its certificate, whose `value` is left to the caller.
+    """
 
     step_cost = 4
     """Time of a step, relative to one of fastest mixing."""
 
     def __init__(self, view: NetworkView) -> None:
-        self.view, self.allocator = view, RateAllocator(view)
-        self.balanced = self.rate = self.best = self._last_desired = self.allocator.balanced()
-        self.calls = np.zeros(0)
-        """The part of the best rates that the first ends initiate; empty without clocks."""
-        self.merit, self.upper_bound, self.steps = 0.0, math.inf, 0
+        self.view = view
+        self.allocator = RateAllocator(view)
+        self.rate = self._initial_rate = self.allocator.balanced()
+        self.steps = 0
+
+        self.best_rate = self.rate
+        self.best_calls = np.zeros(0)
+        self.merit = 0.0
+        self.upper_bound = math.inf
         self.proof: Proof | None = None
-        """The certificate of `upper_bound`; the caller computes its `value`."""
+
         self._momentum = MOMENTUM
+        self._last_desired = self.rate
+        # For each edge, the consecutive steps in which its rate rose (positive) or fell (negative).
         self._streak = np.zeros(view.edges, dtype=np.int64)
 
     @property
@@ -84,75 +117,97 @@ class Reweighting(ABC):
 
     @abstractmethod
     def step(self) -> None:
-        """Bound the merit from the present rates, and move them."""
+        """Tighten the bound at the current rates, and then update the rates."""
 
     def update_best(self) -> None:  # noqa: B027
         """Evaluate recent rates as a plan, if `step` does not do so itself."""
 
     def _submit(self, rate: FloatArray, merit: float, call_share: FloatArray | None = None) -> None:
-        """Keep the rates if they are better; `call_share` is that of their allocation."""
-        calls = self.calls
+        """Make the rates the incumbent if their merit is higher.
+
+        If workers have clocks, the rates are first scaled to fit these. `call_share` is the share
+        of each rate that the edge's first end initiates, by default the allocator's current one.
+        """
+        calls = self.best_calls
         if self.view.clock is not None:
-            call_share = self.allocator.call_share if call_share is None else call_share
+            if call_share is None:
+                call_share = self.allocator.call_share
             scaled, calls = scale_with_calls(self.view, rate, call_share * rate)
-            rate, merit = scaled, merit * float(scaled.sum() / rate.sum())
+            merit = merit * float(scaled.sum() / rate.sum())
+            rate = scaled
+
         if merit > self.merit:
-            self.best, self.calls, self.merit = rate, calls, merit
+            self.best_rate = rate
+            self.best_calls = calls
+            self.merit = merit
 
     def _tighten_bound(
-        self, merit: float, gradient: FloatArray, unit: float
+        self, merit: float, gradient: FloatArray, dual_scale: float
     ) -> dict[str, Any] | None:
-        """Maximise `merit * gradient @ rate` over the budgets, which bounds every merit.
+        """Bound the merit of every plan by the maximum of `merit * gradient @ rate` in the budgets.
 
-        If the bound is tighter, return its duals as certificate fields, multiplied by `unit` to
-        match the normalisation of the certificate check.
+        Return `None` unless this improves `upper_bound`. Otherwise return the duals of the budgets
+        as certificate fields, multiplied by `dual_scale` to match the certificate's normalisation.
         """
         duals = self.allocator.certificate_duals(gradient, self.rate)
         maximum = linear_bound(self.view, gradient, duals)
         if maximum is None or not merit * maximum < self.upper_bound:
             return None
         self.upper_bound = merit * maximum
-        fields = {"total_price": unit * duals.total, "node_price": unit * duals.node}
+
+        fields = {"total_price": dual_scale * duals.total, "node_price": dual_scale * duals.node}
         if duals.clock is not None:
-            fields["clock_price"] = unit * duals.clock
+            fields["clock_price"] = dual_scale * duals.clock
         if duals.nic is not None:
-            fields["nic_price"] = unit * duals.nic
+            fields["nic_price"] = dual_scale * duals.nic
         return {"value": 0.0, **fields}
 
     def _update_rates(
         self,
         gain: FloatArray,
-        inertia: FloatArray | float = 1.0,
+        momentum_share: FloatArray | float = 1.0,
         additive: FloatArray | float = 0.0,
     ) -> None:
-        """Multiply the rates by the roots of their gains, add `additive`, and reallocate."""
+        """Multiply the rates by the roots of their gains, add `additive`, and fit the budgets.
+
+        `momentum_share`, between 0 and 1, reduces the momentum of each edge.
+        """
         self.steps += 1
         desired = self.rate * np.sqrt(np.maximum(gain, MIN_GAIN))
-        trend, self._last_desired = np.clip(desired / self._last_desired, 0.5, 2.0), desired
-        # Per-edge momentum with adaptive restart when the gain turns (O'Donoghue and Candes 2015).
+        trend = np.clip(desired / self._last_desired, 0.5, 2.0)
+        self._last_desired = desired
+
+        # An edge's momentum grows while it keeps moving in one direction, and restarts when it
+        # turns (O'Donoghue and Candes 2015).
         direction = np.where(gain > 1, 1, -1)
-        steady = (direction * self._streak > 0) & (direction * (trend - 1) > 0)
-        self._streak = np.where(steady, self._streak + direction, direction)
+        is_steady = (direction * self._streak > 0) & (direction * (trend - 1) > 0)
+        self._streak = np.where(is_steady, self._streak + direction, direction)
         momentum = np.clip(1 - 2 / abs(self._streak), 0.0, self._momentum)
-        desired = desired * trend ** (inertia * momentum) + additive
+        desired = desired * trend ** (momentum_share * momentum) + additive
+
+        # A rate that fell too low would take many multiplicative steps to recover.
         min_share = MIN_RATE_SHARE * min(1.0, DECAY_STEP / self.steps) ** 2
-        self.rate = self.allocator.allocate(np.maximum(desired, min_share * self.balanced))
+        self.rate = self.allocator.allocate(np.maximum(desired, min_share * self._initial_rate))
 
     def _connectivity(self, rate: FloatArray) -> float:
+        """Return lambda_2 of some rates; approximately on a large graph."""
         view = self.view
         if view.nodes <= EXACT_EIGENVALUE_NODES:
-            return fiedler(view.nodes, view.ends, rate)[0]
+            connectivity, _ = fiedler(view.nodes, view.ends, rate)
+            return connectivity
         values, _ = lowest_vectors(view.nodes, view.ends, rate, 1, LANCZOS_TOLERANCE)
         return float(values[0])
 
 
 class ResistanceReweighting(Reweighting):
-    """Minimises the total effective resistance."""
+    """Minimises the total effective resistance n tr L^+, where L^+ is the pseudo-inverse of L."""
 
     def step(self) -> None:
         """Take a step along the sensitivities of tr L^+."""
         trace, sensitivity = complex_step_sensitivities(self.view.nodes, self.view.ends, self.rate)
-        merit, gradient = 1 / (self.view.nodes * trace), sensitivity / trace
+        merit = 1 / (self.view.nodes * trace)
+        gradient = sensitivity / trace
+
         self._submit(self.rate, merit)
         if fields := self._tighten_bound(merit, gradient, 1.0):
             self.proof = ReferenceCertificate(reference=self.rate, **fields)
@@ -166,115 +221,162 @@ class MixingReweighting(Reweighting):
 
     def __init__(self, view: NetworkView) -> None:
         super().__init__(view)
-        self._embedding, self._mean = Embedding(view, self.rate), self.rate
+        self._embedding = Embedding(view, self.rate)
+        self._average_rate = self.rate
 
     def step(self) -> None:
-        """Take a step whose gradient is the squared edge lengths of the embedding."""
+        """Take a step along the stretches of the edges."""
         stretch = self._embedding.iterate(self.rate)
-        connectivity = float(stretch @ self.rate)
-        if fields := self._tighten_bound(connectivity, stretch / connectivity, connectivity):
+        connectivity = float(stretch @ self.rate)  # The Rayleigh quotient, at least lambda_2.
+        gradient = stretch / connectivity
+
+        if fields := self._tighten_bound(connectivity, gradient, connectivity):
             self.proof = EmbeddingCertificate(points=self._embedding.points, **fields)
-        self._update_rates(stretch / connectivity / self.allocator.dual_cost)
-        self._mean = (1 - AVERAGING_WEIGHT) * self._mean + AVERAGING_WEIGHT * self.rate
+        self._update_rates(gradient / self.allocator.dual_cost)
+
+        old_share = (1 - AVERAGING_WEIGHT) * self._average_rate
+        self._average_rate = old_share + AVERAGING_WEIGHT * self.rate
 
     def update_best(self) -> None:
         """Evaluate the moving average; a decrease means oscillation, and lowers the momentum."""
-        rate = self.allocator.rescale(self._mean)
+        rate = self.allocator.rescale(self._average_rate)
         merit = self._connectivity(rate)
         if merit < self.merit and self.steps > 3 * DECAY_STEP:
             self._momentum *= MOMENTUM_BACKOFF
         self._submit(rate, merit)
 
 
+class _Iterate(NamedTuple):
+    """The rates of one step, with what is needed to evaluate them as a plan later."""
+
+    rate: FloatArray
+    resistance: FloatArray
+    call_share: FloatArray
+
+
 class MessagesReweighting(Reweighting):
-    """Maximises sqrt(lambda_2 / R_max), for `gradient_rate` and `fewest_messages`."""
+    """Maximises sqrt(lambda_2 / max_e R_e), for `gradient_rate` and `fewest_messages`."""
 
     def __init__(self, view: NetworkView) -> None:
         super().__init__(view)
         self._embedding = Embedding(view, self.rate)
         self._theta = np.full(view.edges, 1 / view.edges)
-        self._last: tuple[FloatArray, FloatArray, FloatArray] | None = None
+        self._unevaluated: _Iterate | None = None
 
     def approximate_step(self) -> None:
-        """Take a step with resistances estimated locally, without selected inversion.
+        """Take a cheap step with resistances that are estimated locally; it gives no bound.
 
-        Each edge is modelled in parallel with a bypass: the other edges of its two ends, in series.
-        One factor on all bypasses makes the estimates satisfy Foster's theorem.
+        Each edge is modelled in parallel with a bypass: the other edges at its first end, in series
+        with the other edges at its second end.
         """
-        view, rate, share = self.view, self.rate, 1.0
-        others = np.bincount(view.ends.ravel(), np.repeat(rate, 2))[view.ends] - rate[:, None]
-        others = np.maximum(others, 1e-9 * rate[:, None])
-        bypass = 1 / (1 / others).sum(axis=1)
+        view, rate = self.view, self.rate
+        rate_at_node = np.bincount(view.ends.ravel(), np.repeat(rate, 2))
+        other_rate = rate_at_node[view.ends] - rate[:, None]  # At each end of each edge, (m, 2).
+        other_rate = np.maximum(other_rate, 1e-9 * rate[:, None])
+        bypass = 1 / (1 / other_rate).sum(axis=1)
+
+        # One factor on all bypasses makes Foster's theorem hold: sum_e rate_e R_e = n - 1.
+        bypass_factor = 1.0
         for _ in range(FOSTER_ITERATIONS):
-            share *= (float(rate @ (1 / (rate + share * bypass))) / (view.nodes - 1)) ** 2
-        resistance = 1 / (rate + share * bypass)
-        own = self._theta * resistance**2
-        sides = share * own[:, None] * (bypass[:, None] / others) ** 2
-        near = (np.bincount(view.ends.ravel(), sides.ravel())[view.ends] - sides).sum(axis=1)
-        self._update_rates_and_theta(self._embedding.iterate(rate), own + near, resistance)
+            foster_sum = float(rate @ (1 / (rate + bypass_factor * bypass)))
+            bypass_factor *= (foster_sum / (view.nodes - 1)) ** 2
+        resistance = 1 / (rate + bypass_factor * bypass)
+
+        # A rate lowers its own edge's resistance, and those of adjacent edges via their bypasses.
+        direct = self._theta * resistance**2
+        via_end = bypass_factor * direct[:, None] * (bypass[:, None] / other_rate) ** 2
+        via_node = np.bincount(view.ends.ravel(), via_end.ravel())
+        indirect = (via_node[view.ends] - via_end).sum(axis=1)
+
+        self._update_rates_and_theta(self._embedding.iterate(rate), direct + indirect, resistance)
 
     def step(self) -> None:
         """Take a step along the gradient of log sqrt(lambda_2 / sum_e theta_e R_e)."""
-        view, rate, theta, size = self.view, self.rate, self._theta, float(self.rate.max())
-        factors = complex_step_factors(view.nodes, view.ends, rate / size, theta)
+        view, rate, theta = self.view, self.rate, self._theta
+
+        # One sparse factorisation serves the embedding, the resistances and their sensitivities.
+        # It needs rates of at most 1.
+        scale = float(rate.max())
+        factors = complex_step_factors(view.nodes, view.ends, rate / scale, theta)
         stretch = self._embedding.iterate(rate, grounded_solver(factors))
-        sensitivity, resistance = selected_coupling(factors, view.ends, rate / size)
-        sensitivity, resistance = sensitivity / size**2, resistance / size
-        connectivity, mean = float(stretch @ rate), float(theta @ resistance)
-        merit = math.sqrt(connectivity / mean)
+        sensitivity, resistance = selected_coupling(factors, view.ends, rate / scale)
+        sensitivity = sensitivity / scale**2
+        resistance = resistance / scale
+
+        connectivity = float(stretch @ rate)
+        mean_resistance = float(theta @ resistance)
+        merit = math.sqrt(connectivity / mean_resistance)
         for tilt in TILTS:
-            gradient = (tilt * stretch / connectivity + sensitivity / mean / tilt) / 2
+            gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
             if fields := self._tighten_bound(merit, gradient, 2 * connectivity / tilt):
                 fields |= {"points": self._embedding.points, "theta": theta, "reference": rate}
                 self.proof = MessagesCertificate(beta=merit / tilt, inverse="selected", **fields)
-        self._last = rate, resistance, self.allocator.call_share
+
+        self._unevaluated = _Iterate(rate, resistance, self.allocator.call_share)
         self._update_rates_and_theta(stretch, sensitivity, resistance)
 
     def _update_rates_and_theta(
         self, stretch: FloatArray, sensitivity: FloatArray, resistance: FloatArray
     ) -> None:
-        """Update both; `sensitivity` is minus the gradient of sum_e theta_e R_e."""
-        view, rate, theta = self.view, self.rate, self._theta
-        connectivity, mean = float(stretch @ rate), float(theta @ resistance)
-        gradient = (stretch / connectivity + sensitivity / mean) / 2
-        gain = gradient / self.allocator.dual_cost
+        """Update the rates and the weights theta; `sensitivity` is that of sum_e theta_e R_e."""
+        view, rate = self.view, self.rate
+        dual_cost = self.allocator.dual_cost
+        connectivity = float(stretch @ rate)
+        mean_resistance = float(self._theta @ resistance)
+        gradient = (stretch / connectivity + sensitivity / mean_resistance) / 2
+        gain = gradient / dual_cost
+
         # Multiplying the rate of a weak edge beside strong ones barely changes its resistance, so
-        # its theta would overshoot. It therefore also grows additively, by a share of the
-        # conductance between its ends, and the growth of theta is damped.
+        # its theta would overshoot. The rate therefore also grows additively, and the growth of
+        # theta is damped.
         growth = np.minimum(rate * np.sqrt(np.maximum(gain, 1.0)), view.max_rate) / rate
-        additive = (growth - 1) * (1 / resistance - rate) + np.maximum(
-            1 / mean - 1 / resistance, 0.0
-        )
-        # Parallel weak edges would each make the full correction, so limit the total.
-        multiplicative_cost = float(
-            (rate * self.allocator.dual_cost) @ (growth + np.maximum(resistance / mean, 1.0) - 2)
-        )
-        additive *= min(
-            ADDITIVE_DAMPING,
-            2 * multiplicative_cost / max(float(additive @ self.allocator.dual_cost), 1e-300),
-        )
-        theta = theta * (resistance / mean) ** LAWSON_EXPONENT / growth
-        theta = np.maximum(theta / theta.sum(), 1 / (view.edges * (DECAY_STEP + self.steps) ** 2))
+        additive = self._additive_step(growth, resistance, mean_resistance)
+        theta = self._theta * (resistance / mean_resistance) ** LAWSON_EXPONENT / growth
+        min_theta = 1 / (view.edges * (DECAY_STEP + self.steps) ** 2)
+        theta = np.maximum(theta / theta.sum(), min_theta)
         theta /= theta.sum()
-        # Anticipate the new theta by its diagonal effect, on each edge's own gradient.
-        look_ahead = (theta - self._theta) * resistance**2 / (2 * mean * self.allocator.dual_cost)
-        self._update_rates(gain + look_ahead, stretch / connectivity / 2 / gradient, additive)
+
+        # Anticipate the effect of each edge's new theta on its own gain. Momentum applies only to
+        # the share of the gradient that comes from lambda_2.
+        look_ahead = (theta - self._theta) * resistance**2 / (2 * mean_resistance * dual_cost)
+        stretch_share = stretch / connectivity / 2 / gradient
+        self._update_rates(gain + look_ahead, stretch_share, additive)
         self._theta = theta
 
+    def _additive_step(
+        self, growth: FloatArray, resistance: FloatArray, mean_resistance: float
+    ) -> FloatArray:
+        """Return the amount to add to each rate, given the factor `growth` >= 1 on that rate."""
+        # Let the edge make up for the rest of the network not growing with it, and add what would
+        # bring its resistance down to the mean.
+        parallel_conductance = 1 / resistance - self.rate
+        missing_conductance = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
+        additive: FloatArray = (growth - 1) * parallel_conductance + missing_conductance
+
+        # Parallel weak edges would each make the full correction, so limit its total cost to twice
+        # that of making the same changes by multiplication.
+        dual_cost = self.allocator.dual_cost
+        relative_change = growth + np.maximum(resistance / mean_resistance, 1.0) - 2
+        multiplicative_cost = float((self.rate * dual_cost) @ relative_change)
+        additive_cost = max(float(additive @ dual_cost), 1e-300)
+        return additive * min(ADDITIVE_DAMPING, 2 * multiplicative_cost / additive_cost)
+
     def update_best(self) -> None:
-        """Submit the last rates, and variants whose largest resistances are clipped to a level.
+        """Submit the last step's rates, and variants whose resistances are clipped to a level.
 
         Adding 1 / level - 1 / R_e to an edge's rate lowers R_e to the level, and raises no other
         resistance (Rayleigh monotonicity).
         """
-        if self._last is None:
+        if self._unevaluated is None:
             return
-        view, (rate, resistance, call_share) = self.view, self._last
-        self._last = None
-        connectivity, largest = self._connectivity(rate), float(resistance.max())
-        self._submit(rate, math.sqrt(connectivity / largest), call_share)
+        rate, resistance, call_share = self._unevaluated
+        self._unevaluated = None
+
+        connectivity = self._connectivity(rate)
+        self._submit(rate, math.sqrt(connectivity / float(resistance.max())), call_share)
+
         for level in np.quantile(resistance, 1 - np.geomspace(1e-4, 0.9, CLIPPING_LEVELS)):
             raised = rate + np.maximum(1 / level - 1 / resistance, 0.0)
-            scale = max_scale(view, raised)
-            if (scale * raised >= view.min_rate).all():
+            scale = max_scale(self.view, raised)
+            if (scale * raised >= self.view.min_rate).all():
                 self._submit(scale * raised, scale * math.sqrt(connectivity / level), call_share)

@@ -1,8 +1,14 @@
 """Driver of multiplicative reweighting: anytime gossip rates with a dual bound on large graphs.
 
-It starts from uniform rates and runs the updates of `reweighting` until the gap, the step limit or
-the deadline is reached. Evaluating a plan and verifying a certificate are costly, so both happen at
-growing intervals. The method is named after the dual of fastest mixing, maximum variance unfolding.
+It starts from uniform rates, and runs the steps of `reweighting` until the target gap, the step
+limit or the deadline is reached. These steps maximise a "merit", which is the objective or is
+inversely proportional to it. They also propose certificates (proofs): dual solutions from which a
+bound is recomputed. Evaluating a plan and verifying a certificate are costly, so both happen at
+growing intervals.
+
+The weights of a synchronous mixing matrix are derived from the rates that maximise the algebraic
+connectivity ("fastest mixing"). The method is named after the dual of that problem, maximum
+variance unfolding.
 """
 
 from dataclasses import replace
@@ -21,7 +27,7 @@ from planner.models.gossip_rates.proofs.certificate import (
 )
 from planner.models.gossip_rates.proofs.check import bound_of
 from planner.models.gossip_rates.view import NetworkView
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.gossip_rates.common import synchronous
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
@@ -38,10 +44,14 @@ from planner.solvers.gossip_rates.search.large.reweighting import (
     Reweighting,
 )
 
-MAX_WORK, MIN_STEPS, MAX_STEPS = 8e6, 80, 480
-"""Limit on steps times edges, and the range of the step limit (both for fastest mixing)."""
-WARM_UP_STEPS, WARM_UP_SHARE = 14, 0.35
-"""Steps with estimated resistances, and the share of the time that they may take."""
+# The numbers below are tuning values.
+MAX_WORK = 8e6
+"""Limit on steps times edges. The step limits are for fastest mixing, whose steps are cheapest."""
+MIN_STEPS, MAX_STEPS = 80, 480
+WARM_UP_STEPS = 14
+"""Initial steps with estimated instead of exact resistances."""
+WARM_UP_SHARE = 0.35
+"""Share of the remaining time that a warm-up may take."""
 EVALUATION_INTERVAL = 8
 """Minimum number of steps between two evaluations of a plan."""
 
@@ -55,7 +65,7 @@ def refuses(instance: GossipRates) -> str | None:
         return "choosing edges is for `select_edges`"
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
-    if view.min_rate.any() and (RateAllocator(view).spare < 1e-6).any():
+    if view.min_rate.any() and (RateAllocator(view).free_share < 1e-6).any():
         return "minimum rates use up a budget and leave nothing for other edges; use `newton`"
     return None
 
@@ -72,147 +82,192 @@ def solve(instance: GossipRates, run: Run, target_gap: float = 0.0) -> Answer:
 
 
 def _weights(view: NetworkView, run: Run, gap: float) -> Answer:
-    """Return the better of Metropolis weights and the fastest mixing rates, each scaled."""
+    """Return mixing weights: Metropolis weights or fastest mixing rates, whichever converge faster.
+
+    Both are scaled to minimise the spectral radius of the mixing matrix.
+    """
     metropolis = synchronous.best_multiple(view, synchronous.metropolis_weights(view))
     metropolis_radius = spectrum(view.nodes, view.ends, metropolis, dense=True).radius
-    run.report(
-        "first plan", answer=Answer(plan=RatesPlan(rate=metropolis), objective=metropolis_radius)
-    )
+    metropolis_plan = RatesPlan(rate=metropolis)
+    run.report("first plan", answer=Answer(plan=metropolis_plan, objective=metropolis_radius))
+
     # Scaling, comparison and verification each need the full spectrum.
-    part = run.part(recheck=3 * verification_seconds(view))
-    if part.stopping() is not None:
-        return Answer(
-            plan=RatesPlan(rate=metropolis), stopped_by=part.ended_by, deterministic=False
-        )
-    mixed = _ReweightingRun(synchronous.as_mixing(view), part, gap).solve()
-    assert isinstance(mixed.plan, RatesPlan)
-    weights = synchronous.best_multiple(view, mixed.plan.rate)
+    deadline = run.part(recheck=3 * verification_seconds(view))
+    if deadline.stopping() is not None:
+        return Answer(plan=metropolis_plan, stopped_by=deadline.ended_by, deterministic=False)
+
+    mixing = _ReweightingRun(synchronous.as_mixing(view), deadline, gap).solve()
+    assert isinstance(mixing.plan, RatesPlan)
+    weights = synchronous.best_multiple(view, mixing.plan.rate)
     proof = None
-    if isinstance(mixed.certificate, EmbeddingCertificate):
-        proof = synchronous.radius_proof(view, mixed.certificate)
+    if isinstance(mixing.certificate, EmbeddingCertificate):
+        proof = synchronous.radius_proof(view, mixing.certificate)
+
     radius = spectrum(view.nodes, view.ends, weights, dense=True).radius
     best = weights if radius < metropolis_radius else metropolis
-    return replace(mixed, plan=RatesPlan(rate=best), certificate=proof)
+    return replace(mixing, plan=RatesPlan(rate=best), certificate=proof)
 
 
 class _ReweightingRun:
-    """One run: the best rates and the best checked proof, over all edges of the instance."""
+    """One run of the method, with its best rates and its best verified certificate.
+
+    The steps see only the usable edges. `rate`, `calls` and `proof` cover all edges of `view`.
+    """
 
     def __init__(self, view: NetworkView, run: Run, gap: float) -> None:
+        self.view = view
+        self.run = run
         self.gap = gap
-        self.view, self.run, self.deadline = view, run, run.part(recheck=verification_seconds(view))
-        self.rate, self.notes = equal_rates(view), unevaluated_note(view)
+        self.deadline = run.part(recheck=verification_seconds(view))
+
+        self.rate = equal_rates(view)
         self.calls = np.zeros(0)
         if view.clock is not None:
-            even = uniform_calls_plan(view)
-            self.rate, self.calls = even.rate, even.calls
-        self.value: float | None = None
+            uniform = uniform_calls_plan(view)
+            self.rate, self.calls = uniform.rate, uniform.calls
+        self.objective: float | None = None
+        self.notes = unevaluated_note(view)
+
         self.proof: Proof | None = distance_certificate(view)
-        self._checked: Proof | None = None
+        self._last_verified: Proof | None = None
 
     def solve(self) -> Answer:
         """Reweight the usable edges for the instance's objective, and return the best answer."""
-        columns = ("ends", "cost", "duration", "min_rate", "max_rate")
-        kept = {name: getattr(self.view, name)[self.view.usable] for name in columns}
-        view = replace(self.view, **kept)
-        if view.objective == "fastest_mixing":
-            self._iterate(MixingReweighting(view), self.deadline)
-        elif view.objective != "total_resistance":
-            self._solve_messages(view)
-        elif self._can_invert(view):
-            self._iterate(ResistanceReweighting(view), self.deadline)
-        elif self.deadline.ended_by is None:
-            self._update_proof(
-                ReferenceCertificate(value=0.0, reference=self.rate[self.view.usable])
-            )
-        stopped = self.deadline.ended_by
-        return replace(self._answer(), stopped_by=stopped, deterministic=stopped is None)
+        edge_fields = ("ends", "cost", "duration", "min_rate", "max_rate")
+        usable_only = {name: getattr(self.view, name)[self.view.usable] for name in edge_fields}
+        usable_view = replace(self.view, **usable_only)
+
+        if self.view.objective == "fastest_mixing":
+            self._iterate(MixingReweighting(usable_view))
+        elif self.view.objective == "total_resistance":
+            self._solve_total_resistance(usable_view)
+        else:
+            self._solve_messages(usable_view)
+
+        stopped_by = self.deadline.ended_by
+        return replace(self._answer(), stopped_by=stopped_by, deterministic=stopped_by is None)
 
     def _can_invert(self, view: NetworkView) -> bool:
-        """Return whether memory and time allow a step, its certificate, and verification."""
-        return not is_unfactorisable(view.nodes, view.ends) and not self.deadline.lacks(
-            3 * trace_seconds(view)
-        )
+        """Return whether memory and time suffice to invert the Laplacian three times.
+
+        That is once for a step, once for its certificate, and once for the final verification.
+        """
+        if is_unfactorisable(view.nodes, view.ends):
+            return False
+        return not self.deadline.lacks(3 * trace_seconds(view))
+
+    def _solve_total_resistance(self, view: NetworkView) -> None:
+        if self._can_invert(view):
+            self._iterate(ResistanceReweighting(view))
+        elif self.deadline.ended_by is None:
+            # The graph is too large to factorise, but its symmetry may still allow a bound.
+            reference = self.rate[self.view.usable]
+            self._update_proof(ReferenceCertificate(value=0.0, reference=reference))
 
     def _solve_messages(self, view: NetworkView) -> None:
+        """Solve `gradient_rate` or `fewest_messages`, which need the resistance of every edge."""
         if has_heavy_fill(view.nodes, view.ends):
-            # Heavy fill-in allows few inversions, if any. Foster's bound needs only an embedding.
-            mixing, deadline = MixingReweighting(view), self.deadline.part(WARM_UP_SHARE)
-            while mixing.steps < MIN_STEPS and not deadline.is_late():
+            # Heavy fill-in allows few inversions, if any. The embedding of fastest mixing needs
+            # none, and gives a weaker bound by Foster's theorem.
+            mixing = MixingReweighting(view)
+            warm_up = self.deadline.part(WARM_UP_SHARE)
+            while mixing.steps < MIN_STEPS and not warm_up.is_late():
                 mixing.step()
             self._update_proof(mixing.proof)
             self._report()
-        if self._can_invert(view):
-            state, deadline = MessagesReweighting(view), self.deadline.part(WARM_UP_SHARE)
-            while state.steps < WARM_UP_STEPS and not deadline.is_late():
-                state.approximate_step()
-            self._iterate(state, self.deadline)
 
-    def _iterate(self, state: Reweighting, deadline: Part) -> None:
+        if self._can_invert(view):
+            state = MessagesReweighting(view)
+            warm_up = self.deadline.part(WARM_UP_SHARE)
+            while state.steps < WARM_UP_STEPS and not warm_up.is_late():
+                state.approximate_step()
+            self._iterate(state)
+
+    def _iterate(self, state: Reweighting) -> None:
         """Run the steps, evaluating plan and certificate at growing intervals."""
-        run, gap = self.run, self.gap
-        steps = int(np.clip(MAX_WORK / state.view.edges, MIN_STEPS, MAX_STEPS)) // state.step_cost
-        evaluation_time = self._update_plan(state)
+        mixing_steps = int(np.clip(MAX_WORK / state.view.edges, MIN_STEPS, MAX_STEPS))
+        max_steps = mixing_steps // state.step_cost
+        # Verifying a certificate of resistances costs as much as a step.
+        has_costly_proof = not isinstance(state, MixingReweighting)
+        evaluation_seconds = self._update_plan(state)
         next_evaluation = EVALUATION_INTERVAL
-        inverts = not isinstance(state, MixingReweighting)
-        for step in range(1, steps + 1):
-            begun = run.elapsed()
+
+        for step in range(1, max_steps + 1):
+            step_start = self.run.elapsed()
             try:
                 state.step()
             except ArithmeticError as error:
                 self.notes += (f"The search ended early: {error}.",)
                 break
-            # Checking a certificate with an inverse costs one step now, and one in verification.
-            needed = (3 if inverts else 1) * (run.elapsed() - begun) + 2 * evaluation_time
-            if deadline.lacks(needed):
+
+            # Going on needs time for another step and two evaluations. A costly certificate is
+            # also verified twice: here, and with the final answer.
+            step_seconds = self.run.elapsed() - step_start
+            steps_needed = 3 if has_costly_proof else 1
+            seconds_needed = steps_needed * step_seconds + 2 * evaluation_seconds
+            if self.deadline.lacks(seconds_needed):
                 break
+
             if step == next_evaluation:
-                evaluation_time = self._update_plan(state)
+                evaluation_seconds = self._update_plan(state)
                 next_evaluation = step + max(EVALUATION_INTERVAL, step // 4)
-                if not inverts or step > 3 * EVALUATION_INTERVAL:
+                if not has_costly_proof or step > 3 * EVALUATION_INTERVAL:
                     self._update_proof(state.proof)
                 self._report()
-            if state.gap <= gap or deadline.lacks(needed - evaluation_time):
+            if state.gap <= self.gap or self.deadline.lacks(seconds_needed - evaluation_seconds):
                 break
+
         self._update_plan(state)
         self._update_proof(state.proof)
 
     def _update_plan(self, state: Reweighting) -> float:
-        """Take the best rates so far, and return the seconds that this took."""
-        view, begun = self.view, self.run.elapsed()
+        """Evaluate recent rates and adopt the best so far; return the seconds that this took."""
+        start = self.run.elapsed()
         state.update_best()
         if state.merit > 0:
-            self.rate = self._on_all_edges(state.best)
-            if view.clock is not None:
-                self.calls = self._on_all_edges(state.calls)
-            numerator = {"total_resistance": 1.0, "fewest_messages": view.total}.get(view.objective)
-            self.value = state.merit if numerator is None else numerator / state.merit
-        return self.run.elapsed() - begun
+            self.rate = self._on_all_edges(state.best_rate)
+            if self.view.clock is not None:
+                self.calls = self._on_all_edges(state.best_calls)
+            self.objective = self._objective_of_merit(state.merit)
+        return self.run.elapsed() - start
+
+    def _objective_of_merit(self, merit: float) -> float:
+        if self.view.objective == "total_resistance":
+            return 1.0 / merit
+        if self.view.objective == "fewest_messages" and self.view.total is not None:
+            return self.view.total / merit
+        return merit
 
     def _update_proof(self, proof: Proof | None) -> None:
         """Extend a certificate to all edges, and keep it if its verified bound is tighter."""
-        if proof is None or proof is self._checked:
+        if proof is None or proof is self._last_verified:
             return
-        self._checked = proof
-        columns = {
-            name: self._on_all_edges(column)
-            for name, column in proof
+        self._last_verified = proof
+
+        per_edge_fields = {
+            name: self._on_all_edges(values)
+            for name, values in proof
             if name in ("theta", "reference")
         }
-        proof = proof.model_copy(update=columns)
-        value = bound_of(self.view, proof)
-        sign = 1 if self.view.objective in ("fewest_messages", "total_resistance") else -1
-        if value is not None and (self.proof is None or sign * (value - self.proof.value) > 0):
-            self.proof = proof.model_copy(update={"value": value})
+        proof = proof.model_copy(update=per_edge_fields)
+        bound = bound_of(self.view, proof)
+        if bound is None:
+            return
 
-    def _on_all_edges(self, column: FloatArray) -> FloatArray:
+        # The bound of a minimised objective is tighter if it is higher.
+        sign = 1 if self.view.objective in ("fewest_messages", "total_resistance") else -1
+        if self.proof is None or sign * (bound - self.proof.value) > 0:
+            self.proof = proof.model_copy(update={"value": bound})
+
+    def _on_all_edges(self, by_usable_edge: FloatArray) -> FloatArray:
+        """Return the values of the usable edges, with zeros for the forbidden ones."""
         padded = np.zeros(self.view.edges)
-        padded[self.view.usable] = column
+        padded[self.view.usable] = by_usable_edge
         return padded
 
     def _report(self) -> None:
         bound = None if self.proof is None else self.proof.value
-        self.run.report("unfolding", answer=self._answer(), objective=self.value, bound=bound)
+        self.run.report("unfolding", answer=self._answer(), objective=self.objective, bound=bound)
 
     def _answer(self) -> Answer:
         plan = RatesPlan(rate=self.rate, calls=self.calls, dropped=forbidden(self.view))

@@ -1,7 +1,13 @@
 """Greedy matchings for one-peer SGD, which keep the models of workers with unequal data close.
 
-Row i of a state (n, n) holds what worker i has accumulated of each worker's constant gradient.
-Matchings that are chosen for pure averaging, without these gradients, can slow training down.
+Training proceeds in slots. In each slot, every worker takes a gradient step, and the pairs of one
+matching average their models. The slot lasts as long as its slowest exchange. A schedule is a
+cycle of slots, each given as a list of edges.
+
+Unequal data are modelled by a different constant gradient for each of the n workers. A state has
+shape (n, n), and its row i holds how much of each worker's gradient the model of worker i contains.
+The differences between these rows are the disagreement. Matchings that are chosen for pure
+averaging, without these gradients, can slow training down.
 """
 
 import math
@@ -15,68 +21,92 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.matchings.peeling import greedy_matching
 
 MAX_NODES = 2_000
-"""The state is a dense matrix."""
+"""Limit on the workers, because the state is a dense matrix."""
 PERSISTENCE = 0.99
-"""Share of the disagreement that outlasts a gradient step."""
+"""Share of the disagreement that outlasts a gradient step; a tuning value."""
 SLOT_QUANTILES = (0.1, 0.25, 0.5, 0.75, 0.9, 1.0)
 """Quantiles of the exchange times that are tried as the length of a slot."""
 
 
 def refuses(view: NetworkView) -> str | None:
-    """Return why the slots may not depart from a plan, or `None`."""
+    """Return why greedy pairs may not replace the planned rates of this network, or `None`."""
     if view.objective in (*SYNCHRONOUS, "edge_selection"):
         return f"a plan for `{view.objective}` fixes the weight of every edge"
     if view.nodes > MAX_NODES:
         return f"there are more than {MAX_NODES:,} workers"
-    limits = {
+
+    # Greedy slots ignore the rates, so they are safe only if no limit can bind.
+    has_limit = {
         "`budget.total`, which is 1 without another budget": view.total is not None,
         "`budget.clock`": view.clock is not None,
         "a `min_rate`": view.min_rate.any(),
         "a `max_rate`": (view.usable & (view.max_rate < 1 / view.duration)).any(),
         "a concurrency below 1": view.concurrency is not None and view.concurrency.min() < 1,
     }
-    return next((f"greedy pairs could violate {name}" for name in limits if limits[name]), None)
+    for name, is_present in has_limit.items():
+        if is_present:
+            return f"greedy pairs could violate {name}"
+    return None
 
 
 def greedy_slots(view: NetworkView, edges: IntArray, count: int) -> list[list[int]]:
-    """Return slots of `edges` that each remove the most disagreement per second."""
-    limits = np.unique(np.quantile(view.duration[edges], SLOT_QUANTILES, method="lower"))
-    allowed = np.isin(np.arange(view.edges), edges) & (view.duration <= limits[:, None])
-    identity, slots = np.eye(view.nodes), []
-    state, gram = np.zeros_like(identity), np.zeros_like(identity)
+    """Return `count` matchings of `edges`, each of which removes much disagreement per second."""
+    # For each candidate slot length, a mask of the edges that are fast enough.
+    slot_lengths = np.unique(np.quantile(view.duration[edges], SLOT_QUANTILES, method="lower"))
+    masks = np.isin(np.arange(view.edges), edges) & (view.duration <= slot_lengths[:, None])
+
+    identity = np.eye(view.nodes)
+    state = np.zeros_like(identity)
+    gram = np.zeros_like(identity)
+    slots = []
     for _ in range(2 * count):
-        # Updating the Gram matrix, state @ state.T, takes n^2 operations instead of n^3.
+        # The gradient step. Updating gram = state @ state.T takes n^2 operations instead of n^3.
         gram = PERSISTENCE**2 * gram + PERSISTENCE * (state + state.T) + identity
         state = PERSISTENCE * state + identity
+
+        # Averaging over an edge removes the squared distance between the rows of its ends.
         gain = edge_forms(gram, view.ends).round(6)  # Rounding errors must not break ties.
-        choices = [greedy_matching(view, gain * mask) for mask in allowed]
-        speeds = [gain[slot].sum() / view.duration[slot].max() for slot in choices]
-        slots.append(choices[int(np.argmax(speeds))].tolist())
-        _average(view.ends[slots[-1]], state, gram, gram.T)
+        matchings = [greedy_matching(view, gain * mask) for mask in masks]
+        gain_per_second = [gain[slot].sum() / view.duration[slot].max() for slot in matchings]
+        slot = matchings[int(np.argmax(gain_per_second))].tolist()
+
+        slots.append(slot)
+        _average(view.ends[slot], state, gram, gram.T)
     return slots[count:]  # The first half is a warm-up.
 
 
 def disagreement(view: NetworkView, slots: list[list[int]]) -> float:
-    """Return a cycle's steady root-mean-square disagreement, in seconds of gradient steps."""
+    """Return the root-mean-square disagreement when a cycle of slots is repeated for ever.
+
+    It is multiplied by the mean duration of a slot, so that cycles of slow and fast slots can be
+    compared. It is infinite if the slots do not connect the network.
+    """
     slots = [slot for slot in slots if slot]
     if components(view.nodes, view.ends[np.concatenate(slots)]).any():
         return math.inf
+
+    # One cycle maps a state to mixing @ state + added. The gradients are relative to their mean.
     gradients = np.eye(view.nodes) - 1 / view.nodes
-    mixing, added = gradients.copy(), np.zeros_like(gradients)
+    mixing = gradients.copy()
+    added = np.zeros_like(gradients)
     for slot in slots:
         added += gradients
         _average(view.ends[slot], added, mixing)
-    state, squares = np.linalg.solve(np.eye(view.nodes) - mixing, added), 0.0
+
+    # Start at the fixed point of that map, and measure the disagreement over one cycle.
+    state = np.linalg.solve(np.eye(view.nodes) - mixing, added)
+    sum_of_squares = 0.0
     for slot in slots:
         state += gradients
         _average(view.ends[slot], state)
-        squares += float(np.vdot(state, state))
+        sum_of_squares += float(np.vdot(state, state))
+
     slot_time = float(np.mean([view.duration[slot].max() for slot in slots]))
-    return slot_time * math.sqrt(squares / len(slots) / view.nodes)
+    return slot_time * math.sqrt(sum_of_squares / len(slots) / view.nodes)
 
 
 def _average(pairs: IntArray, *matrices: np.ndarray) -> None:
-    """Average the rows of disjoint pairs (k, 2), in place."""
+    """Replace both rows of each disjoint pair, shape (k, 2), by their mean, in every matrix."""
     i, j = pairs.T
     for matrix in matrices:
         matrix[i] = matrix[j] = (matrix[i] + matrix[j]) / 2

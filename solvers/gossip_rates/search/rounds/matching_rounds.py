@@ -1,13 +1,17 @@
 """Optimal gossip rates over the matching polytope, by cutting planes and column generation.
 
-The interior-point method optimises the rates, and violated odd-set constraints (Edmonds 1965) are
-added until none is left. Column generation then decomposes the rates into matchings.
+Workers exchange in synchronous rounds, each of which is a matching. A plan gives each matching a
+share of the rounds. Edge rates can be realised in this way only if every set of 2k + 1 nodes has at
+most k exchanges per round (the odd-set constraints; Edmonds 1965).
+
+The interior-point method optimises the rates, and violated odd-set constraints are added until none
+is left. Column generation then decomposes the rates into matchings. Large networks are left to the
+heuristic in `relaxed`, which ignores the odd sets.
 """
 
 from dataclasses import replace
 
 import numpy as np
-from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.instance import GossipRates
@@ -30,15 +34,14 @@ from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.exact.programs import rates_model
 from planner.solvers.gossip_rates.search.rounds import relaxed
 
-MAX_EDGES = 1_000
-MAX_NODES = 120
-"""Size up to which the rounds are exact; larger networks are left to `relaxed`."""
+MAX_EDGES, MAX_NODES = 1_000, 120
+"""Size up to which the exact method is used; tuning values."""
 MAX_SETS = 200
-"""Odd sets after which the rates are taken as they are."""
-NEGLIGIBLE_SHARES = (1e-6, 1e-9)
-"""Shares of the largest rate below which an edge is left out of the rounds, the larger if that
-costs less than `MAX_CONNECTIVITY_LOSS` of the algebraic connectivity."""
+"""Number of odd-set constraints from which no more are separated."""
+COARSE_THRESHOLD, FINE_THRESHOLD = 1e-6, 1e-9
+"""Fractions of the largest demand below which an edge is left out of the rounds."""
 MAX_CONNECTIVITY_LOSS = 1e-7
+"""Relative loss of algebraic connectivity up to which the coarse threshold is used."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -55,68 +58,80 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         return infeasible
     if view.edges > MAX_EDGES or view.nodes > MAX_NODES:
         return relaxed.solve(instance, run)
+
     if is_quick(instance) or run.remaining() is None:
-        if not (run.has_plan or view.min_rate.any()):
+        if not run.has_plan and not view.min_rate.any():
             run.report("first plan", answer=Answer(plan=equal_rounds(view)))
         return _cutting_planes(view, run)
-    # A time limit may strike before the exact rates are good.
+
+    # The time limit may come before the exact rates are good, so the heuristic runs first.
     heuristic = relaxed.solve(instance, run, is_final=False)
     if run.stopping() is not None:
         return heuristic
     exact = _cutting_planes(view, run)
+
+    # Combine the better plan with the tighter bound.
+    best = heuristic
     if isinstance(exact.plan, MatchingPlan):
-        heuristic = relaxed.keep_better(view, heuristic, exact.plan, run)
-    sign = 1 if view.objective in newton.MAXIMISED else -1
+        best = relaxed.keep_better(view, heuristic, exact.plan, run)
     proofs = [
-        candidate.certificate
-        for candidate in (exact, heuristic)
-        if isinstance(candidate.certificate, DualCertificate)
+        answer.certificate
+        for answer in (exact, heuristic)
+        if isinstance(answer.certificate, DualCertificate)
     ]
-    proof = min(proofs, key=lambda candidate: sign * candidate.value, default=None)
-    notes = exact.notes if heuristic.plan is exact.plan else ()
-    return replace(exact, plan=heuristic.plan, certificate=proof, notes=notes)
+    sign = newton.minimising_sign(view)
+    proof = max(proofs, key=lambda candidate: sign * candidate.value, default=None)
+    notes = exact.notes if best.plan is exact.plan else ()
+    return replace(exact, plan=best.plan, certificate=proof, notes=notes)
 
 
 def _cutting_planes(view: NetworkView, run: Run) -> Answer:
-    """Alternate optimisation and odd-set separation, then decompose the rates."""
-    sets: tuple[IntArray, ...] = ()
+    """Alternate optimisation and odd-set separation, then decompose the rates into matchings."""
+    odd_sets: tuple[IntArray, ...] = ()
     while True:
-        model = rates_model(view, sets)
+        model = rates_model(view, odd_sets)
         if model is None:
             note = "The minimum rates within an odd set of nodes do not fit into matchings."
             return Answer(notes=(note,))
-        solution = newton.optimise(view, model, run, sets, quiet=True)
+        solution = newton.optimise(view, model, run, odd_sets, quiet=True)
+
         demand = _demand_per_round(view, solution.rate)
-        violated = violated_sets(view, demand) if len(sets) < MAX_SETS else []
-        known = {tuple(nodes.tolist()) for nodes in sets}
-        violated = [nodes for nodes in violated if tuple(nodes.tolist()) not in known]
+        violated = violated_sets(view, demand) if len(odd_sets) < MAX_SETS else []
+        known_sets = {tuple(nodes.tolist()) for nodes in odd_sets}
+        new_sets = [nodes for nodes in violated if tuple(nodes.tolist()) not in known_sets]
+
         bound = None if solution.proof is None else solution.proof.value
         run.report("matchings", bound=bound)
-        if not violated or run.stopping() is not None:
+        if not new_sets or run.stopping() is not None:
             break
-        sets = (*sets, *violated)
-    plan = decompose_rates(view, demand, run, enough=1.0)
-    needs_minimum = view.min_rate.any() and utilisations(view, plan).max() > 1 + ROUNDING
-    plan = repair_rounds(
-        view,
-        plan,
-        decompose_rates(view, view.min_rate * view.duration, run) if needs_minimum else None,
-    )
+        odd_sets = (*odd_sets, *new_sets)
+
+    plan = decompose_rates(view, demand, run, target_share=1.0)
+
+    # Scaling down a schedule that exceeds a limit would violate minimum rates. It is instead mixed
+    # with a schedule of just these rates.
+    minimum_schedule = None
+    if view.min_rate.any() and utilisations(view, plan).max() > 1 + ROUNDING:
+        minimum_schedule = decompose_rates(view, view.min_rate * view.duration, run)
+    plan = repair_rounds(view, plan, minimum_schedule)
     return Answer(plan=plan, certificate=solution.proof, stopped_by=run.stopping())
 
 
 def _demand_per_round(view: NetworkView, rate: FloatArray) -> FloatArray:
     """Return the exchanges per round of each edge, with negligible rates set to zero."""
     demand = rate * view.duration
-    coarse, fine = (
-        (demand >= share * demand.max()) | (view.min_rate > 0) for share in NEGLIGIBLE_SHARES
-    )
-    if (coarse != fine).any():
-        with_small, without = (_connectivity(view, rate, kept) for kept in (fine, coarse))
-        if without >= with_small * (1 - MAX_CONNECTIVITY_LOSS):
-            return np.asarray(demand * coarse)
-    return np.asarray(demand * fine)
+    is_mandatory = view.min_rate > 0
+    coarse_mask = (demand >= COARSE_THRESHOLD * demand.max()) | is_mandatory
+    fine_mask = (demand >= FINE_THRESHOLD * demand.max()) | is_mandatory
+
+    if (coarse_mask != fine_mask).any():
+        fine_connectivity = _connectivity(view, rate * fine_mask)
+        coarse_connectivity = _connectivity(view, rate * coarse_mask)
+        if coarse_connectivity >= fine_connectivity * (1 - MAX_CONNECTIVITY_LOSS):
+            return np.asarray(demand * coarse_mask)
+    return np.asarray(demand * fine_mask)
 
 
-def _connectivity(view: NetworkView, rate: FloatArray, kept: NDArray[np.bool_]) -> float:
-    return float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, rate * kept))[1])
+def _connectivity(view: NetworkView, rate: FloatArray) -> float:
+    """Return the algebraic connectivity: the second smallest eigenvalue of the Laplacian."""
+    return float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, rate))[1])

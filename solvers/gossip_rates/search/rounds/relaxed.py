@@ -1,7 +1,15 @@
 """Relax-and-round heuristic for matching schedules on large graphs.
 
-Rates are optimised without the odd-set constraints, peeled into matchings, and scaled to fit. The
-dual bound of this relaxation is valid for every schedule.
+Workers exchange in synchronous rounds, and a schedule gives each of some matchings a share of these
+rounds. The heuristic has three steps:
+
+1. Start with uniform rounds from an edge colouring.
+2. Optimise the edge rates without Edmonds' odd-set constraints. The dual bound of this relaxation
+   is valid for every schedule.
+3. Decompose these rates into matchings by peeling, first quickly and then more finely. A
+   decomposition may need more rounds than there are, so it is repaired to fit the limits.
+
+The best feasible schedule of all these steps is returned.
 """
 
 from dataclasses import replace
@@ -28,75 +36,103 @@ from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.large import unfolding
 
-RATES_SHARE, RATES_GAP = 0.5, 0.01
-"""Share of the time and gap for the rates; the decomposition loses more than that gap."""
+# The numbers below are tuning values.
+RATES_SHARE = 0.5
+"""Share of the remaining time for the relaxation, and likewise for scheduling the minimum rates."""
+RATES_GAP = 0.01
+"""Relative gap of the relaxation; the decomposition loses more than this anyway."""
 FINE_LEVELS = 32
-"""Levels of the decompositions after the quick one."""
-EXACT_EDGES, EXACT_SHARE, EXACT_SECONDS = 2_000, 0.7, 20.0
-"""Edges up to which matchings of the largest weight are affordable, and the time that they get."""
+"""Resolution of the decompositions after the quick one."""
+EXACT_EDGES = 2_000
+"""Edges up to which maximum-weight matchings are affordable; beyond, all matchings are greedy."""
+EXACT_SHARE, EXACT_SECONDS = 0.7, 20.0
+"""Limits on the time for maximum-weight matchings: a share of what remains, and seconds."""
+
 NOTE = "The bound ignores odd sets of workers."
 
 
 def solve(instance: GossipRates, run: Run, *, is_final: bool = True) -> Answer:
-    """Return the best of equal rounds and of ever finer decompositions of good rates.
+    """Return the best schedule found, with the bound of the relaxation.
 
-    Unless it `is_final`, it leaves the search for matchings of the largest weight to the caller.
+    If an exact method follows, `is_final=False` skips the slowest decomposition.
     """
     view = instance.view
     deadline = run.part(recheck=2 * verification_seconds(view))
     best = Answer(certificate=distance_certificate(view), notes=unevaluated_note(view))
     best = keep_better(view, best, equal_rounds(view), run)
+
+    # Repairs need a schedule of just the minimum rates, which also leads to a first feasible plan.
     minimum = None
     if view.min_rate.any():
-        minimum = quick_rounds(view, view.min_rate, deadline)
-        if minimum.share.sum() > 1 and (view.min_rate > 0).sum() <= EXACT_EDGES:
-            minimum = decompose_rates(
-                view, view.min_rate * view.duration, deadline.part(RATES_SHARE), enough=1.0
-            )
+        minimum = _minimum_schedule(view, deadline)
         if best.plan is None:
             best = keep_better(view, best, first_rounds(view, minimum), run)
-    rates = _solve_relaxation(instance, deadline)
-    if isinstance(rates.plan, RatesPlan):
-        best = replace(best, certificate=rates.certificate or best.certificate)
-        plan = quick_rounds(view, rates.plan.rate, deadline)
+
+    relaxation = _solve_relaxation(instance, deadline)
+    if isinstance(relaxation.plan, RatesPlan):
+        rate = relaxation.plan.rate
+        best = replace(best, certificate=relaxation.certificate or best.certificate)
+
+        plan = quick_rounds(view, rate, deadline)
         if deadline.stopping() is not None and isinstance(best.plan, MatchingPlan):
             # An interrupted peeling may have omitted low-rate edges that connectivity needs.
             best = keep_better(view, best, topped_up(view, plan, best.plan), run)
         best = keep_better(view, best, repair_rounds(view, plan, minimum), run)
-        for is_exact in (False, True) if is_final and view.edges <= EXACT_EDGES else (False,):
-            if deadline.stopping() is None:
-                exact = deadline.part(EXACT_SHARE, EXACT_SECONDS) if is_exact else None
-                plan = peel_coarsely(
-                    view, rates.plan.rate * view.duration, FINE_LEVELS, deadline, exact
-                ).plan()
-                best = keep_better(view, best, repair_rounds(view, plan, minimum), run)
+
+        # Peel more finely: with greedy matchings, and then with maximum-weight ones.
+        demand = rate * view.duration
+        if deadline.stopping() is None:
+            plan = peel_coarsely(view, demand, FINE_LEVELS, deadline).plan()
+            best = keep_better(view, best, repair_rounds(view, plan, minimum), run)
+        if is_final and view.edges <= EXACT_EDGES and deadline.stopping() is None:
+            exact_run = deadline.part(EXACT_SHARE, EXACT_SECONDS)
+            plan = peel_coarsely(view, demand, FINE_LEVELS, deadline, exact_run).plan()
+            best = keep_better(view, best, repair_rounds(view, plan, minimum), run)
+
     note = NOTE if best.plan else "No rounds were found that give every edge its minimum rate."
-    stopped = deadline.ended_by
+    stopped_by = deadline.ended_by
     return replace(
-        best, notes=(*best.notes, note), stopped_by=stopped, deterministic=stopped is None
+        best, notes=(*best.notes, note), stopped_by=stopped_by, deterministic=stopped_by is None
     )
 
 
+def _minimum_schedule(view: NetworkView, run: Run) -> MatchingPlan:
+    """Schedule the minimum rates: greedily, or by column generation if that does not fit."""
+    schedule = quick_rounds(view, view.min_rate, run)
+    if schedule.share.sum() > 1 and (view.min_rate > 0).sum() <= EXACT_EDGES:
+        demand = view.min_rate * view.duration
+        return decompose_rates(view, demand, run.part(RATES_SHARE), target_share=1.0)
+    return schedule
+
+
 def _solve_relaxation(instance: GossipRates, run: Run) -> Answer:
-    """Return rates within all limits but the odd sets; no plan where no method takes them."""
+    """Return rates within all limits but the odd sets; an empty answer if no method applies."""
     relaxed = with_view(instance, replace(instance.view, is_matching=False))
     cutoff = run.budget.cutoff
-    part = run.part(RATES_SHARE, None if cutoff is None else RATES_SHARE * cutoff)
+    max_seconds = None if cutoff is None else RATES_SHARE * cutoff
+    rates_run = run.part(RATES_SHARE, max_seconds)
+
     if unfolding.refuses(relaxed) is None:
-        return unfolding.solve(relaxed, part, RATES_GAP)
-    return newton.solve(relaxed, part) if newton.refuses(relaxed) is None else Answer()
+        return unfolding.solve(relaxed, rates_run, RATES_GAP)
+    if newton.refuses(relaxed) is None:
+        return newton.solve(relaxed, rates_run)
+    return Answer()
 
 
 def keep_better(view: NetworkView, best: Answer, plan: MatchingPlan | None, run: Run) -> Answer:
-    """Return and report `best`, with the plan instead of its own if feasible and better."""
+    """Return and report the answer `best`, with `plan` as its plan if it is feasible and better."""
     if plan is not None and is_feasible(view, plan):
         objective = newton.objective_of(view, matching_rates(view, plan))
-        sign = 1 if view.objective in newton.MAXIMISED else -1
-        old = best.objective
-        if best.plan is None or (
-            objective is not None and (old is None or sign * (objective - old) > 0)
-        ):
+        if best.plan is None or _is_better(view, objective, best.objective):
             best = replace(best, plan=plan, objective=objective)
+
     bound = getattr(best.certificate, "value", None)
     run.report("peeling", answer=best, bound=bound)
     return best
+
+
+def _is_better(view: NetworkView, objective: float | None, incumbent: float | None) -> bool:
+    """Compare two objectives; one that was not computed (`None`) counts as the worst."""
+    if objective is None:
+        return False
+    return incumbent is None or newton.minimising_sign(view) * (objective - incumbent) < 0

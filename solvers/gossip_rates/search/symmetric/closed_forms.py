@@ -1,8 +1,17 @@
 """Closed-form optimal gossip rates of trees, Cartesian products and edge-transitive graphs.
 
-By convexity, equal rates are optimal on an edge-transitive graph. Every formula comes with a dual
-solution, from which the bound is recomputed as for any method: a misrecognised graph cannot yield a
-false proof.
+The only limit may be a total budget. These graphs have a known optimum:
+
+    objective                         graphs
+    fastest_mixing                    trees, Cartesian products, complete (bipartite) graphs
+    fewest_messages, gradient_rate    paths with equal costs, edge-transitive graphs
+    total_resistance                  trees, edge-transitive graphs
+
+By convexity, equal rates are optimal on an edge-transitive graph. Trees and complete graphs are
+recognised from their edges, and other graphs only if the instance names them as a `family`.
+
+Every formula comes with a dual solution (certificate), from which the bound is recomputed as for
+any method. A misrecognised graph therefore cannot yield a false proof.
 """
 
 import numpy as np
@@ -34,9 +43,9 @@ from planner.solvers.gossip_rates.search.symmetric.trees import tree_mixing, tre
 
 MAX_TRANSITIVE_NODES = 150_000
 """Size up to which the total resistance of an edge-transitive graph is verified in seconds."""
-
 LONGEST_PATH = 2_000
-"""The proof is checked with the inverse of the whole Laplacian."""
+"""Most nodes of a path for `path_messages`, whose certificate is checked with a dense inverse."""
+
 Proof = EmbeddingCertificate | MessagesCertificate | ReferenceCertificate
 
 
@@ -45,15 +54,16 @@ def refuses(instance: GossipRates) -> str | None:
     view = instance.view
     if (reason := refuses_limits(view)) is not None:
         return reason
-    known = {
-        "fastest_mixing": _knows_mixing,
-        "fewest_messages": _knows_messages,
-        "gradient_rate": _knows_messages,
-        "total_resistance": _knows_resistance,
+
+    recognisers = {
+        "fastest_mixing": _has_mixing_formula,
+        "fewest_messages": _has_messages_formula,
+        "gradient_rate": _has_messages_formula,
+        "total_resistance": _has_resistance_formula,
     }
-    if view.objective not in known:
+    if view.objective not in recognisers:
         return f"it has no closed form for `{view.objective}`"
-    if not known[view.objective](instance):
+    if not recognisers[view.objective](instance):
         return f"no closed form of `{view.objective}` is known for this network"
     return None
 
@@ -63,13 +73,17 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     del run
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
+
+    # Each formula returns rates up to a common factor, and a certificate without its bound.
     view = instance.view
-    rate, proof = {
+    formulas = {
         "fastest_mixing": _fastest_mixing,
         "fewest_messages": _fewest_messages,
         "gradient_rate": _fewest_messages,
         "total_resistance": _min_total_resistance,
-    }[view.objective](instance)
+    }
+    rate, proof = formulas[view.objective](instance)
+
     rate = rate * ((view.total or 1.0) / float(view.cost @ rate))
     return Answer(plan=RatesPlan(rate=rate), certificate=with_bound(view, proof))
 
@@ -79,8 +93,9 @@ def _is_tree(view: NetworkView) -> bool:
 
 
 def _is_complete(view: NetworkView) -> bool:
-    full = 2 * view.edges == view.nodes * (view.nodes - 1)
-    return full and bool(np.ptp(view.cost) == 0) and view.nodes <= MAX_COMPLETE_NODES
+    """Return whether the graph is complete with equal costs, and small enough to embed."""
+    has_all_pairs = 2 * view.edges == view.nodes * (view.nodes - 1)
+    return has_all_pairs and bool(np.ptp(view.cost) == 0) and view.nodes <= MAX_COMPLETE_NODES
 
 
 def _is_edge_transitive(instance: GossipRates) -> bool:
@@ -88,7 +103,7 @@ def _is_edge_transitive(instance: GossipRates) -> bool:
     return _is_complete(instance.view) or (family is not None and is_edge_transitive(family))
 
 
-def _knows_mixing(instance: GossipRates) -> bool:
+def _has_mixing_formula(instance: GossipRates) -> bool:
     view, family = instance.view, instance.family
     if _is_tree(view) or _is_complete(view):
         return True
@@ -97,68 +112,86 @@ def _knows_mixing(instance: GossipRates) -> bool:
     return family.family == "complete_bipartite" or factors_of(family) is not None
 
 
-def _knows_messages(instance: GossipRates) -> bool:
+def _has_messages_formula(instance: GossipRates) -> bool:
     view = instance.view
     if view.nodes <= LONGEST_PATH and is_path(view):
         return True
-    return _is_edge_transitive(instance) and _knows_mixing(instance)
+    return _is_edge_transitive(instance) and _has_mixing_formula(instance)
 
 
-def _knows_resistance(instance: GossipRates) -> bool:
+def _has_resistance_formula(instance: GossipRates) -> bool:
     view = instance.view
     return _is_tree(view) or (_is_edge_transitive(instance) and view.nodes <= MAX_TRANSITIVE_NODES)
 
 
 def _fastest_mixing(instance: GossipRates) -> tuple[FloatArray, Proof]:
+    """Return the rates of maximum algebraic connectivity, and the node embedding that proves it."""
     view, family = instance.view, instance.family
+    rate = np.ones(view.edges)
     if _is_tree(view):
         rate, points = tree_mixing(view)
     elif _is_complete(view):
-        rate, points = np.ones(view.edges), complete(view.nodes).points
+        points = complete(view.nodes).points
     else:
         assert family is not None, "other structures are recognised only when given as a `family`"
         factors = factors_of(family)
-        if factors is None:
+        if factors is None:  # The only such family is the complete bipartite graph.
             left, right = family.size
-            rate, points = np.ones(view.edges), bipartite_points(left, right)
+            points = bipartite_points(left, right)
         else:
             rate, points = product_mixing(view, factors)
-    difference = points[view.ends[:, 0]] - points[view.ends[:, 1]]
-    dual = float(((difference * difference).sum(axis=1) / view.cost).max())
+
+    # The dual of the total budget is the largest squared edge length per unit of cost.
+    i, j = view.ends.T
+    edge_vectors = points[i] - points[j]
+    dual = float(((edge_vectors * edge_vectors).sum(axis=1) / view.cost).max())
     return rate, EmbeddingCertificate(value=0.0, points=points, total_price=dual)
 
 
 def _fewest_messages(instance: GossipRates) -> tuple[FloatArray, Proof]:
+    """Return equal rates, and the certificate that they need the fewest messages.
+
+    `gradient_rate` is the total cost divided by the messages, so it has the same optimum.
+    """
     view = instance.view
     if is_path(view) and view.nodes > 2:
         return np.ones(view.edges), path_messages(view)
-    # `gradient_rate` is the total cost divided by the messages, so both have the same optimum. On
-    # an edge-transitive graph all resistances are equal, and Foster's bound is tight.
-    return np.ones(view.edges), _fastest_mixing(instance)[1]
+
+    # On an edge-transitive graph all resistances are equal. The bound from Foster's theorem, which
+    # needs only the embedding of fastest mixing, is then tight.
+    _, embedding = _fastest_mixing(instance)
+    return np.ones(view.edges), embedding
 
 
 def _min_total_resistance(instance: GossipRates) -> tuple[FloatArray, Proof]:
+    """Return the rates of minimum total resistance, and the certificate of their optimality."""
     view = instance.view
     rate = tree_resistance(view) if _is_tree(view) else np.ones(view.edges)
     rate = rate / float(view.cost @ rate)
+
+    # The dual of the total budget is the largest relative gain of an edge per unit of cost.
     trace, sensitivity = trace_sensitivities(view.nodes, view.ends, rate)
     dual = float((sensitivity / view.cost).max()) / trace
     return rate, ReferenceCertificate(value=0.0, reference=rate, total_price=dual)
 
 
 def path_messages(view: NetworkView) -> MessagesCertificate:
-    """Return the multipliers that prove equal rates of a path with equal costs.
+    """Return the certificate that equal rates need the fewest messages on a path of equal costs.
 
     At equal rates all resistances are equal, and the Fiedler vector is x_i = cos(pi (i + 1/2) / n).
-    Setting theta_e to twice the mean stretch minus that of e makes every dual constraint tight.
+    The stretch of an edge (i, j) is (x_i - x_j)^2. If the multiplier theta of each edge's
+    resistance is twice the mean stretch minus its own, every dual constraint is tight.
     """
     n = view.nodes
-    order = _path_order(view)
     points = np.empty((n, 1))
-    points[order, 0] = np.cos(np.pi * (np.arange(n) + 0.5) / n)
+    points[_path_order(view), 0] = np.cos(np.pi * (np.arange(n) + 0.5) / n)
     points /= np.linalg.norm(points)
-    stretch = (points[view.ends[:, 0], 0] - points[view.ends[:, 1], 0]) ** 2
+
+    i, j = view.ends.T
+    stretch = (points[i, 0] - points[j, 0]) ** 2
     theta = np.maximum(2 * stretch.mean() - stretch, 0.0)
+
+    # beta balances the resistances against the eigenvalue; take the one with the tightest bound.
     rate = np.full(view.edges, 1 / float(view.cost.sum()))
     terms = unscaled_terms(view, points, theta, rate)
     assert terms is not None, "the multipliers are positive"
@@ -169,7 +202,7 @@ def path_messages(view: NetworkView) -> MessagesCertificate:
 def is_path(view: NetworkView) -> bool:
     """Return whether a connected network is a path with equal costs."""
     degree = np.bincount(view.ends.ravel(), minlength=view.nodes)
-    return view.edges == view.nodes - 1 and int(degree.max()) <= 2 and bool(np.ptp(view.cost) == 0)
+    return _is_tree(view) and int(degree.max()) <= 2 and bool(np.ptp(view.cost) == 0)
 
 
 def _path_order(view: NetworkView) -> IntArray:

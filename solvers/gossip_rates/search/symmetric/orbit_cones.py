@@ -1,13 +1,14 @@
 """Symmetry-reduced constraints of the interior-point method: one rate per class of edges.
 
-With u the rates of the classes, L(u) = sum u_o L_o and one edge e_o of each class:
+The m edges form K classes. Class o has the rate u_o, the total cost c_o, the unweighted Laplacian
+L_o and a representative edge e_o, so the network's Laplacian is L(u) = sum_o u_o L_o. With
+P = I - 11^T / n and R_e the effective resistance of an edge, the programs are:
 
     fewest messages    minimise tau    L(u) >= s P,   R_{e_o}(u) <= s,   c^T u <= tau,   u >= 0
     fastest mixing     minimise tau    L(u) >= P,                        c^T u <= tau,   u >= 0
 
-P = I - 11^T / n, R_e is an effective resistance, and L_o the unweighted Laplacian of class o.
-Derivatives with respect to u_o are traces of products with L_o. S and X are the slack and dual
-matrices of the eigenvalue constraint.
+The iterate z holds u, followed by the auxiliary variables ("extras"): s if there is one, and tau.
+The constraints are those of `exact/`, with derivatives by the class rates instead of edge rates.
 """
 
 from typing import Any
@@ -22,14 +23,25 @@ from planner.solvers.gossip_rates.search.exact.resistance_cones import ConcaveCo
 
 
 class EdgeClasses:
-    """The classes of edges of a network: their Laplacians, and one edge of each."""
+    """The classes of edges of a network.
+
+    Attributes
+    ----------
+    label
+        The class of each edge, shape (m,).
+    count
+        The number K of classes.
+    size, cost, representative, laplacians
+        For each class: its number of edges, c_o, e_o, and the sparse matrix L_o.
+    """
 
     def __init__(self, view: NetworkView, label: IntArray) -> None:
-        self.view, self.label = view, label
+        self.view = view
+        self.label = label
         self.count = int(label.max()) + 1
         self.size: IntArray = np.bincount(label)
         self.cost: FloatArray = np.bincount(label, view.cost).astype(np.float64)
-        self.representative = np.unique(label, return_index=True)[1]
+        _, self.representative = np.unique(label, return_index=True)
         self.laplacians: list[Any] = [
             laplacian(view.nodes, view.ends[label == o], np.ones(int(self.size[o])))
             for o in range(self.count)
@@ -41,24 +53,28 @@ class EdgeClasses:
         return result
 
     def inverse(self, rate: FloatArray) -> FloatArray:
-        """Return L(u)^+, shape (n, n)."""
+        """Return the pseudo-inverse L(u)^+ for the class rates u, shape (n, n)."""
         return pseudo_inverse(self.view.nodes, self.view.ends, self.per_edge(rate))
 
     def potentials(self, inverse: FloatArray) -> FloatArray:
-        """Return L^+ b_e of each class's representative edge, shape (K, n)."""
+        """Return the node potentials of a unit current across each representative, shape (K, n)."""
         i, j = self.view.ends[self.representative].T
         result: FloatArray = inverse[i] - inverse[j]
         return result
 
     def resistances(self, potential: FloatArray) -> FloatArray:
         """Return the effective resistances of the representatives from their potentials, (K,)."""
-        (i, j), row = self.view.ends[self.representative].T, np.arange(self.count)
+        i, j = self.view.ends[self.representative].T
+        row = np.arange(self.count)
         result: FloatArray = potential[row, i] - potential[row, j]
         return result
 
 
 class ClassLmi(LaplacianLmi):
-    """L(u) + (constant + slope^T extras) P is positive definite orthogonal to constants."""
+    """S = L(u) + (constant + slope^T extras) P is positive definite on the vectors with sum zero.
+
+    The base class keeps the multiplier matrix X as `dual`, and S^-1 as `inverse`.
+    """
 
     def __init__(self, classes: EdgeClasses, slope: FloatArray, constant: float = 0.0) -> None:
         view = classes.view
@@ -66,67 +82,85 @@ class ClassLmi(LaplacianLmi):
         self.classes = classes
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add <X L_o, L_p S^-1> of all pairs of classes, and the terms of the extras."""
+        """Add tr(dS/dz_k X dS/dz_l S^-1) for all pairs of variables k and l."""
         self._invert()
-        k = self.classes.count
-        left = np.array([(block @ self.dual).ravel() for block in self.classes.laplacians])
-        right = np.array([(block @ self.inverse).T.ravel() for block in self.classes.laplacians])
-        hessian[:k, :k] += left @ right.T
+        count = self.classes.count
+        laplacians = self.classes.laplacians
+
+        # Pairs of classes: each trace is the dot product of two flattened matrices.
+        dual_products = np.array([(matrix @ self.dual).ravel() for matrix in laplacians])
+        inverse_products = np.array([(matrix @ self.inverse).T.ravel() for matrix in laplacians])
+        hessian[:count, :count] += dual_products @ inverse_products.T
         if not self.slope.any():
             return
+
+        # A class and an extra: tr(L_o X S^-1). Two extras: tr(X S^-1).
         product = self.dual @ self.inverse
-        cross = np.array([(block * product.T).sum() for block in self.classes.laplacians])
-        column = np.outer(cross, self.slope)
-        hessian[:k, k:] += column
-        hessian[k:, :k] += column.T
-        hessian[k:, k:] += np.outer(self.slope, self.slope) * float(np.trace(product))
+        class_terms = np.array([(matrix * product.T).sum() for matrix in laplacians])
+        cross_block = np.outer(class_terms, self.slope)
+        hessian[:count, count:] += cross_block
+        hessian[count:, :count] += cross_block.T
+        hessian[count:, count:] += np.outer(self.slope, self.slope) * float(np.trace(product))
 
     def adjoint_times(self, matrix: FloatArray) -> FloatArray:
-        """Return <dS / dz_k, matrix> for every variable."""
-        edges = super().adjoint_times(matrix)
+        """Return <dS / dz_k, matrix> for every variable; a class sums the terms of its edges."""
         m = len(self.ends)
-        shared = np.bincount(self.classes.label, edges[:m], self.classes.count)
-        return np.concatenate([shared, edges[m:]])
+        unreduced = super().adjoint_times(matrix)
+        by_class = np.bincount(self.classes.label, unreduced[:m], self.classes.count)
+        return np.concatenate([by_class, unreduced[m:]])
 
     def _matrix(self, z: FloatArray, constant: float) -> FloatArray:
-        k = self.classes.count
-        return super()._matrix(np.concatenate([self.classes.per_edge(z[:k]), z[k:]]), constant)
+        count = self.classes.count
+        unreduced = np.concatenate([self.classes.per_edge(z[:count]), z[count:]])
+        return super()._matrix(unreduced, constant)
 
 
 class ClassResistances(ConcaveCone):
-    """R_e(u) < z_s for one edge of every class, z_s being the variable after the rates."""
+    """The slack s - R_{e_o}(u) is positive for every class o.
+
+    `add_hessian` also computes the Jacobian J of the slacks, so it must be called first.
+    """
 
     def __init__(self, classes: EdgeClasses) -> None:
         self.classes = classes
-        self.size = self.edges = self.level = classes.count
+        self.size = self.edges = classes.count
+        self.limit_index = classes.count  # The position of s in z.
 
     def slack_at(self, z: FloatArray) -> FloatArray:
-        """Return z_s - R_e, and keep the potentials that R is read from."""
+        """Return the slacks, and store the inverse and the potentials for `add_hessian`."""
         self.inverse = self.classes.inverse(z[: self.size])
         self.potential = self.classes.potentials(self.inverse)
-        result: FloatArray = z[self.level] - self.classes.resistances(self.potential)
+        result: FloatArray = z[self.limit_index] - self.classes.resistances(self.potential)
         return result
 
     def jacobian_times(self, dz: FloatArray) -> FloatArray:
         """Return the Jacobian times a direction."""
-        result: FloatArray = self.slope @ dz[: self.size] + dz[self.level]
+        result: FloatArray = self.jacobian @ dz[: self.size] + dz[self.limit_index]
         return result
 
     def adjoint_times(self, weight: FloatArray) -> FloatArray:
-        """Return the transposed Jacobian times the weights."""
-        return np.concatenate([weight @ self.slope, [weight.sum(), 0.0]])
+        """Return the transposed Jacobian times the weights; tau does not occur in the slacks."""
+        return np.concatenate([weight @ self.jacobian, [weight.sum(), 0.0]])
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add J^T diag(theta / slack) J and the curvature sum theta_o Hessian of R_o."""
-        k, ratio = self.size, self.dual / self.slack
-        self.slope = np.empty((k, k))
+        """Add the Hessians of the resistances times their duals, and J^T diag(dual / slack) J."""
+        count = self.size
+
+        # With v the potentials of edge e_o, the first derivatives of its resistance are -v^T L_p v,
+        # and the second ones are 2 (L_p v)^T L^+ (L_q v).
+        self.jacobian = np.empty((count, count))
         for o, potential in enumerate(self.potential):
-            flow = np.array([block @ potential for block in self.classes.laplacians])
-            self.slope[o] = flow @ potential
-            hessian[:k, :k] += 2 * float(self.dual[o]) * flow @ self.inverse @ flow.T
-        half = self.slope * np.sqrt(ratio)[:, None]
-        hessian[:k, :k] += half.T @ half
-        column = ratio @ self.slope
-        hessian[:k, k] += column
-        hessian[k, :k] += column
-        hessian[k, k] += ratio.sum()
+            currents = np.array([matrix @ potential for matrix in self.classes.laplacians])
+            self.jacobian[o] = currents @ potential
+            curvature = 2 * float(self.dual[o]) * currents @ self.inverse @ currents.T
+            hessian[:count, :count] += curvature
+
+        ratio = self.dual / self.slack
+        scaled_rows = self.jacobian * np.sqrt(ratio)[:, None]
+        hessian[:count, :count] += scaled_rows.T @ scaled_rows
+
+        # The Jacobian's column for s is all ones.
+        limit_column = ratio @ self.jacobian
+        hessian[:count, self.limit_index] += limit_column
+        hessian[self.limit_index, :count] += limit_column
+        hessian[self.limit_index, self.limit_index] += ratio.sum()

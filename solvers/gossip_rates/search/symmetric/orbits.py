@@ -1,8 +1,14 @@
 """Symmetry reduction: the interior-point method with one rate per class of equivalent edges.
 
-The problems are convex, so some optimum is constant on the orbits of the automorphism group (Boyd,
-Diaconis, Parrilo and Xiao 2009). The certificate is expanded to the full graph, and is valid even
-if the classes are not true orbits. Large graphs with two classes get a one-dimensional search.
+The problems are convex, so some optimum is constant on the orbits of the graph's automorphism group
+(Boyd, Diaconis, Parrilo and Xiao 2009). The method finds classes of equivalent edges, and solves a
+small program in the class rates u, which `orbit_cones` states. That program fixes the objective at
+1, and minimises the total cost tau that this needs. The rates are then scaled to the real budget.
+
+The multipliers are expanded to a certificate (proof) for the full graph: a dual solution whose
+bound is verified, and is thus valid even if the classes are not true orbits. Large graphs and the
+total resistance are supported only with two classes, by the one-dimensional search of
+`two_classes`.
 """
 
 import math
@@ -16,7 +22,7 @@ from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.bounds import minimax_scale, squared_lengths, unscaled_terms
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, MessagesCertificate
-from planner.models.gossip_rates.proofs.check import bound_of
+from planner.models.gossip_rates.proofs.check import bound_of, with_bound
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.threads import blas_threads
@@ -25,7 +31,7 @@ from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.refusals import RATE_OBJECTIVES, refuses_limits
 from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
 from planner.solvers.gossip_rates.search.exact import newton
-from planner.solvers.gossip_rates.search.exact.cones import LinearRows, VariableBounds
+from planner.solvers.gossip_rates.search.exact.cones import Cone, LinearRows, VariableBounds
 from planner.solvers.gossip_rates.search.exact.interior_point import (
     ConicProgram,
     follow_central_path,
@@ -41,9 +47,14 @@ from planner.solvers.gossip_rates.search.symmetric.orbit_cones import (
 )
 from planner.solvers.gossip_rates.search.symmetric.two_classes import best_share, two_classes
 
+MAX_NODES = 1_200
+"""Size limit of the reduced program, whose matrices are dense with one row per node."""
 MAX_CLASSES = 60
 MAX_ENTRIES = 40_000_000
-"""Entries of one dense matrix per class."""
+"""Limit on classes times nodes squared, since each class needs such a matrix."""
+MAX_RANK = 300
+"""Most dimensions of the node embedding that a certificate stores."""
+
 ACCURACY = 1e-8
 """Smallest relative gap that is sought."""
 EXTRACTION_GAP = 1e-2
@@ -53,10 +64,6 @@ PATIENCE = 4
 """Steps without a better bound after which the run stops, once below `STALL_GAP`."""
 D_OPTIMAL_STEPS = 30
 """Multiplicative updates that give the starting point."""
-MAX_RANK = 300
-"""Dimensions of the embedding that are stored."""
-
-MAX_NODES = 1_200
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -66,12 +73,16 @@ def refuses(instance: GossipRates) -> str | None:
         return f"it does not support the objective `{view.objective}`"
     if (reason := refuses_limits(view)) is not None:
         return reason
+
     if _needs_two_classes(view):
-        two = (
+        if two_classes(view) is not None:
+            return None
+        return (
             f"above {MAX_NODES:,} nodes, and for `total_resistance`, it supports only two "
             "classes of edges"
         )
-        return two if two_classes(view) is None else None
+
+    # A cheap lower bound on the number of classes rules out most irregular graphs.
     if (minimum := min_class_count(view)) > MAX_CLASSES:
         return f"there are at least {minimum:,} classes of edges; use `newton` or `unfolding`"
     count = class_count(view)
@@ -90,11 +101,9 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
     with blas_threads(run.budget.workers):
-        return (
-            _solve_two_classes(instance, run)
-            if _needs_two_classes(instance.view)
-            else _solve_reduced(instance.view, run)
-        )
+        if _needs_two_classes(instance.view):
+            return _solve_two_classes(instance, run)
+        return _solve_reduced(instance.view, run)
 
 
 def _needs_two_classes(view: NetworkView) -> bool:
@@ -102,27 +111,30 @@ def _needs_two_classes(view: NetworkView) -> bool:
 
 
 def _solve_two_classes(instance: GossipRates, run: Run) -> Answer:
-    """Return the best two rates; those of `unfolding` where an eigenspace is too large."""
-    view, label = instance.view, two_classes(instance.view)
+    """Return the best rates for two classes, or fall back to a general method if that fails."""
+    view = instance.view
+    label = two_classes(view)
     assert label is not None, "other networks are refused"
+
     deadline = run.part(recheck=2 * verification_seconds(view))
     try:
         rate, proof = best_share(view, label, deadline)
     except ArithmeticError:
         return unfolding.solve(instance, run)
-    rate, value = rate * (view.total or 1.0), bound_of(view, proof)
-    if (
-        view.objective == "total_resistance"
-        and not deadline.ended_by
-        and not newton.refuses(instance)
-    ):
-        # The classes are heuristic, and a share near zero makes the bound inaccurate.
+    rate = rate * (view.total or 1.0)
+    bound = bound_of(view, proof)
+
+    # The classes are heuristic, and a share near zero makes the bound of the total resistance
+    # inaccurate. If a gap remains, the unreduced method can close it.
+    is_total_resistance = view.objective == "total_resistance"
+    if is_total_resistance and not deadline.ended_by and not newton.refuses(instance):
         objective = objective_of(view, rate)
-        if value is None or objective is None or objective > value * (1 + run.budget.gap):
+        if bound is None or objective is None or objective > bound * (1 + run.budget.gap):
             return newton.solve(instance, run)
+
     return Answer(
         plan=RatesPlan(rate=rate),
-        certificate=None if value is None else proof.model_copy(update={"value": value}),
+        certificate=None if bound is None else proof.model_copy(update={"value": bound}),
         notes=(f"{view.edges:,} edges share 2 rates.",),
         stopped_by=deadline.ended_by,
         deterministic=deadline.ended_by is None,
@@ -130,21 +142,27 @@ def _solve_two_classes(instance: GossipRates, run: Run) -> Answer:
 
 
 def _solve_reduced(view: NetworkView, run: Run) -> Answer:
+    """Run the interior-point method on the class rates, and return the best of its iterates."""
     model = _reduced_model(view, EdgeClasses(view, edge_classes(view)))
-    best, accuracy = _BestClassRates(model), max(ACCURACY, 0.1 * run.budget.gap)
+    best = _BestClassRates(model)
+    accuracy = max(ACCURACY, 0.1 * run.budget.gap)
 
     def on_iterate(z: FloatArray, mu: float) -> bool:
-        duality_gap, stopping = mu * model.barrier_degree / float(z[-1]), run.stopping() is not None
-        if duality_gap > EXTRACTION_GAP and not stopping:
+        """Update the incumbent from the iterate z, and return whether to stop."""
+        tau = float(z[-1])
+        duality_gap = mu * model.program.barrier_degree / tau
+        is_stopping = run.stopping() is not None
+        if duality_gap > EXTRACTION_GAP and not is_stopping:
             return False
+
         best.update(z)
         run.report("orbits", answer=best.answer(), objective=best.objective, bound=best.bound)
-        return best.gap() <= accuracy or best.is_stuck(duality_gap) or stopping
+        return best.gap() <= accuracy or best.is_stuck(duality_gap) or is_stopping
 
-    last = follow_central_path(model.program, on_iterate)
+    last_iterate = follow_central_path(model.program, on_iterate)
     if best.rate is None:
-        best.update(last)
-    if best.gap() > accuracy and isinstance(best.proof, MessagesCertificate):
+        best.update(last_iterate)
+    if best.gap() > accuracy:
         best.polish(run)
     return replace(best.answer(), stopped_by=run.stopping())
 
@@ -157,44 +175,55 @@ class _ReducedModel:
     program: ConicProgram
     eigenvalue: ClassLmi
     resistance: ClassResistances | None
-
-    @property
-    def barrier_degree(self) -> int:
-        """Number of complementarity pairs."""
-        return sum(cone.size for cone in self.program.cones)
+    """`None` for `fastest_mixing`, which does not limit the resistances."""
 
 
 def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
-    """Return the program of an objective and a start strictly inside."""
-    rate, k = _starting_rates(classes), classes.count
-    edge_rate = classes.per_edge(rate)
-    connectivity = float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, edge_rate))[1])
-    resistance = None
-    if view.objective != "fastest_mixing":
-        # `gradient_rate` is the total cost divided by the messages, so both share one program.
-        max_resistance = float(classes.resistances(classes.potentials(classes.inverse(rate))).max())
-        # Scaling the rates by k gives R / k and k lambda_2. This k leaves slack on both sides of s.
-        scale = 2 * np.sqrt(max_resistance / connectivity)
-        extras = [np.sqrt(max_resistance * connectivity)]
-        eigenvalue = ClassLmi(classes, np.array([-1.0, 0.0]))
-        resistance = ClassResistances(classes)
+    """Return the reduced program, with a strictly feasible start.
+
+    Its variables are the class rates, then for objectives with resistances a level s that separates
+    them from the algebraic connectivity lambda_2, and lastly tau.
+    """
+    rate = _starting_rates(classes)
+    matrix = dense_laplacian(view.nodes, view.ends, classes.per_edge(rate))
+    connectivity = float(np.linalg.eigvalsh(matrix)[1])
+
+    cones: list[Cone]
+    if view.objective == "fastest_mixing":
+        tau = 2 / connectivity
+        start = np.append(rate * tau, tau)
+        eigenvalue = ClassLmi(classes, slope=np.zeros(1), constant=-1.0)
+        resistance = None
+        cones = [eigenvalue]
     else:
-        scale, extras = 2 / connectivity, []
-        eigenvalue = ClassLmi(classes, np.zeros(1), -1.0)
-    size = k + len(extras) + 1
-    non_negative = VariableBounds(np.arange(k), 1.0, np.zeros(k), size)
-    table = np.concatenate([-classes.cost, np.zeros(len(extras)), [1.0]])[None]
-    budget = LinearRows(table, np.zeros(1))
-    cones = (eigenvalue, *([] if resistance is None else [resistance]), non_negative, budget)
-    start = np.concatenate([rate * scale, extras, [scale]])
-    program = ConicProgram(np.append(np.zeros(size - 1), 1.0), cones, start)
+        # `gradient_rate` is the total cost divided by the messages, so both share one program.
+        # Scaling the rates by tau gives R / tau and tau lambda_2, and s starts between the two.
+        max_resistance = float(classes.resistances(classes.potentials(classes.inverse(rate))).max())
+        tau = 2 * np.sqrt(max_resistance / connectivity)
+        level = np.sqrt(max_resistance * connectivity)
+        start = np.append(rate * tau, [level, tau])
+        eigenvalue = ClassLmi(classes, slope=np.array([-1.0, 0.0]))
+        resistance = ClassResistances(classes)
+        cones = [eigenvalue, resistance]
+
+    # The rates are non-negative, and their cost is at most tau.
+    count, variable_count = classes.count, len(start)
+    cones.append(VariableBounds(np.arange(count), 1.0, np.zeros(count), variable_count))
+    budget_row = np.zeros((1, variable_count))
+    budget_row[0, :count] = -classes.cost
+    budget_row[0, -1] = 1.0
+    cones.append(LinearRows(budget_row, np.zeros(1)))
+
+    program = ConicProgram(np.append(np.zeros(variable_count - 1), 1.0), tuple(cones), start)
     return _ReducedModel(classes, program, eigenvalue, resistance)
 
 
 def _starting_rates(classes: EdgeClasses) -> FloatArray:
-    """Return nearly D-optimal rates of total cost 1/2, blended with uniform ones to stay positive.
+    """Return nearly D-optimal class rates of total cost 1/2, blended with uniform ones.
 
-    Each step rate_e R_e / c_e raises the determinant (Silvey, Titterington and Torsney 1978).
+    D-optimal rates maximise the determinant of the Laplacian. Multiplying each rate by its edge's
+    resistance over its cost raises this determinant (Silvey, Titterington and Torsney 1978). The
+    uniform part keeps every rate away from zero.
     """
     uniform = np.full(classes.count, 1 / float(classes.cost.sum()))
     rate = uniform
@@ -210,12 +239,13 @@ class _BestClassRates:
     """The best rates and the best certificate among the iterates."""
 
     def __init__(self, model: _ReducedModel) -> None:
-        self.model, self.view = model, model.classes.view
-        self.sign = 1.0 if self.view.objective == "fewest_messages" else -1.0
+        self.model = model
+        self.view = model.classes.view
+        self.sign = newton.minimising_sign(self.view)
         self.rate: FloatArray | None = None
         self.objective: float | None = None
         self.proof: Proof | None = None
-        self.stalled = 0
+        self.stalled_steps = 0
 
     @property
     def bound(self) -> float | None:
@@ -223,45 +253,47 @@ class _BestClassRates:
         return None if self.proof is None else self.proof.value
 
     def update(self, z: FloatArray) -> None:
-        """Take the rates and the multipliers of a point, where they are better."""
+        """Keep the rates and the certificate of an iterate, each if it is better."""
         view, classes = self.view, self.model.classes
         rate = classes.per_edge(z[: classes.count])
         rate = rate * (view.total or 1.0) / float(view.cost @ rate)
         objective = objective_of(view, rate)
-        better = self.objective is None or (
+        is_better = self.objective is None or (
             objective is not None and self.sign * (objective - self.objective) < 0
         )
-        if better:
-            self.rate, self.objective = rate, objective
-        proof = (
-            self._messages_certificate(z)
-            if self.model.resistance is not None
-            else self._embedding_certificate()
-        )
-        self.stalled += 1
-        if proof is not None:
-            self._keep(proof)
+        if is_better:
+            self.rate = rate
+            self.objective = objective
+
+        self.stalled_steps += 1
+        if self.model.resistance is None:
+            self._submit_proof(self._embedding_certificate())
+        elif (proof := self._messages_certificate(z)) is not None:
+            self._submit_proof(proof)
 
     def polish(self, run: Run) -> None:
-        """Polish the certificate's reference rates for the objective `fewest_messages`."""
-        messages, proof = replace(self.view, objective="fewest_messages"), self.proof
-        value = None if proof is None else bound_of(messages, proof)
-        if isinstance(proof, MessagesCertificate) and value is not None:
-            known = proof.model_copy(update={"value": value})
-            self._keep(polished(messages, known, lambda: run.stopping() is not None))
-
-    def _keep(self, proof: Proof) -> None:
-        """Keep a certificate if its bound is tighter."""
-        value = bound_of(self.view, proof)
-        if value is None:
+        """Tighten the certificate by adjusting the rates at which it linearises the resistances."""
+        if not isinstance(self.proof, MessagesCertificate):
             return
-        proof = proof.model_copy(update={"value": value})
+
+        # The certificate has no duals of the budget, so it is polished as one of `fewest_messages`.
+        messages_view = replace(self.view, objective="fewest_messages")
+        proof = with_bound(messages_view, self.proof)
+        if proof is not None:
+            self._submit_proof(polished(messages_view, proof, lambda: run.stopping() is not None))
+
+    def _submit_proof(self, unverified: Proof) -> None:
+        """Compute the bound of a certificate, and keep the certificate if that is tighter."""
+        proof = with_bound(self.view, unverified)
+        if proof is None:
+            return
         if self.proof is None or self.sign * (proof.value - self.proof.value) > 0:
-            self.proof, self.stalled = proof, 0
+            self.proof = proof
+            self.stalled_steps = 0
 
     def is_stuck(self, duality_gap: float) -> bool:
         """Return whether the bound has stopped improving near the optimum."""
-        return self.stalled > PATIENCE and duality_gap < STALL_GAP
+        return self.stalled_steps > PATIENCE and duality_gap < STALL_GAP
 
     def gap(self) -> float:
         """Return the relative gap, infinity without a bound."""
@@ -276,12 +308,17 @@ class _BestClassRates:
         return Answer(plan=plan, certificate=self.proof, notes=(note,))
 
     def _messages_certificate(self, z: FloatArray) -> MessagesCertificate | None:
-        """Return the multipliers of the resistances, spread evenly over each class."""
+        """Return the certificate of an objective with resistances; `None` if it is degenerate.
+
+        The multiplier theta of each class's resistance is spread evenly over its edges. The factor
+        beta, which balances the resistances against lambda_2, is chosen for the tightest bound.
+        """
         view, classes, cone = self.view, self.model.classes, self.model.resistance
         assert cone is not None, "fewest messages limits resistances"
         theta = classes.per_edge(cone.dual / classes.size)
         rate = classes.per_edge(z[: classes.count])
         points = gram_factor(self.model.eigenvalue.dual)[:, :MAX_RANK]
+
         terms = unscaled_terms(view, points, theta, rate)
         if terms is None:
             return None
@@ -289,6 +326,7 @@ class _BestClassRates:
         return MessagesCertificate(value=0.0, points=points, theta=theta, reference=rate, beta=beta)
 
     def _embedding_certificate(self) -> EmbeddingCertificate:
+        """Return the certificate of lambda_2: a factor of the dual matrix, with a row per node."""
         points = gram_factor(self.model.eigenvalue.dual)[:, :MAX_RANK]
         dual = float((squared_lengths(points, self.view.ends) / self.view.cost).max())
         return EmbeddingCertificate(value=0.0, points=points, total_price=dual)

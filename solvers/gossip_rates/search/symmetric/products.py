@@ -1,13 +1,15 @@
 """Closed-form fastest mixing on Cartesian products of paths, cycles and complete graphs.
 
-These include grids, tori and hypercubes. Concatenating the optimal embeddings of the factors
-preserves edge lengths and adds the variances. Factors with n_1, n_2 nodes and optimal algebraic
-connectivities l_1, l_2 thus give 1 / lambda_2* = n_2 / l_1 + n_1 / l_2. Every copy of a factor gets
-its optimal rates, scaled to the connectivity lambda_2*.
+Fastest mixing maximises the algebraic connectivity lambda_2 over edge rates with a total of 1. Its
+dual embeds the nodes as points of maximum variance, such that no edge is longer than 1.
+
+Grids, tori and hypercubes are such products. Concatenating the optimal embeddings of the factors
+preserves edge lengths and adds the variances. Factors with n_1 and n_2 nodes and optimal
+connectivities l_1 and l_2 thus give 1 / lambda_2 = n_2 / l_1 + n_1 / l_2. Every copy of a factor
+gets that factor's optimal rates, scaled so that all factors have the same connectivity.
 """
 
 import math
-from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
@@ -17,7 +19,7 @@ from planner.models.gossip_rates.input.fields import Family
 from planner.models.gossip_rates.view import NetworkView
 
 MAX_COMPLETE_NODES = 1_500
-"""A complete network needs as many dimensions as it has nodes."""
+"""Size limit of a complete graph, whose embedding has as many dimensions as nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,18 +28,19 @@ class Factor:
 
     nodes: int
     connectivity: float
-    """lambda_2* of a budget of 1."""
+    """The optimal lambda_2 for a total rate of 1."""
     points: FloatArray
-    """Centred, no edge longer than 1."""
+    """The centred embedding, with one row per node."""
     rate: FloatArray
-    """Rate of the edge from each node to the next, or to all later ones; see `rate_of`."""
-    wraps: bool = False
+    """For each node, the optimal rate of its edges to higher-numbered nodes."""
+    is_cycle: bool = False
+    """Whether the last node has an edge back to node 0; the last entry of `rate` belongs to it."""
 
     def rate_of(self, first: IntArray, second: IntArray) -> FloatArray:
-        """Return the best rates of edges for a budget of 1."""
+        """Return the optimal rates of the edges between the nodes `first` and `second`."""
         low, high = np.minimum(first, second), np.maximum(first, second)
-        closing = self.wraps & (high - low > 1)
-        rate: FloatArray = self.rate[np.where(closing, high, low)]
+        closes_cycle = self.is_cycle & (high - low > 1)
+        rate: FloatArray = self.rate[np.where(closes_cycle, high, low)]
         return rate
 
 
@@ -54,7 +57,7 @@ def cycle(nodes: int) -> Factor:
     angle = 2 * math.pi * np.arange(nodes) / nodes
     points = np.stack([np.cos(angle), np.sin(angle)], axis=1) / (2 * math.sin(math.pi / nodes))
     connectivity = 2 * (1 - math.cos(2 * math.pi / nodes)) / nodes
-    return Factor(nodes, connectivity, points, np.full(nodes, 1 / nodes), wraps=True)
+    return Factor(nodes, connectivity, points, np.full(nodes, 1 / nodes), is_cycle=True)
 
 
 def complete(nodes: int) -> Factor:
@@ -67,18 +70,23 @@ def complete(nodes: int) -> Factor:
 def factors_of(family: Family) -> tuple[Factor, ...] | None:
     """Return the factors in the row-major order of the nodes; `None` for other families."""
     name, size = family.family, family.size
-    if name == "complete" and size[0] > MAX_COMPLETE_NODES:
-        return None
-    makers: dict[str, Callable[[], tuple[Factor, ...]]] = {
-        "path": lambda: (path(size[0]),),
-        "cycle": lambda: (cycle(size[0]),),
-        "complete": lambda: (complete(size[0]),),
-        "grid": lambda: tuple(path(side) for side in size if side > 1),
-        "torus": lambda: tuple(cycle(side) if side > 2 else path(2) for side in size if side > 1),
-        "hypercube": lambda: (path(2),) * size[0],
-        "ladder": lambda: tuple(path(side) for side in (2, size[0]) if side > 1),
-    }
-    return makers[name]() if name in makers else None
+    if name == "path":
+        return (path(size[0]),)
+    if name == "cycle":
+        return (cycle(size[0]),)
+    if name == "complete" and size[0] <= MAX_COMPLETE_NODES:
+        return (complete(size[0]),)
+    if name == "hypercube":
+        return (path(2),) * size[0]
+
+    # A side of length 1 has no edges, and a ring of two nodes has a single edge.
+    if name == "grid":
+        return tuple(path(side) for side in size if side > 1)
+    if name == "ladder":
+        return tuple(path(side) for side in (2, size[0]) if side > 1)
+    if name == "torus":
+        return tuple(cycle(side) if side > 2 else path(2) for side in size if side > 1)
+    return None
 
 
 def is_edge_transitive(family: Family) -> bool:
@@ -91,24 +99,32 @@ def is_edge_transitive(family: Family) -> bool:
 
 def product_mixing(view: NetworkView, factors: tuple[Factor, ...]) -> tuple[FloatArray, FloatArray]:
     """Return the optimal rates up to scale, shape (m,), and the embedding, shape (n, r)."""
+    # A node's coordinate on each axis is a node of that factor, shape (n, factors).
     sides = tuple(factor.nodes for factor in factors)
-    position = np.stack(np.unravel_index(np.arange(view.nodes), sides), axis=1)
-    points = np.hstack([f.points[position[:, axis]] for axis, f in enumerate(factors)])
-    first, second = position[view.ends[:, 0]], position[view.ends[:, 1]]
-    axis_of, rate = (first != second).argmax(axis=1), np.empty(view.edges)
+    coordinates = np.stack(np.unravel_index(np.arange(view.nodes), sides), axis=1)
+    points = np.hstack([factor.points[coordinates[:, axis]] for axis, factor in enumerate(factors)])
+
+    # The ends of an edge differ on exactly one axis, and the edge belongs to that factor.
+    i, j = view.ends.T
+    first, second = coordinates[i], coordinates[j]
+    axis_of_edge = (first != second).argmax(axis=1)
+    rate = np.empty(view.edges)
     for axis, factor in enumerate(factors):
-        on_axis = axis_of == axis
-        rate[on_axis] = (
-            factor.rate_of(first[on_axis, axis], second[on_axis, axis]) / factor.connectivity
-        )
+        on_axis = axis_of_edge == axis
+        factor_rate = factor.rate_of(first[on_axis, axis], second[on_axis, axis])
+        rate[on_axis] = factor_rate / factor.connectivity
     return rate, points
 
 
 def bipartite_points(left: int, right: int) -> FloatArray:
-    """Return the optimal embedding of K_(left, right): the larger side encircles the smaller."""
+    """Return the optimal embedding of a complete bipartite graph with sides of these sizes.
+
+    The nodes of the larger side lie on a unit circle, and those of the smaller side at its centre.
+    """
     small, large = sorted((left, right))
     if large == 1:
         return np.array([[0.5], [-0.5]])
+
     angle = 2 * math.pi * np.arange(large) / large
     circle = np.stack([np.cos(angle), np.sin(angle)], axis=1)
     middle = np.zeros((small, 2))

@@ -1,6 +1,17 @@
-"""Closed-form rates on trees: maximum algebraic connectivity and minimum total resistance."""
+"""Closed-form rates on trees: maximum algebraic connectivity and minimum total resistance.
+
+The tree has n nodes and m = n - 1 edges, each with a cost per exchange, and the total cost is
+limited. Both functions return the optimal rates up to a common factor.
+
+`tree_mixing` maximises the algebraic connectivity lambda_2 (Fiedler 1990). Give each edge the
+length sqrt(cost). The centre of gravity is the point of the tree, on a node or inside an edge, with
+the smallest sum of squared distances to all nodes. That sum is 1 / lambda_2 at a total cost of 1.
+The centre splits the tree into branches, and the moment of a branch or subtree is the sum of its
+nodes' distances from the centre.
+"""
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
@@ -13,18 +24,29 @@ class RootedTree:
     """A rooted tree, as parent pointers in breadth-first order."""
 
     order: IntArray
-    """Nodes, parents before children; the root first."""
+    """The nodes, parents before children; the root is first."""
     parent: IntArray
-    edge: IntArray
-    """Edge to the parent, shape (n,); -1 at the root."""
+    """The parent of each node, shape (n,)."""
+    parent_edge: IntArray
+    """The edge from each node to its parent, shape (n,); -1 at the root."""
+    lower_end: IntArray
+    """The end of each edge that is farther from the root, shape (m,)."""
 
     def subtree_sums(self, values: FloatArray) -> FloatArray:
         """Return the sum of values over the subtree below each node, itself included."""
         total: list[float] = values.tolist()
         parent: list[int] = self.parent.tolist()
-        for node in self.order[:0:-1].tolist():
+        for node in self.order[:0:-1].tolist():  # From the leaves up, without the root.
             total[parent[node]] += total[node]
         return np.array(total)
+
+
+class _Centre(NamedTuple):
+    """A point of the tree: `node` itself, or at a positive `offset` on its edge to `neighbour`."""
+
+    node: int
+    neighbour: int
+    offset: float
 
 
 def rooted(view: NetworkView, root: int) -> RootedTree:
@@ -36,119 +58,136 @@ def rooted(view: NetworkView, root: int) -> RootedTree:
     shape = (view.nodes, view.nodes)
     graph = sparse.csr_array((np.ones(view.edges), (i, j)), shape=shape)
     order, parent = csgraph.breadth_first_order(graph, root, directed=False)
-    edge = np.full(view.nodes, -1, dtype=np.int64)
-    below = np.where(parent[j] == i, j, i)
-    edge[below] = np.arange(view.edges)
-    return RootedTree(order.astype(np.int64), parent.astype(np.int64), edge)
+
+    lower_end = np.where(parent[j] == i, j, i)
+    parent_edge = np.full(view.nodes, -1, dtype=np.int64)
+    parent_edge[lower_end] = np.arange(view.edges)
+    return RootedTree(order.astype(np.int64), parent.astype(np.int64), parent_edge, lower_end)
 
 
 def tree_mixing(view: NetworkView) -> tuple[FloatArray, FloatArray]:
-    """Return the fastest mixing rates up to scale, (m,), and their dual embedding, (n, 2).
+    """Return the rates of maximum lambda_2, shape (m,), and the dual solution that proves them.
 
-    Give each edge the length sqrt(cost). The optimal lambda_2 is the inverse of the smallest sum of
-    squared distances to a point on the tree, its centre of gravity (Fiedler 1990). Each branch at
-    that point is embedded as a ray, in directions that centre the embedding X. The equation L X =
-    lambda_2 X then gives the rates edge by edge.
+    The dual solution X, shape (n, 2), places each node in the plane at its distance from the
+    centre of gravity.
     """
-    tree, length = rooted(view, 0), np.sqrt(view.cost)
-    node, neighbour, offset = _centre_of_gravity(view, tree, length)
-    centred_tree = rooted(view, node)
-    distance, branch = _distances(view, centred_tree, length, offset, neighbour)
-    moment = np.bincount(branch, distance)
-    direction = _directions(moment.astype(np.float64))
-    points = distance[:, None] * direction[branch]
-    subtree_moment = centred_tree.subtree_sums(distance)
-    below = np.empty(view.edges, dtype=np.int64)
-    below[centred_tree.edge[centred_tree.order[1:]]] = centred_tree.order[1:]
-    rate: FloatArray = subtree_moment[below] / length
+    length = np.sqrt(view.cost)
+    centre = _centre_of_gravity(view, rooted(view, 0), length)
+    tree = rooted(view, centre.node)
+    distance, branch = _distances(view, tree, length, centre)
+
+    # Each branch lies on a ray, in directions that put the mean of all points at the origin.
+    branch_moment = np.bincount(branch, distance).astype(np.float64)
+    points = distance[:, None] * _directions(branch_moment)[branch]
+
+    # Summing the eigenvalue equation L X = lambda_2 X over the subtree below an edge shows that the
+    # edge's rate times its length is proportional to the subtree's moment.
+    rate: FloatArray = tree.subtree_sums(distance)[tree.lower_end] / length
     return rate, points
 
 
-def _centre_of_gravity(
-    view: NetworkView, tree: RootedTree, length: FloatArray
-) -> tuple[int, int, float]:
-    """Return the centre of gravity as a node, a neighbour, and the distance towards that.
+def _centre_of_gravity(view: NetworkView, tree: RootedTree, length: FloatArray) -> _Centre:
+    """Return the centre of gravity, by walking down from the root of `tree`.
 
-    The walk descends while one branch holds more than half of the sum of distances.
+    The walk enters a child's subtree while that has more than half of the sum of all distances from
+    the current node.
     """
-    step = np.where(tree.edge >= 0, length[tree.edge], 0.0)
-    count = tree.subtree_sums(np.ones(view.nodes))
-    # Distances below a node, summed as seen from its parent.
-    moment = tree.subtree_sums(count * step)
-    children = np.argsort(tree.parent[tree.order[1:]], kind="stable")
-    child = tree.order[1:][children]
-    first = np.searchsorted(tree.parent[child], np.arange(view.nodes + 1))
-    node, above = int(tree.order[0]), 0.0
+    parent_length = np.where(tree.parent_edge >= 0, length[tree.parent_edge], 0.0)
+    subtree_size = tree.subtree_sums(np.ones(view.nodes))
+    # For each node, the sum of the distances from its parent to all nodes of its subtree.
+    moment = tree.subtree_sums(subtree_size * parent_length)
+
+    # The children of node v are by_parent[first_child[v] : first_child[v + 1]].
+    non_roots = tree.order[1:]
+    by_parent = non_roots[np.argsort(tree.parent[non_roots], kind="stable")]
+    first_child = np.searchsorted(tree.parent[by_parent], np.arange(view.nodes + 1))
+
+    node = int(tree.order[0])
+    moment_above = 0.0  # The sum of the distances from `node` to the nodes outside its subtree.
     while True:
-        below = child[first[node] : first[node + 1]]
-        total = above + float(moment[below].sum())
-        heavy = int(below[moment[below].argmax()]) if len(below) else -1
-        if heavy < 0 or 2 * moment[heavy] <= total:
-            return node, node, 0.0
-        offset = (2 * float(moment[heavy]) - total) / view.nodes
-        if offset < step[heavy]:
-            return node, heavy, offset
-        above = (
-            total - float(moment[heavy]) + float(step[heavy]) * (view.nodes - float(count[heavy]))
-        )
-        node = heavy
+        children = by_parent[first_child[node] : first_child[node + 1]]
+        if not len(children):
+            return _Centre(node, node, 0.0)
+        total = moment_above + float(moment[children].sum())
+        heaviest = int(children[moment[children].argmax()])
+        if 2 * moment[heaviest] <= total:
+            return _Centre(node, node, 0.0)
+
+        # At this distance towards the child, the moments of the two sides are equal.
+        offset = (2 * float(moment[heaviest]) - total) / view.nodes
+        if offset < parent_length[heaviest]:
+            return _Centre(node, heaviest, offset)
+
+        nodes_above = view.nodes - float(subtree_size[heaviest])
+        moment_above = total - float(moment[heaviest])
+        moment_above += float(parent_length[heaviest]) * nodes_above
+        node = heaviest
 
 
 def _distances(
-    view: NetworkView, centred_tree: RootedTree, length: FloatArray, offset: float, neighbour: int
+    view: NetworkView, tree: RootedTree, length: FloatArray, centre: _Centre
 ) -> tuple[FloatArray, IntArray]:
-    """Return each node's distance from the centre of gravity, and its branch."""
-    distance, branch = [0.0] * view.nodes, [0] * view.nodes
-    root = int(centred_tree.order[0])
-    parent = centred_tree.parent.tolist()
-    edge = centred_tree.edge.tolist()
-    inside = offset > 0
+    """Return each node's distance from the centre and its branch; `tree` is rooted at its node."""
+    root, neighbour, offset = centre
+    is_inside_edge = offset > 0
+    parents = tree.parent.tolist()
+    parent_edges = tree.parent_edge.tolist()
+
+    distance = [0.0] * view.nodes
+    branch = [0] * view.nodes
     distance[root] = offset
-    for index, node in enumerate(centred_tree.order[1:].tolist()):
-        above, step = parent[node], float(length[edge[node]])
-        if inside:
-            # The centre lies inside the edge from the root to `neighbour`: there are two branches.
-            across = node == neighbour and above == root
-            distance[node] = step - offset if across else distance[above] + step
-            branch[node] = 1 if across else branch[above]
+    for index, node in enumerate(tree.order[1:].tolist()):
+        parent = parents[node]
+        edge_length = float(length[parent_edges[node]])
+        if is_inside_edge and node == neighbour:
+            # A centre inside an edge has two branches: 0 on the root's side, and 1 on this side.
+            distance[node] = edge_length - offset
+            branch[node] = 1
+        elif not is_inside_edge and parent == root:
+            # A centre on a node has one branch for each child, and these come first in the order.
+            distance[node] = distance[parent] + edge_length
+            branch[node] = index
         else:
-            distance[node] = distance[above] + step
-            branch[node] = index if above == root else branch[above]
+            distance[node] = distance[parent] + edge_length
+            branch[node] = branch[parent]
     return np.array(distance), np.array(branch, dtype=np.int64)
 
 
 def _directions(moment: FloatArray) -> FloatArray:
-    """Return unit vectors, shape (branches, 2), with sum of moment times vector zero.
-
-    Three groups, none above half of the whole, form the sides of a triangle.
-    """
+    """Return a unit vector for each branch, shape (branches, 2), with sum(moment * vector) = 0."""
+    opposite_directions = np.array([[1.0, 0.0], [-1.0, 0.0]])
     if len(moment) <= 2:
-        return np.array([[1.0, 0.0], [-1.0, 0.0]])[: len(moment)]
-    group, sides = np.zeros(len(moment), dtype=np.int64), np.zeros(3)
+        return opposite_directions[: len(moment)]
+
+    # Pack the branches into three groups, largest first. No group exceeds half of the total moment,
+    # so the groups' moments are the side lengths of a triangle, whose sides sum to zero as vectors.
+    group = np.zeros(len(moment), dtype=np.int64)
+    sides = np.zeros(3)
     for branch in np.argsort(-moment).tolist():
         group[branch] = int(sides.argmin())
         sides[group[branch]] += float(moment[branch])
+
     a, b, c = sides.tolist()
-    if c == 0 or a >= b + c or b >= a + c or c >= a + b:
-        # A degenerate triangle has two equal halves. Centring later absorbs the rounding error.
-        return np.array([[1.0, 0.0], [-1.0, 0.0], [-1.0, 0.0]])[
-            np.where(group == int(sides.argmax()), 0, 1)
-        ]
+    is_degenerate = c == 0 or a >= b + c or b >= a + c or c >= a + b
+    if is_degenerate:
+        # The longest side balances the other two. Centring later absorbs the rounding error.
+        return opposite_directions[np.where(group == int(sides.argmax()), 0, 1)]
+
+    # The law of cosines gives the second direction, and the third closes the triangle.
     cosine = (c * c - a * a - b * b) / (2 * a * b)
+    first = np.array([1.0, 0.0])
     second = np.array([cosine, np.sqrt(max(0.0, 1 - cosine * cosine))])
-    third = -(a * np.array([1.0, 0.0]) + b * second) / c
-    return np.array([[1.0, 0.0], second, third])[group]
+    third = -(a * first + b * second) / c
+    return np.array([first, second, third])[group]
 
 
 def tree_resistance(view: NetworkView) -> FloatArray:
-    """Return the rates of least total resistance, up to scale, shape (m,).
+    """Return the rates of minimum total effective resistance, shape (m,).
 
-    An edge with k nodes on one side stands between k (n - k) pairs (Ghosh, Boyd, Saberi 2008).
+    An edge with k nodes on one side lies between k (n - k) pairs of nodes. Its optimal rate is
+    proportional to sqrt(k (n - k) / cost) (Ghosh, Boyd and Saberi 2008).
     """
     tree = rooted(view, 0)
-    count = tree.subtree_sums(np.ones(view.nodes))
-    below = np.empty(view.edges, dtype=np.int64)
-    below[tree.edge[tree.order[1:]]] = tree.order[1:]
-    side = count[below]
-    rate: FloatArray = np.sqrt(side * (view.nodes - side) / view.cost)
+    nodes_below = tree.subtree_sums(np.ones(view.nodes))[tree.lower_end]
+    rate: FloatArray = np.sqrt(nodes_below * (view.nodes - nodes_below) / view.cost)
     return rate

@@ -1,10 +1,19 @@
 """Kelley's cutting-plane method for the budget split between two classes of equivalent edges.
 
-The objective is concave in the first class's share of the budget, parametrised by its log-odds. An
-optimistic surrogate is maximised by bisection, and refined at its maximiser until that stops
-moving. Each Fiedler eigenspace gives a cutting plane on lambda_2 (Kelley 1960). Resistances come
-from a Galerkin projection onto the potentials computed so far. A convex combination of the active
-constraints on both sides of the optimum is a certificate for the full graph.
+If the edges form two symmetric classes, as in a rectangular torus, all edges of a class share one
+rate. The only decision is then the share s of the total budget that class 0 gets. The search
+represents it by its log-odds, log(s / (1 - s)).
+
+It maximises a "merit" that is concave in s: the algebraic connectivity lambda_2, or
+sqrt(lambda_2 / R) with R the largest effective resistance of an edge. Computing these on a large
+graph is costly, so the search keeps a cheap surrogate that never underestimates the merit:
+
+- Each Fiedler eigenspace found so far gives a linear upper bound on lambda_2, a cutting plane
+  (Kelley 1960).
+- R is computed within the span of the node potentials found so far (a Galerkin projection).
+
+The search alternates between making the surrogate exact at the current split, and maximising it by
+bisection, until the split stops moving. The total resistance is smooth, and needs no surrogate.
 """
 
 import functools
@@ -38,164 +47,229 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Part
 from planner.solvers.gossip_rates.search.large.reweighting import Proof
 
+# The numbers below are tuning values.
 EQUALITY_TOLERANCE = 1e-9
+"""Relative difference up to which two resistances or eigenvalues count as equal."""
+POTENTIAL_TOLERANCE = 1e-5
+"""The same for the norms of potentials."""
+SAMPLE = 6
+"""Edges of each class whose potentials are compared."""
+
 CONVERGENCE_TOLERANCE = 1e-7
-BISECTION_TOLERANCE, POTENTIAL_TOLERANCE = 1e-11, 1e-5
+"""Change of the log-odds, or of an eigenspace, at which an iteration has converged."""
+BISECTION_TOLERANCE = 1e-11
 MAX_REFINEMENTS = 30
 TRUST_RADIUS = 3.0
 """Largest change of the log-odds per refinement."""
 MAX_LOG_ODDS = 17.0
-SAMPLE = 6
-"""Edges of each class whose potentials are compared."""
-BLOCK_WIDTHS, INVERSE_ITERATIONS = (6, 24, 96), 12
-"""Block sizes that are tried for an eigenspace, and the iteration limit for each."""
+"""Limit on the log-odds, at which the smaller share is about 4e-8."""
+
+BLOCK_WIDTHS = (6, 24, 96)
+"""Numbers of vectors that are tried until they span more than the Fiedler eigenspace."""
+INVERSE_ITERATIONS = 12
+
+TOWARDS_CLASS_0 = (1, -1)
+"""The derivative of the two classes' shares by s."""
 
 
 def two_classes(view: NetworkView) -> IntArray | None:
-    """Return 0 or 1 for each edge, (m,), if costs, degrees and resistances tell two kinds apart.
+    """Return the class, 0 or 1, of each edge, shape (m,); `None` unless there are two classes.
 
-    The classes need not be orbits; the certificate is valid either way.
+    Edges count as equivalent if their costs, end degrees and effective resistances agree. They need
+    not be truly symmetric; the certificate of `best_share` is valid either way.
     """
     return _two_classes(view.nodes, view.ends.astype(np.int64).tobytes(), view.cost.tobytes())
 
 
 @functools.lru_cache(maxsize=1)
-def _two_classes(nodes: int, pairs: bytes, costs: bytes) -> IntArray | None:
-    ends, cost = np.frombuffer(pairs, dtype=np.int64).reshape(-1, 2), np.frombuffer(costs)
-    degree = np.sort(np.bincount(ends.ravel())[ends], axis=1)
-    kind = np.unique(degree @ [nodes, 1] + 1j * cost, return_inverse=True)[1]
-    if kind.max() > 1 or components(nodes, ends).max() > 0 or is_unfactorisable(nodes, ends):
+def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray | None:
+    """Compute `two_classes`; the arrays are passed as bytes, so that the result can be cached."""
+    ends = np.frombuffer(ends_bytes, dtype=np.int64).reshape(-1, 2)
+    cost = np.frombuffer(cost_bytes)
+
+    # Classify by end degrees and cost first, which one complex number per edge encodes.
+    end_degrees = np.sort(np.bincount(ends.ravel())[ends], axis=1)
+    _, label = np.unique(end_degrees @ [nodes, 1] + 1j * cost, return_inverse=True)
+    if label.max() > 1 or components(nodes, ends).max() > 0:
+        return None
+
+    # Give up if the resistances are too expensive.
+    if is_unfactorisable(nodes, ends):
         return None
     if has_heavy_fill(nodes, ends) and orbits(nodes, ends, 1 / cost) is None:
         return None
+
+    # Resistances may split a single class, and must then be constant within both classes.
     log_resistance = np.log(resistances(nodes, ends, np.ones(len(ends))))
-    if kind.max() == 0 and np.ptp(log_resistance) > EQUALITY_TOLERANCE:
-        kind = (log_resistance > (log_resistance.min() + log_resistance.max()) / 2).astype(np.int64)
-    if (
-        not kind.any()
-        or max(np.ptp(log_resistance[kind == k]) for k in (0, 1)) > EQUALITY_TOLERANCE
-    ):
+    if label.max() == 0 and np.ptp(log_resistance) > EQUALITY_TOLERANCE:
+        midpoint = (log_resistance.min() + log_resistance.max()) / 2
+        label = (log_resistance > midpoint).astype(np.int64)
+    if not label.any():
         return None
-    # All bridges have one resistance, wherever they are; their potentials tell them apart.
+    if max(np.ptp(log_resistance[label == k]) for k in (0, 1)) > EQUALITY_TOLERANCE:
+        return None
+
+    # All bridges have the same resistance, wherever they are. The node potentials of a unit current
+    # across an edge tell them apart, so compare these for a sample of each class.
     rng = np.random.default_rng(0)
-    sample = np.concatenate([rng.choice(np.flatnonzero(kind == k), SAMPLE) for k in (0, 1)])
+    sample = np.concatenate([rng.choice(np.flatnonzero(label == k), SAMPLE) for k in (0, 1)])
     potential = laplacian_solver(nodes, ends, 1 / cost)(incidence(nodes, ends[sample]).toarray())
-    size = np.log(np.linalg.norm(potential, axis=0)).reshape(2, SAMPLE)
-    return kind if np.ptp(size, axis=1).max() < POTENTIAL_TOLERANCE else None
+    log_norm = np.log(np.linalg.norm(potential, axis=0)).reshape(2, SAMPLE)
+    return label if np.ptp(log_norm, axis=1).max() < POTENTIAL_TOLERANCE else None
 
 
 def best_share(view: NetworkView, label: IntArray, deadline: Part) -> tuple[FloatArray, Proof]:
-    """Return the best rates of a total cost of 1, and a proof whose `value` is left to the check.
+    """Return the best rates of a total cost of 1, shape (m,), and a certificate for all rates.
 
-    Raises `ArithmeticError` if the Fiedler eigenspace cannot be separated from the next.
+    `label` gives the class of each edge. The caller computes the certificate's `value`. Raises
+    `ArithmeticError` if the Fiedler eigenspace cannot be separated from the next.
     """
-    model = _Surrogate(view, label)
-    log_odds = math.log(model.cost[0] / model.cost[1])
+    surrogate = _Surrogate(view, label)
+    log_odds = math.log(surrogate.class_cost[0] / surrogate.class_cost[1])  # Equal rates.
     if view.objective == "total_resistance":
-        return _min_total_resistance(model, log_odds, deadline)
+        return _min_total_resistance(surrogate, log_odds, deadline)
+
     visited = []
     for _ in range(MAX_REFINEMENTS):
-        model.refine(log_odds)
-        visited.append((model.evaluate(log_odds).merit, log_odds))
+        surrogate.refine(log_odds)
+        visited.append((surrogate.evaluate(log_odds).merit, log_odds))
+
+        # Maximise the surrogate within the trust region, by bisection on the sign of its slope.
         low = max(log_odds - TRUST_RADIUS, -MAX_LOG_ODDS)
         high = min(log_odds + TRUST_RADIUS, MAX_LOG_ODDS)
         while high - low > BISECTION_TOLERANCE:
             middle = (low + high) / 2
-            low, high = (middle, high) if model.evaluate(middle).slope > 0 else (low, middle)
-        moved, log_odds = abs(low - log_odds), low
-        if moved < CONVERGENCE_TOLERANCE:
-            return model.rate(log_odds), model.proof(low, high)
+            if surrogate.evaluate(middle).slope > 0:
+                low = middle
+            else:
+                high = middle
+
+        if abs(low - log_odds) < CONVERGENCE_TOLERANCE:
+            return surrogate.rate(low), surrogate.proof(low, high)
+        log_odds = low
         if deadline.is_late():
             break
+
     # The surrogate is exact only where it was refined, so return the best such point.
     _, log_odds = max(visited)
-    return model.rate(log_odds), model.proof(log_odds, log_odds)
+    return surrogate.rate(log_odds), surrogate.proof(log_odds, log_odds)
 
 
 @dataclass(frozen=True, slots=True)
 class _SurrogateValue:
-    """The active eigenspace and class at one split, the objective, and its logarithmic slope."""
+    """The surrogate at one split."""
 
     space: int
+    """Index of the eigenspace whose cutting plane is lowest."""
     edge_class: int
+    """The class with the larger resistance."""
     merit: float
     slope: float
+    """Derivative of the logarithm of the merit by the share s."""
 
 
 def _shares(log_odds: float) -> FloatArray:
+    """Return the budget shares (s, 1 - s) of the two classes."""
     return np.asarray(1 / (1 + np.exp([-log_odds, log_odds])))
 
 
 class _Surrogate:
-    """An upper model of the objective, from the eigenspaces and potentials computed so far."""
+    """An upper bound on the merit, from the eigenspaces and potentials computed so far.
+
+    The Laplacian at a split is s L_0 + (1 - s) L_1, where L_k gives class k the whole budget.
+    """
 
     def __init__(self, view: NetworkView, label: IntArray) -> None:
-        self.view, self.label, self.cost = view, label, np.bincount(label, view.cost)
-        self._rows = [incidence(view.nodes, view.ends[label == k]).T for k in (0, 1)]
-        self._injections = incidence(
-            view.nodes, view.ends[[label.argmin(), label.argmax()]]
-        ).toarray()
-        self._spaces, self._cuts = list[FloatArray](), np.zeros((0, 2))
-        self._basis = np.zeros((view.nodes, 0))
+        self.view = view
+        self.label = label
+        self.class_cost = np.bincount(label, view.cost)
+        self._class_incidence = [incidence(view.nodes, view.ends[label == k]).T for k in (0, 1)]
+
+        # A unit current across one edge of each class, shape (n, 2).
+        representatives = [label.argmin(), label.argmax()]
+        self._currents = incidence(view.nodes, view.ends[representatives]).toarray()
+
+        # Each eigenspace X has one row of `_cuts`, with tr(X^T L_k X) for both classes.
+        self._eigenspaces: list[FloatArray] = []
+        self._cuts = np.zeros((0, 2))
+        self._potential_basis = np.zeros((view.nodes, 0))
 
     def rate(self, log_odds: float) -> FloatArray:
-        """Return the rates of all edges, (m,)."""
-        return np.asarray((_shares(log_odds) / self.cost)[self.label])
+        """Return the rates of all edges at a split, shape (m,)."""
+        return np.asarray((_shares(log_odds) / self.class_cost)[self.label])
 
     def refine(self, log_odds: float) -> None:
         """Make the surrogate exact at one split."""
-        view, rate = self.view, self.rate(log_odds)
+        view = self.view
+        rate = self.rate(log_odds)
         matrix = laplacian(view.nodes, view.ends, rate).tocsc()
-        claimed = float((self._cuts @ _shares(log_odds)).min(initial=np.inf)) * (
-            1 - CONVERGENCE_TOLERANCE
-        )
-        # Negative pivots count the eigenvalues below the shift (Sylvester).
-        if not self._spaces or (_shifted(matrix, claimed).U.diagonal() < 0).sum() > 1:
-            start = lowest_vectors(view.nodes, view.ends, rate, 1, 1e-4)[1][:, 0]
-            self._spaces.append(_eigenspace(matrix, start))
-            cut = self._energies(self._spaces[-1]).trace(axis1=1, axis2=2)
-            self._cuts = np.vstack([self._cuts, cut])
-        if view.objective != "fastest_mixing":
-            potentials = laplacian_solver(view.nodes, view.ends, rate)(self._injections)
-            both = np.hstack([self._basis, potentials / np.linalg.norm(potentials, axis=0)])
-            basis, size, _ = np.linalg.svd(both, full_matrices=False)
-            self._basis = basis[:, size > EQUALITY_TOLERANCE]
-            self._projected = self._energies(self._basis)
-            self._rhs = self._basis.T @ self._injections
 
-    def _energies(self, columns: FloatArray) -> FloatArray:
-        """Return X^T L X of each class, (2, r, r)."""
-        drops = [rows @ columns for rows in self._rows]
-        return np.asarray(np.array([drop.T @ drop for drop in drops]) / self.cost[:, None, None])
+        # Add a cutting plane if the true lambda_2 is below all known ones.
+        lowest_cut = float((self._cuts @ _shares(log_odds)).min(initial=np.inf))
+        threshold = lowest_cut * (1 - CONVERGENCE_TOLERANCE)
+        if not self._eigenspaces or _is_above_lambda_2(_shifted_factors(matrix, threshold)):
+            _, rough_vectors = lowest_vectors(view.nodes, view.ends, rate, 1, 1e-4)
+            eigenspace = _eigenspace(matrix, rough_vectors[:, 0])
+            cut = self._project(eigenspace).trace(axis1=1, axis2=2)
+            self._eigenspaces.append(eigenspace)
+            self._cuts = np.vstack([self._cuts, cut])
+
+        # Extend the orthonormal basis by the exact potentials at this split.
+        if view.objective != "fastest_mixing":
+            potentials = laplacian_solver(view.nodes, view.ends, rate)(self._currents)
+            normalised = potentials / np.linalg.norm(potentials, axis=0)
+            extended = np.hstack([self._potential_basis, normalised])
+            basis, singular_values, _ = np.linalg.svd(extended, full_matrices=False)
+            self._potential_basis = basis[:, singular_values > EQUALITY_TOLERANCE]
+            self._projected_laplacians = self._project(self._potential_basis)
+            self._projected_currents = self._potential_basis.T @ self._currents
+
+    def _project(self, columns: FloatArray) -> FloatArray:
+        """Return X^T L_k X of both classes for the r columns X, shape (2, r, r)."""
+        differences = [matrix @ columns for matrix in self._class_incidence]
+        products = np.array([difference.T @ difference for difference in differences])
+        return np.asarray(products / self.class_cost[:, None, None])
 
     def evaluate(self, log_odds: float) -> _SurrogateValue:
-        """Return the surrogate's value and slope at one split."""
+        """Return the surrogate's merit and slope at one split."""
         share = _shares(log_odds)
         space = int((self._cuts @ share).argmin())
         connectivity = float(self._cuts[space] @ share)
-        slope = float(self._cuts[space] @ [1, -1]) / connectivity
+        slope = float(self._cuts[space] @ TOWARDS_CLASS_0) / connectivity
         if self.view.objective == "fastest_mixing":
             return _SurrogateValue(space, 0, connectivity, slope)
-        potential = np.linalg.solve(np.tensordot(share, self._projected, 1), self._rhs)
-        energy = np.einsum("ak,cab,bk->kc", potential, self._projected, potential)
-        kind = int((energy @ share).argmax())
-        resistance = float(energy[kind] @ share)
-        slope += float(energy[kind] @ [1, -1]) / resistance
-        return _SurrogateValue(space, kind, math.sqrt(connectivity / resistance), slope / 2)
+
+        # A resistance is the energy of its unit current. energy[k, c] is the part that the current
+        # across an edge of class k dissipates in class c, per unit of that class's share.
+        projected = self._projected_laplacians
+        potential = np.linalg.solve(np.tensordot(share, projected, 1), self._projected_currents)
+        energy = np.einsum("ak,cab,bk->kc", potential, projected, potential)
+        edge_class = int((energy @ share).argmax())
+        resistance = float(energy[edge_class] @ share)
+        slope += float(energy[edge_class] @ TOWARDS_CLASS_0) / resistance
+        return _SurrogateValue(space, edge_class, math.sqrt(connectivity / resistance), slope / 2)
 
     def proof(self, low: float, high: float) -> Proof:
-        """Combine the active constraints at two splits so that their slopes cancel."""
+        """Return a dual solution for the full graph, from two splits that bracket the optimum.
+
+        It is the convex combination of their eigenspaces and resistances whose slope is zero.
+        """
         left, right = self.evaluate(low), self.evaluate(high)
-        left_weight = (
-            right.slope / (right.slope - left.slope) if left.slope > 0 > right.slope else 0.0
-        )
-        sides = ((left, left_weight), (right, 1 - left_weight))
-        points = np.hstack([math.sqrt(weight) * self._spaces[side.space] for side, weight in sides])
+        left_weight = 0.0
+        if left.slope > 0 > right.slope:
+            left_weight = right.slope / (right.slope - left.slope)
+        right_weight = 1 - left_weight
+
+        left_points = math.sqrt(left_weight) * self._eigenspaces[left.space]
+        right_points = math.sqrt(right_weight) * self._eigenspaces[right.space]
+        points = np.hstack([left_points, right_points])
         if self.view.objective == "fastest_mixing":
             return EmbeddingCertificate(value=0.0, points=points)
-        theta = np.bincount(
-            [left.edge_class, right.edge_class], [left_weight, 1 - left_weight], 2
-        ) / np.bincount(self.label)
+
+        # theta, the weight of each edge's resistance, is spread evenly within a class.
+        classes = [left.edge_class, right.edge_class]
+        class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
+        theta = class_weight / np.bincount(self.label)
         return MessagesCertificate(
             value=0.0,
             points=points,
@@ -206,55 +280,83 @@ class _Surrogate:
         )
 
 
-def _shifted(matrix: Any, shift: float) -> Any:
+def _shifted_factors(matrix: Any, shift: float) -> Any:
+    """Return the sparse LU factors of matrix - shift I."""
     from scipy import sparse
 
     return sparse_lu(matrix - shift * sparse.eye_array(matrix.shape[0], format="csc"))
 
 
+def _is_above_lambda_2(factors: Any) -> bool:
+    """Return whether the shift of a factorised Laplacian exceeds its second eigenvalue.
+
+    By Sylvester's law of inertia, the negative pivots count the eigenvalues below the shift.
+    """
+    return bool((factors.U.diagonal() < 0).sum() > 1)
+
+
 def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
-    """Return a basis of the Fiedler eigenspace, (n, r), of Frobenius norm 1.
+    """Return a basis of a Laplacian's Fiedler eigenspace, shape (n, r), of Frobenius norm 1.
 
     Only the full eigenspace is invariant under the graph's symmetries. It is found by block inverse
-    iteration, shifted by the Rayleigh quotient of the approximate eigenvector `start`.
+    iteration with a shift just below lambda_2. `start` is an approximate unit eigenvector.
     """
-    factors = _shifted(matrix, float(start @ (matrix @ start)) * (1 - EQUALITY_TOLERANCE))
-    if (factors.U.diagonal() < 0).sum() > 1:
-        if (bracket := bracket_fiedler(matrix, start)) is None:
+    rayleigh_quotient = float(start @ (matrix @ start))
+    factors = _shifted_factors(matrix, rayleigh_quotient * (1 - EQUALITY_TOLERANCE))
+    if _is_above_lambda_2(factors):
+        eigenpair = bracket_fiedler(matrix, start)
+        if eigenpair is None:
             raise ArithmeticError("the second eigenvalue cannot be enclosed")
-        factors = _shifted(matrix, bracket[0] * (1 - EQUALITY_TOLERANCE))
+        lambda_2, _ = eigenpair
+        factors = _shifted_factors(matrix, lambda_2 * (1 - EQUALITY_TOLERANCE))
+
+    nodes = len(start)
     rng = np.random.default_rng(0)
     for width in BLOCK_WIDTHS:
-        block = rng.standard_normal((len(start), min(width, len(start) - 1)))
+        block = rng.standard_normal((nodes, min(width, nodes - 1)))
         space = block[:, :0]
         for _ in range(INVERSE_ITERATIONS):
             block = factors.solve(block)
-            block = np.linalg.qr(block - block.mean(axis=0))[0]
+            block, _ = np.linalg.qr(block - block.mean(axis=0))
+
+            # Keep the Ritz vectors that share the lowest Ritz value, until their span is stable.
             values, rotation = np.linalg.eigh(block.T @ (matrix @ block))
-            old = space
-            space = block @ rotation[:, values < values[0] + EQUALITY_TOLERANCE * abs(values[0])]
-            if np.linalg.norm(space - old @ (old.T @ space)) < CONVERGENCE_TOLERANCE:
+            is_lowest = values < values[0] + EQUALITY_TOLERANCE * abs(values[0])
+            previous = space
+            space = block @ rotation[:, is_lowest]
+            if np.linalg.norm(space - previous @ (previous.T @ space)) < CONVERGENCE_TOLERANCE:
                 break
+
+        # If the eigenspace fills the block, it may have further dimensions.
         if space.shape[1] < width:
             return np.asarray(space / np.linalg.norm(space))
     raise ArithmeticError("the second eigenspace cannot be separated from the next")
 
 
 def _min_total_resistance(
-    model: _Surrogate, log_odds: float, deadline: Part
+    surrogate: _Surrogate, log_odds: float, deadline: Part
 ) -> tuple[FloatArray, Proof]:
-    """Equalise the two classes' sensitivities per unit of cost, by the secant method."""
-    view, step, before = model.view, 0.0, 0.0
+    """Find the split at which both classes lower the total resistance equally per unit of cost.
+
+    The secant method seeks the zero of the imbalance, the logarithm of the ratio of the two gains.
+    """
+    view = surrogate.view
+    step = previous_imbalance = 0.0
     for _ in range(MAX_REFINEMENTS):
-        slope = complex_step_sensitivities(view.nodes, view.ends, model.rate(log_odds))[1]
-        excess = float(np.log(np.bincount(model.label, slope) / model.cost) @ [1, -1])
-        if (
-            abs(excess) < CONVERGENCE_TOLERANCE
-            or abs(log_odds) > MAX_LOG_ODDS
-            or deadline.is_late()
-        ):
+        _, sensitivity = complex_step_sensitivities(view.nodes, view.ends, surrogate.rate(log_odds))
+        gain_per_cost = np.bincount(surrogate.label, sensitivity) / surrogate.class_cost
+        imbalance = float(np.log(gain_per_cost) @ TOWARDS_CLASS_0)
+        has_converged = abs(imbalance) < CONVERGENCE_TOLERANCE
+        if has_converged or abs(log_odds) > MAX_LOG_ODDS or deadline.is_late():
             break
-        secant = max((before - excess) / step, EQUALITY_TOLERANCE) if step else 2.0
-        step, before = float(np.clip(excess / secant, -TRUST_RADIUS, TRUST_RADIUS)), excess
+
+        # The first step assumes that a gain falls with the square of its rate, as in a tree.
+        decline = 2.0
+        if step:
+            decline = max((previous_imbalance - imbalance) / step, EQUALITY_TOLERANCE)
+        step = float(np.clip(imbalance / decline, -TRUST_RADIUS, TRUST_RADIUS))
+        previous_imbalance = imbalance
         log_odds += step
-    return model.rate(log_odds), ReferenceCertificate(value=0.0, reference=model.rate(log_odds))
+
+    rate = surrogate.rate(log_odds)
+    return rate, ReferenceCertificate(value=0.0, reference=rate)
