@@ -49,8 +49,9 @@ def _fits_orbits(instance: GossipRates) -> str | None:
 def _fits_unfolding(instance: GossipRates) -> str | None:
     """Accept large graphs; the threshold is higher where reweighting leaves a wide gap."""
     view = instance.view
-    has_more_than_total_budget = refuses_limits(view) is not None
-    if view.objective in ("total_resistance", *SYNCHRONOUS) or has_more_than_total_budget:
+
+    # `refuses_limits` detects any limit besides the total budget.
+    if view.objective in ("total_resistance", *SYNCHRONOUS) or refuses_limits(view) is not None:
         max_newton_edges = newton.MAX_EDGES
     else:
         max_newton_edges = newton.SLOW_EDGES

@@ -234,8 +234,8 @@ class MixingReweighting(Reweighting):
             self.proof = EmbeddingCertificate(points=self._embedding.points, **fields)
         self._update_rates(gradient / self.allocator.dual_cost)
 
-        old_share = (1 - AVERAGING_WEIGHT) * self._average_rate
-        self._average_rate = old_share + AVERAGING_WEIGHT * self.rate
+        decayed_average = (1 - AVERAGING_WEIGHT) * self._average_rate
+        self._average_rate = decayed_average + AVERAGING_WEIGHT * self.rate
 
     def update_best(self) -> None:
         """Evaluate the moving average; a decrease means oscillation, and lowers the momentum."""

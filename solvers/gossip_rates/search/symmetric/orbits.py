@@ -207,7 +207,8 @@ def _reduced_model(view: NetworkView, classes: EdgeClasses) -> _ReducedModel:
         cones = [eigenvalue, resistance]
 
     # The rates are non-negative, and their cost is at most tau.
-    count, variable_count = classes.count, len(start)
+    count = classes.count
+    variable_count = len(start)
     cones.append(VariableBounds(np.arange(count), 1.0, np.zeros(count), variable_count))
     budget_row = np.zeros((1, variable_count))
     budget_row[0, :count] = -classes.cost
