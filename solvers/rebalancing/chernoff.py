@@ -1,12 +1,24 @@
 """A Chernoff bound on each layer's expected peak GPU load, updated as its placement changes.
 
-If the time of GPU g is normal with mean m_g and variance v_g, then for every b > 0
+Each of L layers has G GPUs with c slots, and each slot holds a replica of an expert. A GPU's time
+is its load divided by its speed. If the time of GPU g is normal with mean m_g and variance v_g,
+then for every b > 0
 
-    E[max time] <= log(sum_g exp(b m_g + b^2 v_g / 2)) / b.
+    E[max time] <= log(sum_g exp(x_g)) / b,    where x_g = b m_g + b^2 v_g / 2.
 
-A GPU's exponent is the dot product of a vector for one of its replicas (`replica`) and a vector for
-all its others (`rest`), so a matrix product scores every replica in every slot. At equal speeds
-these products are exact: they lie on a grid of 2^-14 and stay below 2^10.
+We call x_g the GPU's *exponent*, and exp(x_g) its *term*. The local search minimises the sum of
+the terms. For that it needs the exponent that a GPU would have with another replica in one slot.
+This exponent is the dot product of a vector for the replica and a vector for the rest of the GPU:
+
+    component   vector `replica`            vector `rest`, on a GPU of speed s
+    CONSTANT    1                           the exponent if the slot were empty
+    MEAN        b x its mean load           1 / s
+    VARIANCE    b^2 x its variance          1 / (2 s^2)
+    FACTORS     b x its factor loadings     the sum of FACTORS over the other slots, / s^2
+
+The product of the FACTORS is the covariance with the other slots. One matrix product thus scores
+every replica in every slot. At equal speeds it is exact in single precision, and so equal on all
+processors: its values lie on a grid of 2^-14 and stay below 2^10.
 """
 
 import numpy as np
@@ -15,16 +27,29 @@ from planner.solvers.rebalancing import Float32Array, FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast, on_grid
 
 SHARPNESS = 2.0
-"""b times the standard deviation of the GPUs' mean times, if loads do not vary. If variation
-dominates, b is one over its standard deviation; a larger b overrates it, as GPUs are correlated."""
-RESCALE = 1.4
-"""Factor by which b may lag behind the improving balance."""
-MAX_MEAN, MAX_DEVIATION = 128, 8
-"""Limits on b times a replica's mean and standard deviation, which keep the products exact."""
+"""If loads do not vary, b is this tuning value over the standard deviation of the GPUs' times.
+
+If variation between steps dominates, b is one over its standard deviation. A larger b would
+overrate that variation, because the GPUs' loads are correlated.
+"""
+RESCALE_FACTOR = 1.4
+"""A layer is recomputed once its ideal b exceeds the b in use by this factor. A tuning value."""
+MIN_LARGEST_TERM = 1e-3
+"""A layer is also recomputed once its largest term, which starts at 1, has fallen below this."""
+MAX_MEAN = 128
+"""Limit on b times a replica's mean load, which keeps the products exact."""
+MAX_DEVIATION = 8
+"""Limit on b times a replica's standard deviation, for the same reason."""
 GRID_BITS = 14
+"""Exponents are multiples of 2^-GRID_BITS."""
 SQUARINGS = 5
-ONE, MEAN, VARIANCE, FACTORS = 0, 1, 2, slice(3, None)
-"""The components of a replica's vector."""
+"""Number of squarings in `fast_exp`, which so raises to the power 32."""
+
+# The components of the vectors in the table above.
+CONSTANT = 0
+MEAN = 1
+VARIANCE = 2
+FACTORS = slice(3, None)
 
 
 def fast_exp(exponents: Float32Array) -> Float32Array:
@@ -43,86 +68,164 @@ def dot(left: Float32Array, right: Float32Array) -> Float32Array:
 
 
 class ChernoffBound:
-    """The bounds of L layers whose `slots` [L, G, c] take `shares` of their experts' tokens.
+    """The terms of the bound for all GPUs, and the vectors that score changes.
 
-    A GPU's time is its load / `speed` [G]. After a change, call `read` and `update`.
+    The caller changes `slots` and `shares` in place. It then calls `update_replicas` and
+    `update_terms` for the GPUs concerned.
+
+    Parameters
+    ----------
+    forecast
+        The distribution of the experts' loads.
+    slots
+        [L, G, c] expert in each slot.
+    shares
+        [L, G, c] fraction of its expert's tokens that each slot takes.
+    speed
+        [G] relative speed of each GPU.
+
+    Attributes
+    ----------
+    replica, rest
+        [L, G, c, components] the two vectors of each slot.
+    load
+        [L, G, c] mean load of each slot.
+    terms
+        [L, G] term of each GPU. All exponents of a layer are lowered by a common offset, which
+        keeps the terms within the range of `fast_exp`.
+    beta
+        [L] the parameter b of each layer.
     """
 
     def __init__(
         self, forecast: Forecast, slots: IntArray, shares: FloatArray, speed: FloatArray
     ) -> None:
-        self.forecast, self.slots, self.shares, self.speed = forecast, slots, shares, speed
-        self.replica, self.rest = np.empty(
-            (2, *slots.shape, FACTORS.start + forecast.factors.shape[2]), np.float32
-        )
+        self.forecast = forecast
+        self.slots = slots
+        self.shares = shares
+        self.speed = speed
+
+        components = FACTORS.start + forecast.factors.shape[2]
+        self.replica = np.empty((*slots.shape, components), np.float32)
+        self.rest = np.empty_like(self.replica)
         self.load = np.empty(slots.shape)
-        """[L, G, c]: the mean load of each slot."""
         self.terms = np.zeros(slots.shape[:2], np.float32)
-        """[L, G]: each GPU's term of the sum, divided by the exponential of its layer's offset."""
+        self.beta = np.zeros(len(slots))
+        self._offset = np.zeros(len(slots))
+
+        # The first b follows from m and v [L, G] without the covariances between replicas.
         layers = np.arange(len(slots))
-        cells = layers[:, None, None], slots
-        load, variance = forecast.mean[cells] * shares, forecast.variance[cells] * shares**2
-        self._time, self._variance = load.sum(axis=2) / speed, variance.sum(axis=2) / speed**2
-        scales = np.maximum(load / MAX_MEAN, np.sqrt(variance) / MAX_DEVIATION).max(axis=(1, 2))
-        self._min_scale = np.where(scales > 0, scales / speed.mean(), 1.0)
-        self.beta, self._offset = np.zeros((2, len(slots)))
+        slot_mean = forecast.mean[layers[:, None, None], slots] * shares
+        slot_variance = forecast.variance[layers[:, None, None], slots] * shares**2
+        self._time = slot_mean.sum(axis=2) / speed
+        self._variance = slot_variance.sum(axis=2) / speed**2
+
+        # The smallest 1 / b [L] that keeps every replica within `MAX_MEAN` and `MAX_DEVIATION`.
+        slot_scale = np.maximum(slot_mean / MAX_MEAN, np.sqrt(slot_variance) / MAX_DEVIATION)
+        layer_scale = slot_scale.max(axis=(1, 2))
+        self._min_scale = np.where(layer_scale > 0, layer_scale / speed.mean(), 1.0)
+
         self.rescale(layers)
 
     def rescale(self, layers: IntArray) -> IntArray:
-        """Raise b in those `layers` whose balance has improved enough; return them."""
-        spread, variance = self._time[layers].var(axis=1), self._variance[layers].mean(axis=1)
-        beta = 1 / np.maximum(np.sqrt(spread / SHARPNESS**2 + variance), self._min_scale[layers])
-        is_stale = (beta > RESCALE * self.beta[layers]) | (self.terms[layers].max(axis=1) < 1e-3)
-        layers, gpus = layers[is_stale], np.arange(len(self.speed))
-        if len(layers):
-            self.beta[layers] = np.maximum(beta[is_stale], self.beta[layers])
-            self.read(layers[:, None], gpus)
-            self.update(layers[:, None], gpus, normalise=True)
-        return np.asarray(layers)
+        """Raise b in those `layers` whose balance has improved enough, and return those layers.
+
+        As the GPUs' times become more equal, a larger b is needed to tell the busiest ones apart.
+        """
+        between_gpus = self._time[layers].var(axis=1)
+        between_steps = self._variance[layers].mean(axis=1)
+        scale = np.sqrt(between_gpus / SHARPNESS**2 + between_steps)
+        ideal_beta = 1 / np.maximum(scale, self._min_scale[layers])
+
+        is_stale = ideal_beta > RESCALE_FACTOR * self.beta[layers]
+        is_stale |= self.terms[layers].max(axis=1) < MIN_LARGEST_TERM
+        stale = layers[is_stale]
+        if len(stale):
+            gpus = np.arange(len(self.speed))
+            self.beta[stale] = np.maximum(ideal_beta[is_stale], self.beta[stale])
+            self.update_replicas(stale[:, None], gpus)
+            self.update_terms(stale[:, None], gpus, normalise=True)
+        return np.asarray(stale)
 
     def vectors(self, layers: IntArray, experts: IntArray, shares: FloatArray) -> Float32Array:
-        """Return the vectors of replicas that take `shares` of the tokens of `experts`."""
-        cells, scale = layers * self.forecast.mean.shape[1] + experts, self.beta[layers] * shares
-        mean, factors, own = self.forecast
-        factors = factors.reshape(mean.size, -1).take(cells, axis=0)
-        factors *= scale[..., None]
-        vectors = np.empty((*cells.shape, self.replica.shape[3]), np.float32)
-        vectors[..., FACTORS] = common = on_grid(factors.astype(np.float32), GRID_BITS // 2)
-        vectors[..., ONE] = 1
-        vectors[..., MEAN] = on_grid(mean.take(cells) * scale, GRID_BITS)
-        variance = own.take(cells) * scale**2 + dot(common, common)
-        vectors[..., VARIANCE] = on_grid(variance, GRID_BITS - 1)
+        """Return the `replica` vectors [..., components] for `shares` of the tokens of `experts`.
+
+        The three arguments are broadcast together.
+        """
+        mean, factors, independent = self.forecast
+        flat_index = layers * mean.shape[1] + experts
+        scale = self.beta[layers] * shares
+
+        # Loadings are multiplied in pairs, so they get half of the grid's bits.
+        loadings = factors.reshape(mean.size, -1).take(flat_index, axis=0)
+        loadings *= scale[..., None]
+        rounded_loadings = on_grid(loadings.astype(np.float32), GRID_BITS // 2)
+        variance = independent.take(flat_index) * scale**2 + dot(rounded_loadings, rounded_loadings)
+
+        vectors = np.empty((*flat_index.shape, self.replica.shape[3]), np.float32)
+        vectors[..., CONSTANT] = 1
+        vectors[..., MEAN] = on_grid(mean.take(flat_index) * scale, GRID_BITS)
+        vectors[..., VARIANCE] = on_grid(variance, GRID_BITS - 1)  # The exponent halves it.
+        vectors[..., FACTORS] = rounded_loadings
         return vectors
 
-    def read(self, layers: IntArray, gpus: IntArray) -> None:
-        """Recompute the replicas of some GPUs from `slots` and `shares`."""
-        experts, shares = self.slots[layers, gpus], self.shares[layers, gpus]
+    def update_replicas(self, layers: IntArray, gpus: IntArray) -> None:
+        """Recompute `replica` and `load` of the GPUs [layers, gpus] from `slots` and `shares`."""
+        experts = self.slots[layers, gpus]
+        shares = self.shares[layers, gpus]
         self.replica[layers, gpus] = self.vectors(layers[..., None], experts, shares)
         self.load[layers, gpus] = self.forecast.mean[layers[..., None], experts] * shares
 
-    def update(self, layers: IntArray, gpus: IntArray, *, normalise: bool = False) -> None:
-        """Recompute some GPUs' terms. `normalise` takes whole layers, and makes the largest 1."""
-        at, beta, pace = (layers, gpus), self.beta[layers], 1 / self.speed[gpus]
-        replica = self.replica[at]
+    def update_terms(self, layers: IntArray, gpus: IntArray, *, normalise: bool = False) -> None:
+        """Recompute `rest` and `terms` of the GPUs [layers, gpus] from `replica`.
+
+        `normalise` also resets each layer's offset so that its largest term is 1. It needs all
+        GPUs of these layers.
+        """
+        beta = self.beta[layers]
+        inverse_speed = 1 / self.speed[gpus]
+        replica = self.replica[layers, gpus]
+
+        # For each slot, start from the sum of the vectors in the other slots of its GPU.
         rest = np.einsum("...ck->...k", replica)[..., None, :] - replica
         covariance = dot(rest[..., FACTORS], replica[..., FACTORS])
-        time = replica[..., MEAN].sum(axis=-1, dtype=float) * pace
-        variance = (replica[..., VARIANCE] + covariance).sum(axis=-1, dtype=float) * pace**2
-        self._time[at], self._variance[at] = time / beta, variance / beta**2
+
+        # These are b m and b^2 v.
+        time = replica[..., MEAN].sum(axis=-1, dtype=float) * inverse_speed
+        variance = (replica[..., VARIANCE] + covariance).sum(axis=-1, dtype=float)
+        variance *= inverse_speed**2
+        self._time[layers, gpus] = time / beta
+        self._variance[layers, gpus] = variance / beta**2
+
         exponent = time + variance / 2
         if normalise:
             self._offset[layers] = exponent.max(axis=1, keepdims=True)
+        # The lower limit keeps the exponents of nearly idle GPUs within the exact range.
         exponent = np.maximum(exponent - self._offset[layers], -2 * MAX_MEAN).astype(np.float32)
-        rest[..., ONE], rest[..., VARIANCE] = 0, 0.5
-        rest *= (pace**2).astype(np.float32)[:, None, None]
-        rest[..., MEAN] = pace[:, None]
-        rest[..., ONE] = exponent[..., None] - dot(rest, replica)
-        self.rest[at], self.terms[at] = rest, fast_exp(exponent)
 
-    def resized(self, layers: IntArray, ratios: FloatArray) -> Float32Array:
-        """Return the growth [..., n, G, c] of a GPU's term if one slot's share is scaled."""
-        rest, replica, ratio = self.rest[layers], self.replica[layers], ratios.astype(np.float32)
+        # Complete `rest` as in the table. The constant comes last, since it is the GPU's exponent
+        # minus the part that the slot's own replica adds through the other components.
+        rest[..., CONSTANT] = 0
+        rest[..., VARIANCE] = 0.5
+        rest *= (inverse_speed**2).astype(np.float32)[:, None, None]
+        rest[..., MEAN] = inverse_speed[:, None]
+        rest[..., CONSTANT] = exponent[..., None] - dot(rest, replica)
+
+        self.rest[layers, gpus] = rest
+        self.terms[layers, gpus] = fast_exp(exponent)
+
+    def growth_if_scaled(self, layers: IntArray, ratios: FloatArray) -> Float32Array:
+        """Return by how much a GPU's term grows if one slot's share is multiplied by a ratio r.
+
+        `ratios` and the result are [..., n, G, c] for n `layers`. Each slot is scaled on its own.
+        """
+        rest = self.rest[layers]
+        replica = self.replica[layers]
+        ratio = ratios.astype(np.float32)
+
+        # The exponent is constant + r linear + r^2 quadratic: only the variance scales with r^2.
+        constant = rest[..., CONSTANT]
         quadratic = rest[..., VARIANCE] * replica[..., VARIANCE]
-        linear = dot(rest, replica) - rest[..., ONE] - quadratic
-        terms = fast_exp(rest[..., ONE] + ratio * (linear + ratio * quadratic))
+        linear = dot(rest, replica) - constant - quadratic
+        terms = fast_exp(constant + ratio * (linear + ratio * quadratic))
         return terms - self.terms[layers, :, None]

@@ -1,7 +1,14 @@
 """Gaussian factor model of each layer's expert loads in a future step.
 
-The covariance is low-rank plus diagonal. It is fitted to T recorded steps of E experts, and then
-inflated for drift that the recording does not show.
+A step is a batch or a time window, and an expert's load is the number of tokens that it receives.
+The E loads of each of L layers are modelled as jointly normal, with a low-rank plus diagonal
+covariance. The model is built in two stages:
+
+1. Fit the mean and the covariance to T recorded steps, by principal component analysis.
+2. Add variance for *drift*: changes in the traffic that the recording does not show.
+
+Every rank of a serving engine must compute the same forecast, bit for bit. The operands of matrix
+products are therefore rounded to a binary grid (`on_grid`), and LAPACK is not used.
 """
 
 from collections.abc import Sequence
@@ -12,19 +19,24 @@ import numpy as np
 from planner.solvers.rebalancing import FloatArray
 
 RANK = 16
-"""Maximum number of fitted factors."""
-OWN_VARIANCE = 0.1
-"""Variance added to each expert, relative to its recorded one: few steps overstate correlation."""
+"""Maximum number of fitted factors. A tuning value."""
+SUBSPACE_ITERATIONS = 2
+"""Iterations that approximate the leading factors. A tuning value."""
+EXTRA_VARIANCE = 0.1
+"""Independent variance added to each expert, as a fraction of its recorded variance.
+
+A recording of few steps overstates the correlation between experts.
+"""
 DRIFT = 0.05
-"""Further standard deviation of each expert relative to its mean, for changes not yet seen."""
+"""Standard deviation of an expert's independent drift, relative to its mean. A tuning value."""
 SKEW_DRIFT = 3
-"""The same for a shift of all loads towards, or away from, equal loads, in multiples of it."""
+"""Drift of all loads towards, or away from, equal loads, as a multiple of `DRIFT`."""
 GROUP_DRIFT = 2
-"""The same for a routing group's load; its experts drift together."""
+"""Common drift of the experts of a routing group, as a multiple of `DRIFT`."""
 GRID_BITS = 25
 """Products of vectors on this grid are exact in double precision if their norms are below 2."""
-BLOCK = 200_000
-"""Loads that are fitted together, so that they stay in the processor's cache."""
+BLOCK_SIZE = 200_000
+"""Number of loads that are fitted together, so that they stay in the processor's cache."""
 
 
 def on_grid(values: np.ndarray, bits: int = GRID_BITS) -> np.ndarray:
@@ -36,14 +48,17 @@ def on_grid(values: np.ndarray, bits: int = GRID_BITS) -> np.ndarray:
 
 
 class Forecast(NamedTuple):
-    """Loads with the covariance `factors @ factors.T + diag(own)`, scaled to the recorded total."""
+    """Normal loads whose covariance in a layer is `factors @ factors.T + diag(independent)`.
+
+    Loads are in tokens, and are scaled as if one step had all the tokens of the recording.
+    """
 
     mean: FloatArray
-    """[L, E]."""
+    """[L, E] expected load of each expert."""
     factors: FloatArray
-    """[L, E, rank]: variation that experts have in common."""
-    own: FloatArray
-    """[L, E]: independent variance."""
+    """[L, E, rank] factor loadings: the variation that experts have in common."""
+    independent: FloatArray
+    """[L, E] variance that an expert shares with no other expert."""
 
     @classmethod
     def exact(cls, loads: FloatArray) -> "Forecast":
@@ -54,55 +69,99 @@ class Forecast(NamedTuple):
     def fitted(
         cls, layers: Sequence[FloatArray], groups: int = 1, drift: float = DRIFT, rank: int = RANK
     ) -> "Forecast":
-        """Return the forecast from each layer's steps [T, E], weighted by their tokens."""
-        size = max(BLOCK // layers[0].size, 1)
-        blocks = (np.array(layers[i : i + size], float) for i in range(0, len(layers), size))
-        parts = zip(*(_recorded(block, rank) for block in blocks), strict=True)
-        mean, factors, own = map(np.concatenate, parts)
-        shifts = [SKEW_DRIFT * drift * (mean - mean.mean(axis=1, keepdims=True))]
+        """Return the forecast from recorded steps, with drift added.
+
+        Parameters
+        ----------
+        layers
+            For each layer, the tokens [T, E] of each expert in each step.
+        groups
+            Number of routing groups, which are equal ranges of consecutive experts.
+        drift
+            Standard deviation of an expert's independent drift, relative to its mean.
+        rank
+            Maximum number of fitted factors. The factors for drift follow them.
+        """
+        layers_per_block = max(BLOCK_SIZE // layers[0].size, 1)
+        fits = []
+        for first in range(0, len(layers), layers_per_block):
+            block = np.array(layers[first : first + layers_per_block], float)
+            fits.append(_fit_recording(block, rank))
+        mean = np.concatenate([fit.mean for fit in fits])
+        factors = np.concatenate([fit.factors for fit in fits])
+        independent = np.concatenate([fit.independent for fit in fits])
+
+        # One more factor changes the skew of the loads, and one for each group scales that group.
+        drift_factors = [SKEW_DRIFT * drift * (mean - mean.mean(axis=1, keepdims=True))]
         if groups > 1:
-            group = np.arange(mean.shape[1]) * groups // mean.shape[1]
-            shifts += [GROUP_DRIFT * drift * mean * (group == index) for index in range(groups)]
-        return cls(mean, np.dstack([factors, *shifts]).copy(), own + (drift * mean) ** 2)
+            experts = mean.shape[1]
+            group_of = np.arange(experts) * groups // experts
+            for group in range(groups):
+                drift_factors.append(np.where(group_of == group, GROUP_DRIFT * drift * mean, 0.0))
+
+        all_factors = np.dstack([factors, *drift_factors]).copy()
+        return cls(mean, all_factors, independent + (drift * mean) ** 2)
 
     @property
     def variance(self) -> FloatArray:
-        """The total variance of each load."""
-        return np.asarray((self.factors**2).sum(axis=2) + self.own)
+        """[L, E] total variance of each load."""
+        return np.asarray((self.factors**2).sum(axis=2) + self.independent)
 
     def of_groups(self, groups: int) -> "Forecast":
-        """Return the forecast for equal groups of consecutive experts."""
-        shape = len(self.mean), groups, self.mean.shape[1] // groups
-        return Forecast(*(part.reshape(*shape, *part.shape[2:]).sum(axis=2) for part in self))
+        """Return the forecast of the total loads of equal groups of consecutive experts."""
+        layers, experts, rank = self.factors.shape
+        by_group = (layers, groups, experts // groups)
+        return Forecast(
+            mean=self.mean.reshape(by_group).sum(axis=2),
+            factors=self.factors.reshape(*by_group, rank).sum(axis=2),
+            independent=self.independent.reshape(by_group).sum(axis=2),
+        )
 
 
-def _recorded(steps: FloatArray, rank: int) -> Forecast:
-    """Return the distribution of `steps` [n, T, E], which are overwritten."""
-    mean, tokens = steps.sum(axis=1), steps.sum(axis=2, keepdims=True)
-    total = _nonzero(tokens.sum(axis=1, keepdims=True))
-    # A step that is merely larger loads all GPUs alike, so only its mix of experts counts.
-    steps -= tokens / total * mean[:, None]
-    steps *= 1 / (total * _nonzero(np.sqrt(tokens / total)))
-    factors = deviations = on_grid(steps)
-    if steps.shape[1] > rank:  # Subspace iteration finds the leading factors.
-        factors = deviations[:, np.arange(rank) * steps.shape[1] // rank]
-        for _ in range(2):
-            factors = on_grid(_orthonormal(factors @ deviations.swapaxes(1, 2)) @ deviations)
-    variance, common = (np.einsum("nte,nte->ne", rows, rows) for rows in (deviations, factors))
-    own = np.maximum(variance - common, 0.0) + OWN_VARIANCE * variance
-    return Forecast(mean, total * factors.swapaxes(1, 2), total[:, 0] ** 2 * own)
+def _fit_recording(steps: FloatArray, rank: int) -> Forecast:
+    """Return the distribution of the `steps` [n, T, E] of n layers, which are overwritten."""
+    step_count = steps.shape[1]
+    mean = steps.sum(axis=1)
+    step_tokens = steps.sum(axis=2, keepdims=True)
+    total = _safe_divisor(step_tokens.sum(axis=1, keepdims=True))
+
+    # A step that is merely larger loads all GPUs alike, so only its mix of experts counts. Row t
+    # becomes sqrt(w_t) (p_t - p), where w_t is the step's fraction of all tokens, p_t its mix and
+    # p the overall mix. For this matrix D, the weighted covariance of the mixes is D^T D.
+    step_weight = step_tokens / total
+    steps -= step_weight * mean[:, None]
+    steps *= 1 / (total * _safe_divisor(np.sqrt(step_weight)))
+    deviations = on_grid(steps)
+
+    # With few steps, each row of D is a factor. Otherwise subspace iteration, from evenly spaced
+    # rows, finds the leading factors [n, rank, E].
+    factors = deviations
+    if step_count > rank:
+        factors = deviations[:, np.arange(rank) * step_count // rank]
+        for _ in range(SUBSPACE_ITERATIONS):
+            basis = _orthonormal(factors @ deviations.swapaxes(1, 2))
+            factors = on_grid(basis @ deviations)
+
+    # The variance that the factors do not explain is treated as independent.
+    variance = np.einsum("nte,nte->ne", deviations, deviations)
+    explained = np.einsum("nte,nte->ne", factors, factors)
+    independent = np.maximum(variance - explained, 0.0) + EXTRA_VARIANCE * variance
+    return Forecast(mean, total * factors.swapaxes(1, 2), total[:, 0] ** 2 * independent)
 
 
 def _orthonormal(rows: FloatArray) -> FloatArray:
     """Apply modified Gram-Schmidt to `rows` [n, rank, T]; dependent rows become zero."""
-    negligible = 1e-9 * np.abs(rows).max(axis=(1, 2), keepdims=True)
+    negligible_norm = 1e-9 * np.abs(rows).max(axis=(1, 2), keepdims=True)
     for index in range(rows.shape[1]):
-        row, later = rows[:, index, None], rows[:, index + 1 :]
+        row = rows[:, index, None]
         norm = np.sqrt((row**2).sum(axis=2, keepdims=True))
-        row /= np.where(norm > negligible, norm, np.inf)
-        later -= (later * row).sum(axis=2, keepdims=True) * row
+        row /= np.where(norm > negligible_norm, norm, np.inf)
+
+        later_rows = rows[:, index + 1 :]
+        later_rows -= (later_rows * row).sum(axis=2, keepdims=True) * row
     return on_grid(rows)
 
 
-def _nonzero(divisor: FloatArray) -> FloatArray:
+def _safe_divisor(divisor: FloatArray) -> FloatArray:
+    """Replace zeros by ones, for steps and layers without tokens."""
     return np.where(divisor > 0, divisor, 1.0)

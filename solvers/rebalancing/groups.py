@@ -1,7 +1,12 @@
 """Hierarchical placement as in EPLB: assigns expert groups to nodes, then repairs the layers.
 
-Balancing groups over nodes is the same problem as balancing experts over GPUs, so it uses the same
-local search. A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers.
+A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. An *expert
+group* is one of several equal ranges of consecutive experts. Keeping each group on one node saves
+traffic between nodes.
+
+Balancing groups over nodes is the same problem as balancing experts over GPUs, so
+`reassign_groups` uses the same local search. It then replaces the experts that have left a node
+by those that have arrived, and leaves the other slots alone where it can.
 """
 
 import numpy as np
@@ -13,71 +18,103 @@ from planner.solvers.rebalancing.replicas import holds, occurrences, tally
 from planner.solvers.rebalancing.search import descend
 
 GROUP_PRICE = 0.005
-"""Minimum gain for which a group changes its node, relative to the mean load of a node."""
+"""Minimum gain for which a group changes node, relative to a node's mean load. A tuning value."""
+
+# Priorities for a spare slot that rank below every load.
+_ALREADY_ON_GPU = -1.0
+_NOT_ON_NODE = -2.0
 
 
 def group_counts(placed: IntArray, nodes: int, groups: int) -> IntArray:
-    """Return [L, nodes, groups]: the replicas of each group that a node holds."""
-    return tally(placed.reshape(len(placed), nodes, -1) // ((placed.max() + 1) // groups), groups)
+    """Return [L, nodes, groups]: how many slots of a node hold experts of each group."""
+    group_size = (placed.max() + 1) // groups
+    return tally(placed.reshape(len(placed), nodes, -1) // group_size, groups)
 
 
 def group_mask(placed: IntArray, nodes: int, groups: int) -> BoolArray:
-    """Return [L, G, E]: whether a GPU's node holds some of an expert's group."""
-    by_node = (group_counts(placed, nodes, groups) > 0).repeat((placed.max() + 1) // groups, axis=2)
-    return by_node.repeat(placed.shape[1] // nodes, axis=1)
+    """Return [L, G, E]: whether a GPU's node holds any expert of an expert's group."""
+    group_size = (placed.max() + 1) // groups
+    gpus_per_node = placed.shape[1] // nodes
+    node_has_group = group_counts(placed, nodes, groups) > 0
+    return node_has_group.repeat(group_size, axis=2).repeat(gpus_per_node, axis=1)
 
 
 def reassign_groups(
     forecast: Forecast, placed: IntArray, speed: FloatArray, groups: int, max_moves: int | None
 ) -> IntArray:
-    """Return [L, G, c] with whole groups on the nodes of `speed` [nodes], balanced between them.
+    """Return a placement [L, G, c] near `placed` with whole groups balanced over the nodes.
 
-    At most `max_moves` groups leave the node that holds most of their replicas in `placed`.
+    `speed` [nodes] is the total speed of each node. The search starts with each group on the node
+    that holds most of it. At most `max_moves` groups leave that node, in all layers together.
     """
-    nodes, experts = len(speed), forecast.mean.shape[1]
-    start = np.array([_current_assignment(row) for row in group_counts(placed, nodes, groups)])
+    nodes = len(speed)
+    layers, experts = forecast.mean.shape
+
+    # In the placement [L, nodes, groups per node], nodes act as GPUs and groups as experts.
+    start = np.array([_current_assignment(layer) for layer in group_counts(placed, nodes, groups)])
     is_move = ~holds(start, groups)
     rules = Constraints(speed=speed, allowed=np.ones_like(is_move), is_move=is_move)
     price = GROUP_PRICE * forecast.mean.sum(axis=1).mean() / speed.sum()
     state = Neighbourhood(forecast.of_groups(groups), rules, start)
-    is_on_node = holds(descend(state, max_moves=max_moves, price=price), groups)
-    is_member = is_on_node.reshape(-1, groups).repeat(experts // groups, axis=1)
-    by_node = placed.reshape(len(is_member), -1, placed.shape[2])
-    return _repair(by_node, is_member, forecast.mean.repeat(nodes, axis=0)).reshape(placed.shape)
+    assignment = descend(state, max_moves=max_moves, price=price)
+
+    # Each node of each layer is then repaired on its own.
+    node_has_group = holds(assignment, groups).reshape(layers * nodes, groups)
+    is_member = node_has_group.repeat(experts // groups, axis=1)
+    by_node = placed.reshape(layers * nodes, -1, placed.shape[2])
+    repaired = _repair_nodes(by_node, is_member, forecast.mean.repeat(nodes, axis=0))
+    return repaired.reshape(placed.shape)
 
 
 def _current_assignment(counts: IntArray) -> IntArray:
-    """Return the groups [nodes, groups of a node] by greedy matching on `counts`."""
+    """Return the groups [nodes, groups per node] of each node, by greedy matching.
+
+    `counts` [nodes, groups] are one layer's `group_counts`. The largest counts are matched first.
+    """
     nodes, groups = counts.shape
     assigned: list[list[int]] = [[] for _ in range(nodes)]
-    left = set(range(groups))
-    for cell in np.argsort(-counts, axis=None, kind="stable").tolist():
-        node, group = divmod(cell, groups)
-        if group in left and len(assigned[node]) < groups // nodes:
+    unassigned = set(range(groups))
+    for flat_index in np.argsort(-counts, axis=None, kind="stable").tolist():
+        node, group = divmod(flat_index, groups)
+        if group in unassigned and len(assigned[node]) < groups // nodes:
             assigned[node].append(group)
-            left.remove(group)
+            unassigned.remove(group)
     return np.array(assigned)
 
 
-def _repair(placed: IntArray, is_member: BoolArray, loads: FloatArray) -> IntArray:
-    """Return nodes [n, GPUs, c] that hold exactly the experts of `is_member` [n, E].
+def _repair_nodes(placed: IntArray, is_member: BoolArray, loads: FloatArray) -> IntArray:
+    """Return n nodes [n, GPUs, c] that hold exactly the experts marked in `is_member` [n, E].
 
-    Missing experts are dealt to the GPUs, heaviest first, into the slots of evicted and then of
-    redundant replicas. The slots left over replicate the experts with the largest replicas.
+    `placed` has the nodes' present experts, and `loads` [n, E] the mean load of each expert.
     """
-    (count, gpus, _), experts = placed.shape, loads.shape[1]
-    slots = placed.swapaxes(1, 2).reshape(count, -1).copy()  # Slot i is on GPU i % gpus.
-    is_free = ~np.take_along_axis(is_member, slots, axis=1)
+    node_count, gpus, _ = placed.shape
+    experts = loads.shape[1]
+
+    # In this order slot i is on GPU i % gpus, so consecutive slots go round the GPUs.
+    slots = placed.swapaxes(1, 2).reshape(node_count, -1).copy()
+    is_vacant = ~np.take_along_axis(is_member, slots, axis=1)
     is_missing = is_member & ~holds(slots, experts)
-    targets = np.lexsort((occurrences(slots) == 0, ~is_free))
+
+    # The missing experts, heaviest first, take the vacant slots and then those of redundant
+    # replicas. `lexsort` sorts by its last key first, with false before true.
+    expert_order = np.lexsort((-loads, ~is_missing))
+    is_first_replica = occurrences(slots) == 0
+    slot_order = np.lexsort((is_first_replica, ~is_vacant))
     node, rank = np.nonzero(np.arange(experts) < is_missing.sum(axis=1, keepdims=True))
-    filled = node, targets[node, rank]
-    slots[filled], is_free[filled] = np.lexsort((-loads, ~is_missing))[node, rank], False
-    while len(node := np.flatnonzero(is_free.any(axis=1))):
-        slot, rows = is_free[node].argmax(axis=1), slots[node]
-        need = loads[node] / np.maximum(tally(rows, experts), 1)
-        on_gpu = rows.reshape(len(node), -1, gpus)[np.arange(len(node)), :, slot % gpus]
-        need[holds(on_gpu, experts)] = -1.0  # A second replica on this GPU comes last.
-        slots[node, slot] = np.where(is_member[node], need, -2.0).argmax(axis=1)
-        is_free[node, slot] = False
-    return slots.reshape(count, -1, gpus).swapaxes(1, 2)
+    slots[node, slot_order[node, rank]] = expert_order[node, rank]
+    is_vacant[node, slot_order[node, rank]] = False
+
+    # Each slot that is still vacant replicates the expert with the highest load per replica.
+    while is_vacant.any():
+        node = np.flatnonzero(is_vacant.any(axis=1))
+        slot = is_vacant[node].argmax(axis=1)
+        node_slots = slots[node]
+        on_same_gpu = node_slots.reshape(len(node), -1, gpus)[np.arange(len(node)), :, slot % gpus]
+
+        priority = loads[node] / np.maximum(tally(node_slots, experts), 1)
+        priority[holds(on_same_gpu, experts)] = _ALREADY_ON_GPU
+        priority[~is_member[node]] = _NOT_ON_NODE
+        slots[node, slot] = priority.argmax(axis=1)
+        is_vacant[node, slot] = False
+
+    return slots.reshape(node_count, -1, gpus).swapaxes(1, 2)

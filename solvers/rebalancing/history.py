@@ -1,4 +1,17 @@
-"""Exponential smoothing of load windows [steps, L, E], latest first, with change detection."""
+"""Exponential smoothing of recorded expert loads, with change detection.
+
+A serving engine reports one *window* at each rebalancing: the tokens [steps, L, E] of E experts in
+L layers. Lists of windows start with the latest. A window's *mix* is the fraction of its tokens
+that each expert of each layer received, and the *change* between two windows is the L1 distance
+between their mixes.
+
+`sampled` thins a window out as it ages. `weighted_steps` predicts the next window: it drops the
+windows before the latest jump in the mix, and weights the others by their age.
+
+The thresholds are tuning values.
+"""
+
+from typing import NamedTuple
 
 import numpy as np
 
@@ -7,58 +20,108 @@ from planner.solvers.rebalancing.forecast import DRIFT
 
 STEPS_PER_WINDOW = 32
 """Steps kept of the latest window. The number halves every second window, as the weight does."""
-GOLDEN_RATIO = 1.618033988749895  # Unlike equal strides, its multiples avoid periodic patterns.
-DECAYS = 0.7, 0.3, 0.02
-"""Weight of a window relative to the next: the first, unless steady traffic allows a backtest."""
+GOLDEN_RATIO = 1.618033988749895
+"""Its multiples modulo 1 are evenly spread. Unlike equal strides, they avoid periodic patterns."""
+DEFAULT_DECAY = 0.7
+"""Weight of a window relative to the next newer one."""
+DECAYS = (DEFAULT_DECAY, 0.3, 0.02)
+"""The decays among which a backtest chooses; the smaller ones follow a trend more closely."""
 JUMP = 5
-"""A change between windows this many times the usual one makes the earlier windows obsolete."""
+"""A change this many times the usual one is a jump, which makes the earlier windows obsolete."""
 MIN_DRIFT = 0.005
+"""Lower limit on the estimated drift, and on the change that a jump is compared with."""
 MAX_TREND = 0.2
-"""Larger usual changes in the summed shares are taken for kinds of traffic that may return."""
+"""A larger usual change is taken to be no trend, but kinds of traffic that may return."""
+
+
+class Prediction(NamedTuple):
+    """The input from which the next window is forecast."""
+
+    steps: FloatArray
+    """[steps, L, E] tokens of the windows that count, multiplied by their weights."""
+    drift: float
+    """Standard deviation of the unforeseen change in an expert's load, relative to its mean."""
+    windows_used: int
 
 
 def sampled(window: np.ndarray, age: int) -> FloatArray:
-    """Draw steps in proportion to their tokens, and scale them to each expert's total."""
-    count, tokens = max(STEPS_PER_WINDOW >> (age + 1) // 2, 1), window.sum(axis=(1, 2))
-    if np.count_nonzero(tokens) <= count:
+    """Return a sample [steps, L, E] of a window's steps that preserves each expert's total.
+
+    `age` is the number of newer windows. Steps without tokens are always left out.
+    """
+    halvings = (age + 1) // 2
+    sample_size = max(STEPS_PER_WINDOW >> halvings, 1)
+    tokens = window.sum(axis=(1, 2))
+    if np.count_nonzero(tokens) <= sample_size:
         return np.asarray(window[tokens != 0], dtype=float)
-    quantiles = np.arange(1, count + 1) * GOLDEN_RATIO % 1
+
+    # Draw steps in proportion to their tokens, by inverting the cumulative distribution.
+    quantiles = np.arange(1, sample_size + 1) * GOLDEN_RATIO % 1
     drawn = np.searchsorted(tokens.cumsum(), quantiles * tokens.sum())
     steps = window[drawn] / tokens[drawn, None, None]
-    steps += ~steps.any(axis=0)  # An expert that the sample missed is spread over all steps.
+
+    # Scale to each expert's total. An expert that the sample missed is spread over all steps.
+    steps[:, ~steps.any(axis=0)] = 1
     steps *= window.sum(axis=0) / steps.sum(axis=0)
     return np.asarray(steps)
 
 
-def weighted_steps(windows: list[FloatArray]) -> tuple[FloatArray, float, int]:
-    """Return the weighted steps that predict the next window, its drift, and the windows used."""
+def weighted_steps(windows: list[FloatArray]) -> Prediction:
+    """Return the prediction of the next window from the `windows` so far, latest first."""
     mixes = np.array([window.sum(axis=0).ravel() for window in windows])
     tokens = mixes.sum(axis=1)
     mixes /= tokens[:, None]
-    changes, drift, decay = np.abs(np.diff(mixes, axis=0)).sum(axis=1), DRIFT, DECAYS[0]
+    changes = np.abs(np.diff(mixes, axis=0)).sum(axis=1)
+
+    drift = DRIFT
+    decay = DEFAULT_DECAY
     if len(changes):
-        usual = min(changes[0], np.median(changes))
-        # The mix of a lull differs by sampling error alone, which is no evidence of a jump.
-        noise = np.sqrt(mixes.shape[1] / np.minimum(tokens[:-1], tokens[1:]))
-        count = 1 + np.append(changes > JUMP * noise.clip(max(usual, MIN_DRIFT)), True).argmax()
-        windows, drift = windows[:count], float(np.clip(usual / 2, MIN_DRIFT, DRIFT))
-        if usual < MAX_TREND:
-            decay = min(DECAYS, key=lambda decay: _backtest(mixes[:count], tokens[:count], decay))
-    # The backtest sets only the mean: older windows still show how the traffic can vary.
-    slow, tested = (np.cumprod([1] + [x] * (len(windows) - 1)) for x in (DECAYS[0], decay))
+        usual_change = min(changes[0], np.median(changes))
+        drift = float(np.clip(usual_change / 2, MIN_DRIFT, DRIFT))
+
+        # A window with few tokens differs by sampling error alone, which is no evidence of a jump.
+        sampling_error = np.sqrt(mixes.shape[1] / np.minimum(tokens[:-1], tokens[1:]))
+        expected_change = np.maximum(sampling_error, max(usual_change, MIN_DRIFT))
+        jumps = np.flatnonzero(changes > JUMP * expected_change)
+        if len(jumps):
+            since_jump = slice(jumps[0] + 1)
+            windows, mixes, tokens = windows[since_jump], mixes[since_jump], tokens[since_jump]
+
+        if usual_change < MAX_TREND:
+            decay = min(DECAYS, key=lambda candidate: _backtest_error(mixes, tokens, candidate))
+
     steps = np.concatenate(windows)
-    steps *= slow.repeat([len(window) for window in windows])[:, None, None]
-    if decay != DECAYS[0]:
-        mean = sum(x * window.sum(axis=0) for x, window in zip(tested, windows, strict=True))
-        steps *= mean / steps.sum(axis=0).clip(np.finfo(float).tiny)
-    return steps, drift, len(windows)
+    step_counts = [len(window) for window in windows]
+    steps *= _window_weights(DEFAULT_DECAY, len(windows)).repeat(step_counts)[:, None, None]
+
+    # A faster decay sets only the mean, since older windows still show how the traffic can vary.
+    if decay != DEFAULT_DECAY:
+        weights = _window_weights(decay, len(windows))
+        totals = sum(
+            weight * window.sum(axis=0) for weight, window in zip(weights, windows, strict=True)
+        )
+        steps *= totals / steps.sum(axis=0).clip(np.finfo(float).tiny)
+
+    return Prediction(steps, drift, len(windows))
 
 
-def _backtest(mixes: FloatArray, tokens: FloatArray, decay: float) -> float:
-    """Return the discounted error of predicting each of `mixes` from those before it."""
-    level, weight, error = mixes[-1], tokens[-1], 0.0
-    for mix, size in zip(mixes[-2::-1], tokens[-2::-1], strict=True):
-        error = DECAYS[0] * error + size * np.abs(mix - level).sum()
-        weight = decay * weight + size
-        level = level + (mix - level) * (size / weight)
+def _window_weights(decay: float, count: int) -> FloatArray:
+    """Return the weights 1, decay, decay^2, ... of `count` windows."""
+    return np.cumprod([1] + [decay] * (count - 1))
+
+
+def _backtest_error(mixes: FloatArray, tokens: FloatArray, decay: float) -> float:
+    """Return the error of smoothing with `decay`, if each mix is predicted from the older ones.
+
+    `mixes` [windows, L E] and `tokens` [windows] start with the latest window. An error counts in
+    proportion to its window's tokens, and less with age.
+    """
+    smoothed_mix = mixes[-1]
+    smoothed_tokens = tokens[-1]
+    error = 0.0
+    for window in reversed(range(len(mixes) - 1)):
+        residual = mixes[window] - smoothed_mix
+        error = DEFAULT_DECAY * error + tokens[window] * np.abs(residual).sum()
+        smoothed_tokens = decay * smoothed_tokens + tokens[window]
+        smoothed_mix = smoothed_mix + residual * (tokens[window] / smoothed_tokens)
     return error

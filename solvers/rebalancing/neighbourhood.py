@@ -1,7 +1,18 @@
-"""The best swap or replacement for one GPU of each layer, scored by batched matrix products.
+"""Swap and replacement neighbourhoods of an expert placement, scored by batched matrix products.
 
-A *move* is a replica that a GPU has to fetch, and *growth* is an increase in the terms of the
-Chernoff bound. Scores assume that a swap changes no share of the tokens; `apply` checks them.
+Each of L layers has G GPUs with c slots, and each slot holds a replica of one of E experts. The
+objective of a layer is a smooth bound on its expected peak load, which is a sum of one *term* per
+GPU (`chernoff.py`). To relieve a busy GPU, the *source*, there are two kinds of change:
+
+- A *swap* exchanges one of its replicas with a replica on another GPU.
+- A *replacement* gives one slot to another expert, and so changes two replica counts.
+
+The *growth* of a change is the increase in the sum of the terms, so a good change has a negative
+one. A *move* is a replica that a GPU has to fetch. The best change has the lowest growth per move.
+A forbidden change is given infinitely many moves, so that its score is zero.
+
+Scores are estimates if a change alters the replicas' shares of their experts' tokens. `apply`
+therefore checks the true gain of such a change, and undoes the change if that is too small.
 """
 
 from collections.abc import Callable
@@ -16,16 +27,26 @@ from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.replicas import even_shares, tally
 
 FREE_MOVE = 0.3
-"""Moves charged to a change that needs none if loads are exact, so that it is made early.
+"""Moves charged to a change that needs none, so that it is made early. A tuning value.
 
-Under varying loads it is charged one: that takes fewer rounds, and future steps are as balanced.
+It applies only to loads that do not vary. Otherwise such a change is charged one move, which takes
+fewer rounds and balances future steps equally well.
 """
-FETCHES, BARRED = np.array([0, 1, np.inf, np.inf], np.float32), np.uint8(2)
-"""The moves for a GPU to receive an expert, by whether it is one, plus 2 if it may not."""
-CHANGE = np.dtype([("gain", float), ("moves", int), ("slots", int, 2), ("experts", int, 2)])
-"""Two slots of a flattened layer get new experts; a replacement names one slot twice.
+MAX_MOVES_OF_CHANGE = 2
+"""A swap makes two GPUs fetch a replica."""
+LAST_REPLICA_GROWTH = 1e30
+"""Growth that rules out dropping an expert's last replica.
 
-`gain` is the fall in the layer's terms per move.
+It is finite, because it may be divided by infinitely many moves.
+"""
+BARRED = np.uint8(2)
+MOVES_BY_ACCESS = np.array([0, 1, np.inf], np.float32)
+"""Moves for a GPU to receive an expert, by *access code*: 0 is free, 1 a move, and 2 `BARRED`."""
+CHANGE = np.dtype([("gain", float), ("moves", int), ("slots", int, 2), ("experts", int, 2)])
+"""A change puts two `experts` into two `slots` of a layer, where slot s of GPU g is g c + s.
+
+A replacement names its slot and its expert twice. `gain` is minus the growth per move. `moves` is
+negative if the change takes back earlier moves.
 """
 
 
@@ -34,186 +55,290 @@ class Constraints:
     """The constraints on placing E experts on G GPUs in L layers."""
 
     speed: FloatArray
-    """[G]."""
+    """[G] relative speed of each GPU."""
     allowed: BoolArray
     """[L, G, E]: whether a GPU may receive an expert."""
     is_move: BoolArray
-    """[L, G, E]: whether receiving it counts as a move."""
+    """[L, G, E]: whether receiving that expert counts as a move."""
     nodes: int = 1
-    """Equal ranges of GPUs between which nothing is swapped."""
+    """Number of equal ranges of GPUs; replicas are swapped only within a range."""
     moves_per_gpu: int | None = None
+    """Limit on the moves of one GPU in one layer."""
     distinct: bool = True
-    """Whether a GPU must not receive an expert that it has."""
+    """Whether a GPU must not receive an expert that it already has."""
     max_time: FloatArray | None = None
-    """[L]: cap on each GPU's mean load over its speed."""
+    """[L] cap on each GPU's mean load divided by its speed."""
     shares: Callable[[IntArray], FloatArray] = even_shares
     """Returns each slot's share of its expert's tokens in placements [n, G, c]."""
 
 
 class Neighbourhood:
-    """The search state: the expert in each of the `slots` [L, G, c], and the resulting bound.
+    """The state of a local search, with methods that find and make the best changes.
 
-    Methods take n distinct `layers`, and for each the `source` GPU that is to be relieved.
+    The methods work on n `layers` at once, with one `source` GPU or one `CHANGE` for each. The
+    layers must be distinct, except for `swaps` and `swap`.
+
+    Attributes
+    ----------
+    slots
+        [L, G, c] expert in each slot; at first a copy of `start`.
+    bound
+        The objective of that placement.
+    moves_left
+        Moves that all layers together may still make. The caller keeps it up to date.
     """
 
     def __init__(self, forecast: Forecast, rules: Constraints, start: IntArray) -> None:
-        self.rules, self.slots = rules, start.copy()
+        self.rules = rules
+        self.slots = start.copy()
         self.bound = ChernoffBound(forecast, self.slots, rules.shares(start), rules.speed)
         self.moves_left = np.inf
-        self._free_move = 1.0 if forecast.own.any() else FREE_MOVE
         self._experts = forecast.mean.shape[1]
-        self._access = rules.is_move + ~rules.allowed * BARRED
-        self._entry = self._entries(...)
+        self._min_charged_moves = 1.0 if forecast.independent.any() else FREE_MOVE
+
+        # Access codes [L, G, E]. `_access` also bars the experts that a GPU has at present.
+        self._base_access = rules.is_move.astype(np.uint8)
+        self._base_access[~rules.allowed] = BARRED
+        self._access = self._current_access(...)
+
+        # [L, G, c]: 1 if the replica in a slot took a move. Evicting it takes that move back.
         self._moved = np.take_along_axis(rules.is_move, start, axis=2).astype(np.float32)
 
-    def swaps(self, layers: IntArray, source: IntArray, others: IntArray) -> np.ndarray:
-        """Return the best swaps [n] with the GPUs `others` [n, m]. Layers may be repeated."""
-        bound, row, per_gpu = self.bound, layers[:, None], self.slots.shape[2]
-        given, taken = self.slots[layers, source], _flat(self.slots[row, others])
-        growth, moves = self._into_source(layers, source, taken, _flat(bound.replica[row, others]))
-        back, moves_back = self._into_others(layers, others, given, bound.replica[layers, source])
-        growth += back
-        moves += moves_back
+    def swaps(self, layers: IntArray, source: IntArray, partners: IntArray) -> np.ndarray:
+        """Return the best swap [n] between each source and its m `partners` [n, m]."""
+        slots_per_gpu = self.slots.shape[2]
+        source_experts = self.slots[layers, source]
+        source_vectors = self.bound.replica[layers, source]
+        partner_experts = _flat(self.slots[layers[:, None], partners])
+        partner_vectors = _flat(self.bound.replica[layers[:, None], partners])
+
+        # The tables are [n, c, m c], by slot of the source and slot of a partner.
+        growth, moves = self._score_into_source(layers, source, partner_experts, partner_vectors)
+        partner_growth, partner_moves = self._score_into_partners(
+            layers, partners, source_experts, source_vectors
+        )
+        growth += partner_growth
+        moves += partner_moves
         if self.rules.max_time is not None:
-            free = self._free_load(layers)
-            added = bound.load[layers, source, :, None] - _flat(bound.load[row, others])[:, None]
-            moves[added > np.take_along_axis(free, others.repeat(per_gpu, 1), 1)[:, None]] = np.inf
-            moves[-added > np.take_along_axis(free, source[:, None], 1)[:, None]] = np.inf
-        changes, own, other = self._best(growth, moves)
-        each = np.arange(len(layers))
-        partner = others[each, other // per_gpu] * per_gpu + other % per_gpu
-        changes["slots"].T[:] = source * per_gpu + own, partner
-        changes["experts"].T[:] = taken[each, other], given[each, own]
+            moves[self._exceeds_cap(layers, source, partners)] = np.inf
+
+        changes, source_slot, column = self._best_entries(growth, moves)
+        index = np.arange(len(layers))
+        partner = partners[index, column // slots_per_gpu]
+        changes["slots"] = np.transpose(
+            [source * slots_per_gpu + source_slot, partner * slots_per_gpu + column % slots_per_gpu]
+        )
+        changes["experts"] = np.transpose(
+            [partner_experts[index, column], source_experts[index, source_slot]]
+        )
         return changes
 
     def replacements(self, layers: IntArray, source: IntArray) -> np.ndarray:
-        """Return the best changes [n] that add or drop a replica of one of the source's experts."""
-        slots, each, per_gpu = self.slots[layers], np.arange(len(layers)), self.slots.shape[2]
-        counts, cells = tally(_flat(slots), self._experts), (each[:, None, None], slots)
-        count = counts[cells]
-        # The other replicas of the new expert are relieved, and those of the old one burdened.
-        ratios = count / np.array([count + 1, np.maximum(count - 1, 1)])
-        shrunk, grown = self.bound.resized(layers, ratios)
-        relief = tally(_flat(slots), self._experts, shrunk).astype(np.float32)
-        burden = tally(_flat(slots), self._experts, grown).astype(np.float32)[cells] - grown
-        burden[count == 1] = 1e30  # Finite, because it may be divided by infinite moves.
-        experts = np.broadcast_to(np.arange(self._experts), counts.shape)
-        vectors = self.bound.vectors(layers[:, None], experts, 1 / (counts + 1))
+        """Return the best change [n] that drops or adds a replica of one of a source's experts."""
+        _, gpus, slots_per_gpu = self.slots.shape
+        index = np.arange(len(layers))
+        placed = self.slots[layers]
+        counts = tally(_flat(placed), self._experts)
+        growth_if_added, growth_if_dropped = self._effects_on_other_replicas(layers, counts)
+        all_experts = np.broadcast_to(np.arange(self._experts), counts.shape)
+        new_vectors = self.bound.vectors(layers[:, None], all_experts, 1 / (counts + 1))
 
-        growth, moves = self._into_source(layers, source, experts, vectors)
-        growth += burden[each, source, :, None] + relief[:, None]
-        dropped, own, expert = self._best(growth, moves)
-        dropped["slots"].T[:], dropped["experts"].T[:] = source * per_gpu + own, expert
+        # Drop a replica from the source, and give its slot to any expert: tables [n, c, E].
+        growth, moves = self._score_into_source(layers, source, all_experts, new_vectors)
+        growth += growth_if_dropped[index, source, :, None] + growth_if_added[:, None]
+        drops, source_slot, new_expert = self._best_entries(growth, moves)
+        drops["slots"] = (source * slots_per_gpu + source_slot)[:, None]
+        drops["experts"] = new_expert[:, None]
 
-        given = slots[each, source]
-        others, mine = np.arange(slots.shape[1])[None], (each[:, None], given)
-        growth, moves = self._into_others(layers, others, given, vectors[mine])
-        growth += _flat(burden)[:, None] + relief[mine][..., None]
-        added, own, slot = self._best(growth, moves)
-        added["slots"].T[:], added["experts"].T[:] = slot, given[each, own]
-        return better(added, dropped)
+        # Add a replica of one of the source's experts in any slot: tables [n, c, G c].
+        source_experts = placed[index, source]
+        of_source = (index[:, None], source_experts)
+        growth, moves = self._score_into_partners(
+            layers, np.arange(gpus)[None], source_experts, new_vectors[of_source]
+        )
+        growth += _flat(growth_if_dropped)[:, None] + growth_if_added[of_source][..., None]
+        additions, source_slot, target_slot = self._best_entries(growth, moves)
+        additions["slots"] = target_slot[:, None]
+        additions["experts"] = source_experts[index, source_slot][:, None]
+
+        return better(additions, drops)
 
     def swap(self, layers: IntArray, changes: np.ndarray) -> None:
-        """Make swaps [n] on different GPUs, if replicas keep their shares wherever they are."""
+        """Make swaps [n] that have no GPU in common, assuming that replicas keep their shares."""
         gpus, slots = np.divmod(changes["slots"], self.slots.shape[2])
-        at = layers[:, None], gpus, slots
+        slot_pairs = (layers[:, None], gpus, slots)
         for array in self.slots, self.bound.shares, self.bound.load, self.bound.replica:
-            array[at] = array[at][:, ::-1]
+            array[slot_pairs] = array[slot_pairs][:, ::-1]
         self._refresh(layers.repeat(2), gpus.ravel())
 
     def apply(self, layers: IntArray, changes: np.ndarray) -> BoolArray:
-        """Make those `changes` [n] that gain at least half of their score; return which do."""
+        """Make the `changes` [n] that achieve over half of their estimated gain; return which."""
+        # A swap names two different slots. With even shares its score needs no check.
         if self.rules.shares is even_shares and np.diff(changes["slots"]).all():
             self.swap(layers, changes)
             return np.ones(len(layers), dtype=bool)
-        old, new, terms = self.slots[layers], self.slots[layers], self.bound.terms[layers]
-        np.put_along_axis(_flat(new), changes["slots"], changes["experts"], axis=1)
-        free, load = self._free_load(layers), self.bound.load[layers]
-        self._place(layers, new)
-        scored = changes["gain"] * changes["moves"].clip(self._free_move)
-        is_kept = (terms - self.bound.terms[layers]).sum(axis=1) > scored / 2
-        if self.rules.max_time is not None:
-            is_kept &= ((self.bound.load[layers] - load).sum(axis=2) <= free).all(axis=1)
-        if not is_kept.all():
-            # The expert with more replicas upset the score. Barring it gives the runner-up a turn.
-            layers, old, failed = layers[~is_kept], old[~is_kept], changes[~is_kept]
-            counts = (_flat(old)[:, None] == failed["experts"][..., None]).sum(axis=2)
-            side = np.arange(len(layers)), counts.argmax(axis=1)
-            gpu = failed["slots"][side] // old.shape[2]
-            cells = layers, gpu, failed["experts"][side]
-            self._access[cells] = self._entry[cells] = BARRED
-            self._place(layers, old)
-        return np.asarray(is_kept)
 
-    def _place(self, layers: IntArray, new: IntArray) -> None:
+        old = self.slots[layers]
+        old_terms = self.bound.terms[layers]
+        old_load = self.bound.load[layers]
+        old_headroom = self._headroom(layers)
+
+        new = old.copy()
+        np.put_along_axis(_flat(new), changes["slots"], changes["experts"], axis=1)
+        self._set_layers(layers, new)
+
+        estimated_gain = changes["gain"] * changes["moves"].clip(self._min_charged_moves)
+        true_gain = (old_terms - self.bound.terms[layers]).sum(axis=1)
+        is_accepted = true_gain > estimated_gain / 2
+        if self.rules.max_time is not None:
+            added_load = (self.bound.load[layers] - old_load).sum(axis=2)
+            is_accepted &= (added_load <= old_headroom).all(axis=1)
+
+        if not is_accepted.all():
+            self._undo(layers[~is_accepted], old[~is_accepted], changes[~is_accepted])
+        return np.asarray(is_accepted)
+
+    def _undo(self, layers: IntArray, old: IntArray, changes: np.ndarray) -> None:
+        """Restore the layers `old` [n, G, c], and keep the failed `changes` from recurring."""
+        # Of the two experts, the one with more replicas is blamed for the wrong estimate. Barring
+        # it from its new GPU lets the next best change be chosen.
+        counts = (_flat(old)[:, None] == changes["experts"][..., None]).sum(axis=2)
+        blamed = (np.arange(len(layers)), counts.argmax(axis=1))
+        gpu = changes["slots"][blamed] // old.shape[2]
+        expert = changes["experts"][blamed]
+        self._base_access[layers, gpu, expert] = BARRED
+        self._access[layers, gpu, expert] = BARRED
+
+        self._set_layers(layers, old)
+
+    def _set_layers(self, layers: IntArray, new: IntArray) -> None:
+        """Adopt the layers `new` [n, G, c], and update the GPUs whose experts or shares change."""
         shares = self.rules.shares(new)
         is_changed = (new != self.slots[layers]) | (shares != self.bound.shares[layers])
-        self.slots[layers], self.bound.shares[layers] = new, shares
+        self.slots[layers] = new
+        self.bound.shares[layers] = shares
+
         index, gpus = np.divmod(np.flatnonzero(is_changed) // new.shape[2], new.shape[1])
-        self.bound.read(layers[index], gpus)
+        self.bound.update_replicas(layers[index], gpus)
         self._refresh(layers[index], gpus)
 
-    def _refresh(self, *at: IntArray) -> None:
-        self.bound.update(*at)
-        self._entry[at] = self._entries(at)
-        self._moved[at] = np.take_along_axis(self.rules.is_move[at], self.slots[at], axis=1)
+    def _refresh(self, layers: IntArray, gpus: IntArray) -> None:
+        """Update the terms, access codes and moves of the GPUs [layers, gpus]."""
+        changed = (layers, gpus)
+        self.bound.update_terms(layers, gpus)
+        self._access[changed] = self._current_access(changed)
+        is_move = self.rules.is_move[changed]
+        self._moved[changed] = np.take_along_axis(is_move, self.slots[changed], axis=1)
 
-    def _entries(self, at: Any) -> np.ndarray:
-        """Return the indices into `FETCHES` [..., E] of some GPUs, given what they hold now."""
-        entries: np.ndarray = self._access[at].copy()
+    def _current_access(self, gpus: Any) -> np.ndarray:
+        """Return the access codes [..., E] of `gpus`, an index into [L, G]."""
+        access: np.ndarray = self._base_access[gpus].copy()
         if self.rules.distinct:
-            np.put_along_axis(entries, self.slots[at], BARRED, axis=-1)
-        return entries
+            np.put_along_axis(access, self.slots[gpus], BARRED, axis=-1)
+        return access
 
-    def _free_load(self, layers: IntArray) -> FloatArray:
+    def _headroom(self, layers: IntArray) -> FloatArray:
         """Return [n, G]: the mean load that each GPU can still take under its cap."""
         if self.rules.max_time is None:
             return np.array(np.inf)
         caps = self.rules.max_time[layers, None] * self.rules.speed
         return np.asarray(np.maximum(caps - self.bound.load[layers].sum(axis=2), 0.0))
 
-    def _into_source(
+    def _exceeds_cap(self, layers: IntArray, source: IntArray, partners: IntArray) -> BoolArray:
+        """Return [n, c, m c]: whether a swap takes the source or the partner beyond its cap."""
+        headroom = self._headroom(layers)
+        gpu_of_column = partners.repeat(self.slots.shape[2], axis=1)
+        partner_headroom = np.take_along_axis(headroom, gpu_of_column, axis=1)[:, None]
+        source_headroom = np.take_along_axis(headroom, source[:, None], axis=1)[:, None]
+
+        partner_load = _flat(self.bound.load[layers[:, None], partners])
+        shifted_load = self.bound.load[layers, source, :, None] - partner_load[:, None]
+        return np.asarray((shifted_load > partner_headroom) | (-shifted_load > source_headroom))
+
+    def _effects_on_other_replicas(
+        self, layers: IntArray, counts: IntArray
+    ) -> tuple[Float32Array, Float32Array]:
+        """Return the growth on the GPUs of an expert's other replicas if its count changes.
+
+        `counts` [n, E] are the present replica counts. The first result [n, E] is for adding a
+        replica of an expert, and the second [n, G, c] for dropping the replica in a slot.
+        """
+        placed = self.slots[layers]
+        expert_of_slot = (np.arange(len(layers))[:, None, None], placed)
+        count = counts[expert_of_slot]
+
+        # Each of r replicas takes r / (r + 1) of its share with one more, and r / (r - 1) with one
+        # fewer.
+        ratios = count / np.array([count + 1, np.maximum(count - 1, 1)])
+        if_shrunk, if_enlarged = self.bound.growth_if_scaled(layers, ratios)
+
+        if_added = tally(_flat(placed), self._experts, if_shrunk).astype(np.float32)
+        if_all_enlarged = tally(_flat(placed), self._experts, if_enlarged).astype(np.float32)
+        if_dropped = if_all_enlarged[expert_of_slot] - if_enlarged
+        if_dropped[count == 1] = LAST_REPLICA_GROWTH
+        return if_added, if_dropped
+
+    def _score_into_source(
         self, layers: IntArray, source: IntArray, experts: IntArray, vectors: Float32Array
     ) -> tuple[Float32Array, Float32Array]:
-        """Return growth and moves [n, c, m] if the source's slots get `experts` [n, m]."""
+        """Return the source's growth and moves [n, c, k] if a slot gets one of `experts` [n, k].
+
+        `vectors` are the bound's vectors for the new replicas.
+        """
         growth = fast_exp(self.bound.rest[layers, source] @ vectors.swapaxes(1, 2))
         growth -= self.bound.terms[layers, source, None, None]
+
         moved = self._moved[layers, source, :, None]
-        moves = self._fetches(layers[:, None], source[:, None], experts)[:, None] - moved
-        if (limit := self.rules.moves_per_gpu) is not None:
-            moves[(moves > 0) & (moved.sum(axis=1, keepdims=True) >= limit)] = np.inf
+        moves = self._moves_to_receive(layers[:, None], source[:, None], experts)[:, None] - moved
+        if self.rules.moves_per_gpu is not None:
+            is_at_limit = moved.sum(axis=1, keepdims=True) >= self.rules.moves_per_gpu
+            moves[(moves > 0) & is_at_limit] = np.inf
         return growth, moves
 
-    def _into_others(
-        self, layers: IntArray, gpus: IntArray, experts: IntArray, vectors: Float32Array
+    def _score_into_partners(
+        self, layers: IntArray, partners: IntArray, experts: IntArray, vectors: Float32Array
     ) -> tuple[Float32Array, Float32Array]:
-        """Return growth and moves [n, c, m c] if `experts` [n, c] go to slots of `gpus` [n, m]."""
-        at, per_gpu = (layers[:, None], gpus), experts.shape[1]
-        growth = fast_exp(vectors @ _flat(self.bound.rest[at]).swapaxes(1, 2))
-        growth -= self.bound.terms[at].repeat(per_gpu, axis=1)[:, None]
-        moves = self._fetches(layers[:, None, None], gpus[:, None], experts[..., None])
-        moves = moves.repeat(per_gpu, axis=2)
-        moves -= _flat(self._moved[at])[:, None]
-        if (limit := self.rules.moves_per_gpu) is not None:
-            is_full = self._moved[at].sum(axis=2) >= limit
-            moves[(moves > 0) & is_full.repeat(per_gpu, axis=1)[:, None]] = np.inf
+        """Return a partner's growth and moves [n, c, m c] if one of `experts` [n, c] gets a slot.
+
+        `partners` [n, m] are GPUs, and `vectors` are the bound's vectors for the new replicas.
+        """
+        slots_per_gpu = experts.shape[1]
+        of_partners = (layers[:, None], partners)
+        growth = fast_exp(vectors @ _flat(self.bound.rest[of_partners]).swapaxes(1, 2))
+        growth -= self.bound.terms[of_partners].repeat(slots_per_gpu, axis=1)[:, None]
+
+        moved = self._moved[of_partners]
+        moves = self._moves_to_receive(layers[:, None, None], partners[:, None], experts[..., None])
+        moves = moves.repeat(slots_per_gpu, axis=2)
+        moves -= _flat(moved)[:, None]
+        if self.rules.moves_per_gpu is not None:
+            is_at_limit = moved.sum(axis=2) >= self.rules.moves_per_gpu
+            moves[(moves > 0) & is_at_limit.repeat(slots_per_gpu, axis=1)[:, None]] = np.inf
         return growth, moves
 
-    def _fetches(self, layers: IntArray, gpus: IntArray, experts: IntArray) -> Float32Array:
+    def _moves_to_receive(
+        self, layers: IntArray, gpus: IntArray, experts: IntArray
+    ) -> Float32Array:
         """Return the moves for GPUs to receive experts: 0, 1, or infinity if they may not."""
-        cells = (layers * self.slots.shape[1] + gpus) * self._experts + experts
-        return np.asarray(FETCHES.take(self._entry.take(cells)))
+        flat_index = (layers * self.slots.shape[1] + gpus) * self._experts + experts
+        return np.asarray(MOVES_BY_ACCESS.take(self._access.take(flat_index)))
 
-    def _best(
+    def _best_entries(
         self, growth: Float32Array, moves: Float32Array
     ) -> tuple[np.ndarray, IntArray, IntArray]:
-        """Return the changes [n] of the highest gain per move, with their rows and columns."""
-        if self.moves_left < 2:
+        """Find the lowest growth per move in each of n tables, which are overwritten.
+
+        Returns the changes [n], with only `gain` and `moves` set, and their rows and columns.
+        """
+        if self.moves_left < MAX_MOVES_OF_CHANGE:
             moves[moves > self.moves_left] = np.inf
-        growth /= moves.clip(self._free_move, np.inf)
+        growth /= moves.clip(self._min_charged_moves, np.inf)
+
         row, column = np.divmod(_flat(growth).argmin(axis=1), growth.shape[2])
-        changes, best = np.zeros(len(row), CHANGE), (np.arange(len(row)), row, column)
-        changes["gain"], changes["moves"] = -growth[best], np.minimum(moves[best], 2)
+        best = (np.arange(len(row)), row, column)
+        changes = np.zeros(len(row), CHANGE)
+        changes["gain"] = -growth[best]
+        changes["moves"] = np.minimum(moves[best], MAX_MOVES_OF_CHANGE)  # Infinity is no integer.
         return changes, row, column
 
 

@@ -1,8 +1,18 @@
 """Online expert rebalancing: the next expert map, from recent loads and the current map.
 
-`rebalance` fits a Gaussian load model, assigns expert groups to nodes, apportions the replicas, and
-descends on the expected peak GPU load within a budget of moves (replicas to fetch). It
-accepts a new layer if that lowers the peaks of the recorded steps, or gathers spread groups.
+A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. An *expert
+map* [L, G c] is the same with the GPUs in one row. A *move* is a replica that a GPU has to fetch.
+
+`rebalance` takes these steps:
+
+1. Fit a Gaussian model of the experts' loads to the recorded steps.
+2. Assign the expert groups to nodes, if the nodes divide them.
+3. Apportion the redundant slots among the experts.
+4. Descend on a bound on the expected peak GPU load, within the budget of moves.
+5. Accept a new layer if it lowers the peaks of the recorded steps, or if it gathers a group that
+   was spread over several nodes.
+
+The constants are tuning values.
 """
 
 from typing import Any
@@ -21,21 +31,29 @@ MIN_GAIN = 0.01
 """Relative gain in the summed peak loads below which the current map is kept."""
 MOVE_PRICE = 7e-5
 """Minimum gain of a move, relative to the mean load of a GPU in a layer."""
-REGROUPING = 0.75
+REGROUPING_SHARE = 0.75
 """Share of `max_moves` that may go to moving groups between nodes."""
-APPORTIONING = 0.25
-"""Share of `max_moves` that new replica counts may take."""
+APPORTIONING_SHARE = 0.25
+"""Share of the remaining moves that new replica counts may take."""
 FEW_MOVES = 16
+"""With up to this many moves per layer, the descent also tries other replica counts."""
 SMALL_LAYER = 48
-"""Up to these moves, or slots, per layer, the descent also tries other replica counts."""
-HYSTERESIS, LIMITED_HYSTERESIS = 0.01, 0.05
+"""With up to this many slots per layer, the descent also tries other replica counts."""
+HYSTERESIS = 0.01
 """Minimum gain of a change in the replica counts, relative to the mean load of a GPU."""
+LIMITED_HYSTERESIS = 0.05
+"""Replaces `HYSTERESIS` if the total moves are limited."""
 SMALL_REPLICA = 0.5
-"""Share of a GPU's mean load up to which swaps balance a replica. More replicas would cost moves,
-and engines that prefer a nearby replica split their tokens unevenly."""
+"""A replica up to this share of a GPU's mean load is not split, because swaps can balance it.
+
+More replicas would cost moves, and engines that prefer a nearby replica split tokens unevenly.
+"""
+GPUS_PER_EXTRA_PATIENCE = 8
+"""Under a limit on moves, the descent tolerates one more failure for every so many GPUs."""
+
+# The forecast and the search are smaller than in `planner.solve`, because the engine waits.
 RANK = 8
 EFFORT = Effort(patience=2, partners=288, replaces=False)
-"""The forecast and the search are smaller than in `solve`, because the engine waits."""
 
 
 def rebalance(
@@ -76,14 +94,16 @@ def rebalance(
         If the arguments do not fit one another.
 
     """
-    steps, rows = _by_number(loads), _by_number(current)
-    steps = steps[None] if steps.ndim == 2 else steps
-    return next_map(steps, rows, gpus, nodes, groups, max_moves, max_moves_per_gpu, DRIFT)
+    steps = _as_array(loads)
+    current_map = _as_array(current)
+    if steps.ndim == 2:
+        steps = steps[None]
+    return next_map(steps, current_map, gpus, nodes, groups, max_moves, max_moves_per_gpu, DRIFT)
 
 
 def next_map(
     steps: FloatArray,
-    rows: IntArray,
+    current: IntArray,
     gpus: int,
     nodes: int,
     groups: int,
@@ -91,35 +111,53 @@ def next_map(
     max_moves_per_gpu: int | None,
     drift: float,
 ) -> IntArray:
-    """Return `rebalance` for a known `drift`. On steadier loads, smaller gains count."""
-    _check_arguments(steps, rows, gpus, nodes, groups, (max_moves, max_moves_per_gpu))
-    result, busy = rows.astype(np.int64), np.flatnonzero(steps.max(axis=0, initial=0).any(axis=1))
-    if not len(busy):
+    """Return the result of `rebalance` for the tokens `steps` [steps, L, E] and a known `drift`.
+
+    `drift` is the standard deviation of the unforeseen change in an expert's load, relative to its
+    mean. The lower it is, the smaller are the gains that justify a change.
+    """
+    _check_arguments(steps, current, gpus, nodes, groups, (max_moves, max_moves_per_gpu))
+
+    # Layers without tokens keep their experts.
+    result = current.astype(np.int64)
+    layers = np.flatnonzero(steps.max(axis=0, initial=0).any(axis=1))
+    if not len(layers):
         return result
-    starts = old = result[busy].reshape(len(busy), gpus, -1)
-    forecast = Forecast.fitted([steps[:, layer] for layer in busy], groups, drift, RANK)
+    old = result[layers].reshape(len(layers), gpus, -1)
+    forecast = Forecast.fitted([steps[:, layer] for layer in layers], groups, drift, RANK)
+
     if nodes > 1 and groups % nodes == 0:
-        starts = _affordable_regrouping(forecast, old, nodes, groups, max_moves, max_moves_per_gpu)
+        start = _regroup_within_limits(forecast, old, nodes, groups, max_moves, max_moves_per_gpu)
     else:
+        start = old
         nodes = groups = 1
+
     rules = Constraints(
         speed=np.ones(gpus),
-        allowed=group_mask(starts, nodes, groups),
+        allowed=group_mask(start, nodes, groups),
         is_move=~holds(old, steps.shape[2]),
         nodes=nodes,
         moves_per_gpu=max_moves_per_gpu,
     )
-    new = preserve_slots(_search(forecast, rules, starts, max_moves, drift), old)
+    new = preserve_slots(_search(forecast, rules, start, max_moves, drift), old)
 
-    before, after = (peak_sums(steps, busy, placed) for placed in (old, new))
-    is_accepted = after < before * (1 - 1e-9)
-    # With a tight limit each call gains little, but the gains of many calls add up.
-    is_limited = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
-    min_gain = MIN_GAIN * np.sqrt(drift / DRIFT) * before.sum()
-    is_accepted &= is_limited or (before - after)[is_accepted].sum() >= min_gain
+    old_peaks = peak_sums(steps, layers, old)
+    new_peaks = peak_sums(steps, layers, new)
+    is_accepted = new_peaks < old_peaks * (1 - 1e-9)
+    total_gain = (old_peaks - new_peaks)[is_accepted].sum()
+    min_gain = MIN_GAIN * np.sqrt(drift / DRIFT) * old_peaks.sum()
+
+    # With a tight limit each call gains little, but the gains of many calls add up. A single move
+    # may be left over, since a swap takes two.
+    has_used_budget = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
+    if total_gain < min_gain and not has_used_budget:
+        is_accepted[:] = False
+
     # Bringing spread groups together saves traffic, so it may cost balance.
-    is_accepted |= _are_spread(old, nodes, groups) & (starts != old).any(axis=(1, 2))
-    result[busy[is_accepted]] = new[is_accepted].reshape(-1, rows.shape[1])
+    is_regrouped = (start != old).any(axis=(1, 2))
+    is_accepted |= _has_spread_group(old, nodes, groups) & is_regrouped
+
+    result[layers[is_accepted]] = new[is_accepted].reshape(-1, current.shape[1])
     return result
 
 
@@ -127,54 +165,92 @@ def _search(
     forecast: Forecast, rules: Constraints, start: IntArray, max_moves: int | None, drift: float
 ) -> IntArray:
     """Return `start` [L, G, c] after apportionment and the descent."""
-    layers, gpus, per_gpu = start.shape
-    limit = np.inf if max_moves is None or max_moves >= start.size else max_moves
-    spent = np.take_along_axis(rules.is_move, start, axis=2).sum(axis=2)
-    budget = (limit - spent.sum()) * (APPORTIONING if per_gpu > 1 else 1)
-    gpu_limit = per_gpu if rules.moves_per_gpu is None else rules.moves_per_gpu
-    # A GPU keeps half of its moves for swaps.
-    by_gpu = gpu_limit // 2 - spent if gpu_limit < per_gpu else None
-    hysteresis = (HYSTERESIS if limit == np.inf else LIMITED_HYSTERESIS) * drift / DRIFT
-    small = SMALL_REPLICA if rules.nodes == 1 else 0.0  # No swap relieves a whole node.
-    start = apportion(forecast, start, rules.allowed, hysteresis, budget, by_gpu, small)
-    if per_gpu == 1:
-        return start
-    price = MOVE_PRICE * forecast.mean.sum(axis=1).mean() / gpus
+    layers, gpus, slots_per_gpu = start.shape
+
+    # Limits that allow every slot to change are treated as no limits.
+    total_limit = np.inf
+    if max_moves is not None and max_moves < start.size:
+        total_limit = max_moves
+    gpu_limit = slots_per_gpu if rules.moves_per_gpu is None else rules.moves_per_gpu
+
+    start = _apportion_within_limits(forecast, rules, start, total_limit, gpu_limit, drift)
+    if slots_per_gpu == 1:
+        return start  # A swap would only exchange the loads of two GPUs.
+
     state = Neighbourhood(forecast, rules, start)
-    is_tight = limit <= FEW_MOVES * layers or gpu_limit == 1
-    effort = EFFORT._replace(replaces=is_tight or gpus * per_gpu <= SMALL_LAYER)
-    if limit == np.inf and by_gpu is None:
+    price = MOVE_PRICE * forecast.mean.sum(axis=1).mean() / gpus
+    has_few_moves = total_limit <= FEW_MOVES * layers or gpu_limit == 1
+    effort = EFFORT._replace(replaces=has_few_moves or gpus * slots_per_gpu <= SMALL_LAYER)
+    if total_limit == np.inf and gpu_limit >= slots_per_gpu:
         swap_in_teams(state, price)
     else:
-        effort = effort._replace(patience=EFFORT.patience + gpus // 8)
-    return descend(state, effort, limit - np.take_along_axis(rules.is_move, start, 2).sum(), price)
+        effort = effort._replace(patience=EFFORT.patience + gpus // GPUS_PER_EXTRA_PATIENCE)
+
+    moves_made = np.take_along_axis(rules.is_move, start, axis=2).sum()
+    return descend(state, effort, total_limit - moves_made, price)
 
 
-def _by_number(table: Any) -> NDArray[Any]:
-    """Return an array; the numbered rows and columns of a DataFrame are put in order."""
-    for axis, labels in enumerate(table.axes if hasattr(table, "iloc") else ()):
-        if labels.dtype.kind in "iu":
-            table = table.sort_index(axis=axis)
+def _apportion_within_limits(
+    forecast: Forecast,
+    rules: Constraints,
+    start: IntArray,
+    total_limit: float,
+    gpu_limit: int,
+    drift: float,
+) -> IntArray:
+    """Return `start` [L, G, c] with new replica counts, leaving some moves for swaps.
+
+    `total_limit` is the limit on all moves, and `gpu_limit` that for one GPU in one layer.
+    """
+    slots_per_gpu = start.shape[2]
+    moves_made = np.take_along_axis(rules.is_move, start, axis=2).sum(axis=2)
+
+    max_moves = total_limit - moves_made.sum()
+    if slots_per_gpu > 1:
+        max_moves *= APPORTIONING_SHARE
+    gpu_moves = None
+    if gpu_limit < slots_per_gpu:
+        gpu_moves = gpu_limit // 2 - moves_made
+
+    usual_hysteresis = HYSTERESIS if total_limit == np.inf else LIMITED_HYSTERESIS
+    hysteresis = usual_hysteresis * drift / DRIFT
+    # With groups on nodes, small replicas are split too, because no swap relieves a whole node.
+    small_replica = SMALL_REPLICA if rules.nodes == 1 else 0.0
+    return apportion(
+        forecast, start, rules.allowed, hysteresis, max_moves, gpu_moves, small_replica
+    )
+
+
+def _as_array(table: Any) -> NDArray[Any]:
+    """Return an array; the numbered rows and columns of a pandas table are first put in order."""
+    if hasattr(table, "iloc"):
+        for axis, labels in enumerate(table.axes):
+            if labels.dtype.kind in "iu":
+                table = table.sort_index(axis=axis)
     return np.asarray(table)
 
 
 def _check_arguments(
     steps: FloatArray,
-    rows: IntArray,
+    current: IntArray,
     gpus: int,
     nodes: int,
     groups: int,
     limits: tuple[int | None, ...],
 ) -> None:
-    if steps.ndim != 3 or rows.ndim != 2 or len(rows) != steps.shape[1]:
+    """Raise `ValueError` unless the arguments of `rebalance` fit one another."""
+    if steps.ndim != 3 or current.ndim != 2 or len(current) != steps.shape[1]:
         raise ValueError(
-            f"`loads` {steps.shape} must be [steps, layers, experts], and `current` {rows.shape} "
-            "[layers, slots]"
+            f"`loads` {steps.shape} must be [steps, layers, experts], and `current` "
+            f"{current.shape} [layers, slots]"
         )
-    experts, width = steps.shape[2], rows.shape[1]
+    experts = steps.shape[2]
+    width = current.shape[1]
+
     is_numeric = steps.dtype.kind in "iuf"
     if not (is_numeric and 0 <= steps.min(initial=0) <= steps.max(initial=0) < np.inf):
         raise ValueError("`loads` must hold finite numbers, none below zero")
+
     for name, count in {"gpus": gpus, "nodes": nodes, "groups": groups}.items():
         if not hasattr(count, "__index__"):
             raise ValueError(f"`{name}` must be an integer, not {count!r}")
@@ -183,28 +259,32 @@ def _check_arguments(
             f"`gpus` ({gpus}) must divide the {width} slots, `nodes` ({nodes}) the GPUs, and "
             f"`groups` ({groups}) the {experts} experts"
         )
+
     expected = set(range(experts))
-    for layer, row in enumerate(rows.tolist()):
+    for layer, row in enumerate(current.tolist()):
         if set(row) != expected:
             raise ValueError(
                 f"layer {layer} of `current` must hold each of the experts 0 to {experts - 1}, "
                 "and nothing else"
             )
+
     if any(limit is not None and limit < 0 for limit in limits):
         raise ValueError("a limit on moves must be zero or more, or None")
 
 
 def move_counts(old: IntArray, new: IntArray) -> IntArray:
     """Return [L, G]: the slots of `new` [L, G, c] whose expert the GPU lacks in `old`."""
-    return np.asarray((~np.take_along_axis(holds(old, old.max() + 1), new, axis=2)).sum(axis=2))
+    was_on_gpu = np.take_along_axis(holds(old, old.max() + 1), new, axis=2)
+    return np.asarray((~was_on_gpu).sum(axis=2))
 
 
-def _are_spread(placed: IntArray, nodes: int, groups: int) -> BoolArray:
+def _has_spread_group(placed: IntArray, nodes: int, groups: int) -> BoolArray:
     """Return [L]: whether some group is on several nodes."""
-    return np.asarray(np.count_nonzero(group_counts(placed, nodes, groups), axis=(1, 2)) > groups)
+    node_group_pairs = np.count_nonzero(group_counts(placed, nodes, groups), axis=(1, 2))
+    return np.asarray(node_group_pairs > groups)
 
 
-def _affordable_regrouping(
+def _regroup_within_limits(
     forecast: Forecast,
     old: IntArray,
     nodes: int,
@@ -212,37 +292,60 @@ def _affordable_regrouping(
     max_moves: int | None,
     max_moves_per_gpu: int | None,
 ) -> IntArray:
-    """Return `old` [L, G, c] with the layers regrouped that the limits allow."""
-    budget = None if max_moves is None else int(REGROUPING * max_moves)
-    max_groups = None if budget is None else budget * groups // old[0].size
-    if budget is not None and _are_spread(old, nodes, groups).any():
-        max_groups = 0  # Gathering them takes the moves first.
-    new = reassign_groups(forecast, old, np.ones(nodes), groups, max_groups)
+    """Return `old` [L, G, c] with its groups reassigned, in the layers that the limits allow."""
+    budget = None
+    max_moved_groups = None
+    if max_moves is not None:
+        budget = int(REGROUPING_SHARE * max_moves)
+        # A group that changes node takes about its share of a layer's slots in moves.
+        max_moved_groups = budget * groups // old[0].size
+        if _has_spread_group(old, nodes, groups).any():
+            max_moved_groups = 0  # The budget first goes to gathering the spread groups.
+    new = reassign_groups(forecast, old, np.ones(nodes), groups, max_moved_groups)
+
+    # Accept whole layers, in their order, while the budget lasts.
     moves = (new != old).sum(axis=2)
     is_accepted = np.ones(len(old), dtype=bool)
     if max_moves_per_gpu is not None:
         is_accepted = moves.max(axis=1) <= max_moves_per_gpu
     if budget is not None:
-        is_accepted &= (moves.sum(axis=1) * is_accepted).cumsum() <= budget
+        layer_moves = np.where(is_accepted, moves.sum(axis=1), 0)
+        is_accepted &= layer_moves.cumsum() <= budget
     return np.where(is_accepted[:, None, None], new, old)
 
 
 def peak_sums(steps: FloatArray, layers: IntArray, placed: IntArray) -> FloatArray:
-    """Return [n]: the load of the busiest GPU in some layers [n, G, c], summed over the steps."""
+    """Return [n]: the load of the busiest GPU, summed over the `steps` [steps, L, E].
+
+    `placed` [n, G, c] is the placement of the n `layers`.
+    """
     sums = []
     for layer, slots, shares in zip(layers, placed, even_shares(placed), strict=True):
-        by_slot = steps[:, layer].T.take(slots.T, axis=0) * shares.T[..., None]
-        sums.append(by_slot.sum(axis=0).max(axis=0).sum())
+        expert_loads = steps[:, layer].T  # [E, steps]
+        slot_loads = expert_loads.take(slots.T, axis=0) * shares.T[..., None]  # [c, G, steps]
+        gpu_loads = slot_loads.sum(axis=0)
+        sums.append(gpu_loads.max(axis=0).sum())
     return np.array(sums)
 
 
 def preserve_slots(placed: IntArray, current: IntArray) -> IntArray:
-    """Reorder each GPU's experts so that those it already holds keep their `current` slot."""
-    slots = placed.shape[2]
-    # The k-th replica of an expert on a GPU is matched with the k-th that it had.
-    new, old = (each * slots + occurrences(each) for each in (placed, current[..., :slots]))
-    is_match, is_kept = new[..., None] == old[..., None, :], np.zeros(placed.shape, dtype=bool)
-    is_kept[..., : old.shape[2]] = is_match.any(axis=2)
+    """Reorder each GPU's experts so that those it already holds keep their `current` slot.
+
+    `placed` is [L, G, c], and `current` may have another number of slots per GPU.
+    """
+    slots_per_gpu = placed.shape[2]
+    current = current[..., :slots_per_gpu]
+
+    # These keys match the k-th replica of an expert on a GPU with the k-th that the GPU had.
+    new_keys = placed * slots_per_gpu + occurrences(placed)
+    old_keys = current * slots_per_gpu + occurrences(current)
+    is_match = new_keys[..., None] == old_keys[..., None, :]  # [L, G, new slot, old slot]
+    is_newcomer = ~is_match.any(axis=3)
+    is_unchanged = np.zeros(placed.shape, dtype=bool)
+    is_unchanged[..., : current.shape[2]] = is_match.any(axis=2)
+
+    # Each GPU has as many newcomers as changed slots, so they line up in the flattened order.
     result = np.empty_like(placed)
-    result[is_kept], result[~is_kept] = current[is_kept.nonzero()], placed[~is_match.any(axis=3)]
+    result[is_unchanged] = current[is_unchanged.nonzero()]
+    result[~is_unchanged] = placed[is_newcomer]
     return result

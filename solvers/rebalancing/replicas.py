@@ -1,4 +1,12 @@
-"""Replica counts of placements [L, G, c], and their apportionment by EPLB's greedy rule."""
+"""Apportionment of replicas by EPLB's greedy rule, starting from an existing placement.
+
+A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. An expert
+in several slots has several *replicas*, which share its load equally. DeepSeek's load balancer EPLB
+gives each redundant slot to the expert with the highest load per replica. `apportion` approaches
+the same replica counts by reassigning one slot at a time, so that few weights have to be copied.
+
+The module also has the helpers that count the replicas in a placement.
+"""
 
 import numpy as np
 
@@ -6,39 +14,44 @@ from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast
 
 RISK = 1.0
-"""Standard deviations that are added to an expert's mean load when replicas are apportioned."""
+"""Standard deviations that are added to an expert's mean load. A tuning value."""
 TIE_BREAK = 1e-3
-"""Weight of a GPU's other load in the choice of the slot for a new replica."""
+"""Weight of a GPU's other load in the choice of a slot. It is small, to decide only near ties."""
 
 
 def tally(items: IntArray, size: int, weights: np.ndarray | None = None) -> np.ndarray:
     """Return [..., size]: the count, or total weight, of each item along the last axis."""
     rows = items.reshape(-1, items.shape[-1])
-    cells = (rows + size * np.arange(len(rows))[:, None]).ravel()
-    totals = np.bincount(cells, None if weights is None else weights.ravel(), size * len(rows))
+    # Each row gets its own range of bins, so that one `bincount` serves all rows.
+    bins = (rows + size * np.arange(len(rows))[:, None]).ravel()
+    totals = np.bincount(bins, None if weights is None else weights.ravel(), size * len(rows))
     return totals.reshape(*items.shape[:-1], size)
 
 
 def holds(slots: IntArray, size: int) -> BoolArray:
-    """Return [..., size]: whether each item occurs along the last axis."""
-    held = np.zeros((*slots.shape[:-1], size), dtype=bool)
-    np.put_along_axis(held, slots, True, axis=-1)
-    return held
+    """Return [..., size]: whether each of `size` items occurs along the last axis of `slots`."""
+    occurs = np.zeros((*slots.shape[:-1], size), dtype=bool)
+    np.put_along_axis(occurs, slots, True, axis=-1)
+    return occurs
 
 
 def occurrences(slots: IntArray) -> IntArray:
-    """Return how often each slot's expert occurs before it along the last axis."""
-    order, counts = slots.argsort(kind="stable"), np.empty_like(slots)
-    is_first = np.diff(np.take_along_axis(slots, order, -1), prepend=0) != 0
-    index = np.arange(slots.shape[-1])
-    np.put_along_axis(counts, order, index - np.maximum.accumulate(index * is_first, -1), -1)
+    """Return how often each slot's expert occurs before it: [5, 2, 5, 5] gives [0, 0, 1, 2]."""
+    # After a stable sort, that number is the distance from the start of the run of equal experts.
+    order = slots.argsort(kind="stable")
+    starts_run = np.diff(np.take_along_axis(slots, order, axis=-1), prepend=0) != 0
+    position = np.arange(slots.shape[-1])
+    run_start = np.maximum.accumulate(np.where(starts_run, position, 0), axis=-1)
+
+    counts = np.empty_like(slots)
+    np.put_along_axis(counts, order, position - run_start, axis=-1)
     return counts
 
 
 def even_shares(placed: IntArray) -> FloatArray:
-    """Return [n, G, c]: one over the number of replicas of each slot's expert."""
-    cells = placed + (placed.max() + 1) * np.arange(len(placed))[:, None, None]
-    return np.asarray(1 / np.bincount(cells.ravel())[cells])
+    """Return [n, G, c]: one over the number of replicas of each slot's expert, for n layers."""
+    bins = placed + (placed.max() + 1) * np.arange(len(placed))[:, None, None]
+    return np.asarray(1 / np.bincount(bins.ravel())[bins])
 
 
 def apportion(
@@ -48,68 +61,131 @@ def apportion(
     hysteresis: float = 1e-9,
     max_moves: float = np.inf,
     gpu_moves: IntArray | None = None,
-    small: float = 0.0,
+    small_replica: float = 0.0,
 ) -> IntArray:
-    """Give the least needed redundant slot to the expert with the largest replicas, repeatedly.
+    """Return the placement [L, G, c] with better replica counts.
 
-    GPUs receive only experts that they lack and are `allowed` [L, G, E]. The larger replica of the
-    two experts must shrink by `hysteresis` times a GPU's mean load. At most `max_moves` slots
-    change, and `gpu_moves` [L, G] on each GPU. Replicas below `small` times that load stay whole.
+    In each round and layer, the expert with the highest load per replica (the *taker*) gets one
+    more slot. That slot comes from the expert (the *donor*) whose remaining replicas would be the
+    lightest. No GPU receives an expert that it already has.
+
+    Parameters
+    ----------
+    forecast
+        The distribution of the experts' loads.
+    placed
+        [L, G, c] placement to start from.
+    allowed
+        [L, G, E]: whether a GPU may receive an expert.
+    hysteresis
+        Amount by which a reassignment must lighten the heaviest replica of the two experts,
+        relative to the mean load of a GPU.
+    max_moves
+        Limit on the slots that change, in all layers together.
+    gpu_moves
+        [L, G] limit on the slots that change on each GPU; `None` for no limit.
+    small_replica
+        Replicas up to this fraction of a GPU's mean load are not split further.
     """
-    (count, gpus, per_gpu), experts = placed.shape, allowed.shape[2]
+    layer_count, gpus, slots_per_gpu = placed.shape
+    experts = allowed.shape[2]
     load = forecast.mean + RISK * np.sqrt(forecast.variance)
-    gpu_load = forecast.mean.sum(axis=1) / gpus
-    min_gain = hysteresis * gpu_load
-    slots, layers = placed.reshape(count, -1).copy(), np.arange(count)
-    counts, is_open = tally(slots, experts), allowed & ~holds(placed, experts)
-    left = np.full((count, gpus), np.inf) if gpu_moves is None else gpu_moves.astype(float)
+    mean_gpu_load = forecast.mean.sum(axis=1) / gpus
+    min_gain = hysteresis * mean_gpu_load
 
-    def size_without_one(load: FloatArray, counts: IntArray) -> FloatArray:
-        return np.where(counts > 1, load / np.maximum(counts - 1, 1), np.inf)
+    slots = placed.reshape(layer_count, -1).copy()  # [L, G c]
+    counts = tally(slots, experts)
+    replica_load = load / counts
+    load_if_donor = _replica_load_with_one_fewer(load, counts)
+    may_receive = allowed & ~holds(placed, experts)
+    gpu_moves_left = np.full((layer_count, gpus), np.inf)
+    if gpu_moves is not None:
+        gpu_moves_left = gpu_moves.astype(float)
 
-    size, grown = load / counts, size_without_one(load, counts)
-    by_slot = size[layers[:, None, None], placed]
-    tie_break = TIE_BREAK * (by_slot.sum(axis=2, keepdims=True) - by_slot).reshape(slots.shape)
+    slot_load = replica_load[np.arange(layer_count)[:, None, None], placed]
+    other_load = slot_load.sum(axis=2, keepdims=True) - slot_load
+    tie_break = TIE_BREAK * other_load.reshape(slots.shape)
+
     while max_moves >= 1:
-        threshold = np.maximum(grown.min(axis=1) + min_gain, small * gpu_load)
-        if not len(layers := np.flatnonzero(size.max(axis=1) > threshold)):
+        threshold = np.maximum(load_if_donor.min(axis=1) + min_gain, small_replica * mean_gpu_load)
+        layers = np.flatnonzero(replica_load.max(axis=1) > threshold)
+        if not len(layers):
             break
-        taker = size[layers].argmax(axis=1)
-        cost = grown.take(slots[layers] + experts * layers[:, None])
-        is_worthwhile = cost < (size[layers, taker] - min_gain[layers])[:, None]
-        has_moves, row = left[layers] > 0, layers[:, None]
-        is_target = (is_open[layers, :, taker] & has_moves).repeat(per_gpu, axis=1)
-        is_worthwhile &= (allowed[layers, :, taker] & has_moves).repeat(per_gpu, axis=1)
-        size[layers, taker] = 0  # An expert that finds no slot is not tried again.
-        if not is_worthwhile.any():
+
+        # Find the slots [layers, G c] that may be freed, and those that may hold the taker.
+        taker = replica_load[layers].argmax(axis=1)
+        donor_load = load_if_donor.take(slots[layers] + experts * layers[:, None])
+        has_moves = gpu_moves_left[layers] > 0
+        can_free = donor_load < (replica_load[layers, taker] - min_gain[layers])[:, None]
+        can_free &= (allowed[layers, :, taker] & has_moves).repeat(slots_per_gpu, axis=1)
+        can_host = (may_receive[layers, :, taker] & has_moves).repeat(slots_per_gpu, axis=1)
+        replica_load[layers, taker] = 0  # A taker that finds no slot is not tried again.
+        if not can_free.any():
             continue
-        cost += tie_break[layers]
-        freed, is_direct = _cheapest(cost, is_worthwhile & is_target)
-        target, is_good = freed, is_direct.copy()
-        if is_worthwhile[~is_direct].any():
-            # Engines start with all redundant slots on a few GPUs, which soon hold a hot expert.
-            # It then displaces an expert of another GPU into the freed slot (an ejection chain).
-            spare, has_spare = _cheapest(cost, is_worthwhile)
-            is_target &= is_open[row, spare[:, None] // per_gpu, slots[layers]]
-            displaced, has_target = _cheapest(tie_break[layers], is_target)
-            freed, target = np.where(is_direct, freed, [spare, displaced])
-            is_good |= has_spare & has_target
-        moves = is_good * (2 - is_direct)
-        is_good &= moves.cumsum() <= max_moves
-        max_moves -= moves[is_good].sum()
-        layers, taker, freed, target = (each[is_good] for each in (layers, taker, freed, target))
-        both = layers, np.array([taker, slots[layers, freed]])
-        counts[both] += [[1], [-1]]
-        size[both] = load[both] / counts[both]
-        grown[both] = size_without_one(load[both], counts[both])
+        freed, target, moves = _choose_slots(
+            slots[layers], donor_load, tie_break[layers], can_free, can_host, may_receive, layers
+        )
+
+        # The layers use the budget in their order.
+        is_made = (moves > 0) & (moves.cumsum() <= max_moves)
+        max_moves -= moves[is_made].sum()
+        layers, taker, freed, target = (array[is_made] for array in (layers, taker, freed, target))
+
+        donor = slots[layers, freed]
+        counts[layers, taker] += 1
+        counts[layers, donor] -= 1
+        both = (layers, np.array([taker, donor]))
+        replica_load[both] = load[both] / counts[both]
+        load_if_donor[both] = _replica_load_with_one_fewer(load[both], counts[both])
+
         slots[layers, freed] = slots[layers, target]
         slots[layers, target] = taker
-        changed = np.array([freed, target])
-        is_open[layers, changed // per_gpu, slots[layers, changed]] = False
-        left[layers, changed // per_gpu] -= 1  # Once only, if the two slots are the same.
+        changed_slots = np.array([freed, target])
+        changed_gpus = changed_slots // slots_per_gpu
+        may_receive[layers, changed_gpus, slots[layers, changed_slots]] = False
+        gpu_moves_left[layers, changed_gpus] -= 1  # numpy counts a repeated index only once.
+
     return slots.reshape(placed.shape)
 
 
-def _cheapest(cost: FloatArray, is_eligible: BoolArray) -> tuple[IntArray, BoolArray]:
-    """Return each row's eligible column of least cost, and whether it has one."""
+def _choose_slots(
+    slots: IntArray,
+    donor_load: FloatArray,
+    tie_break: FloatArray,
+    can_free: BoolArray,
+    can_host: BoolArray,
+    may_receive: BoolArray,
+    layers: IntArray,
+) -> tuple[IntArray, IntArray, IntArray]:
+    """Return, for n `layers`, the donor's slot, the taker's slot, and the moves that this takes.
+
+    The moves are 1 if the two slots are the same, 2 if they differ, and 0 if there are none. All
+    arguments up to `can_host` are [n, G c], by slot. `may_receive` is [L, G, E].
+    """
+    # If possible, the taker goes directly into the freed slot.
+    cost = donor_load + tie_break
+    freed, is_direct = _cheapest_slot(cost, can_free & can_host)
+    moves = np.where(is_direct, 1, 0)
+    if not can_free[~is_direct].any():
+        return freed, freed, moves
+
+    # Engines start with all redundant slots on a few GPUs, which soon hold the taker. It then
+    # displaces an expert of another GPU into the freed slot: an ejection chain of two moves.
+    slots_per_gpu = slots.shape[1] // may_receive.shape[1]
+    chain_freed, has_freed = _cheapest_slot(cost, can_free)
+    freed_gpu = chain_freed[:, None] // slots_per_gpu
+    can_displace = can_host & may_receive[layers[:, None], freed_gpu, slots]
+    chain_target, has_target = _cheapest_slot(tie_break, can_displace)
+
+    moves[~is_direct & has_freed & has_target] = 2
+    return np.where(is_direct, freed, chain_freed), np.where(is_direct, freed, chain_target), moves
+
+
+def _replica_load_with_one_fewer(load: FloatArray, counts: IntArray) -> FloatArray:
+    """Return each expert's load per replica if it loses one; infinite if it has only one."""
+    return np.where(counts > 1, load / np.maximum(counts - 1, 1), np.inf)
+
+
+def _cheapest_slot(cost: FloatArray, is_eligible: BoolArray) -> tuple[IntArray, BoolArray]:
+    """Return each layer's eligible slot of lowest cost, and whether the layer has such a slot."""
     return np.where(is_eligible, cost, np.inf).argmin(axis=1), np.asarray(is_eligible.any(axis=1))

@@ -1,7 +1,17 @@
 """Greedy descent on all layers of an expert placement at once, with one budget of moves.
 
-A round finds the best change for the busiest GPU of every layer. A GPU without one is *settled*
-(its don't-look bit is set) until a change involves it.
+A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. The objective of a
+layer is a smooth bound on its expected peak load. That bound is a sum of one *term* per GPU, and
+the busiest GPU has the largest term. A *change* swaps two replicas or gives a slot to another
+expert, and a *move* is a replica that a GPU has to fetch.
+
+`descend` is the main search. In each round it finds, in every layer, the best change for the
+busiest GPU (the *source*), and makes the changes that the budget allows. A GPU without a good
+change is *settled*: it is skipped until a change involves it, as with don't-look bits.
+
+`swap_in_teams` is a faster first phase, which makes many swaps per layer in each round.
+
+The constants are tuning values.
 """
 
 from collections.abc import Callable
@@ -14,18 +24,18 @@ from planner.solvers.rebalancing.neighbourhood import CHANGE, Neighbourhood, bet
 
 MIN_GAIN = 3e-3
 """Minimum gain of a change, relative to an average GPU's term of the bound."""
-BATCH = 0.4
+MIN_SHARE_OF_BEST_GAIN = 0.4
 """Under a limit on moves, a layer waits while its gain per move is below this share of the best."""
 TEAM_SLOTS = 48
-"""Slots of a team. Larger teams find better swaps, but fewer in a round."""
-TEAM_GAIN = 0.05
-"""A team waits while its gain is below this share of the best in its layer."""
-TEAM_SUCCESS = 0.2
-"""Teams stop when, in a moving average, a smaller share of them finds a swap."""
+"""Slots of a team of GPUs. Larger teams find better swaps, but fewer in a round."""
+MIN_TEAM_GAIN = 0.05
+"""A team waits while its gain is below this share of the best gain in its layer."""
+MIN_TEAM_SUCCESS = 0.2
+"""A layer's teams stop when, in a moving average, no more than this share of them finds a swap."""
 DEMOTION = 0.4
 """Factor on the priority of a GPU that finds no swap in its team."""
-BLOCK = 100_000
-"""Candidates that are scored together, so that they stay in the processor's cache."""
+BLOCK_SIZE = 100_000
+"""Number of candidates that are scored together, so that they stay in the processor's cache."""
 
 
 class Effort(NamedTuple):
@@ -34,44 +44,15 @@ class Effort(NamedTuple):
     patience: int = 32
     """A layer is finished when this many GPUs in succession have no good change."""
     partners: int = 640
-    """Slots with which a GPU may swap."""
+    """Number of slots, on the least busy GPUs, with which a source may swap."""
     replaces: bool = True
     """Whether the replica counts may change."""
     sources: int = 1
-    """Busiest GPUs among whose changes a round picks the best; more of them save moves."""
+    """Number of busiest GPUs among whose changes a round picks the best. More save moves."""
 
 
-THOROUGH, QUICK = Effort(), Effort(patience=4)
-
-
-def swap_in_teams(
-    state: Neighbourhood, price: float = 0.0, should_stop: Callable[[], object] = lambda: None
-) -> None:
-    """Remove most of the imbalance cheaply, if shares are even and the moves in all are unlimited.
-
-    A round deals each node's GPUs into teams, and the busiest of each team swaps within it.
-    """
-    (count, gpus, per_gpu), nodes = state.slots.shape, state.rules.nodes
-    size = max(TEAM_SLOTS // per_gpu, 2)
-    teams, active = gpus // nodes // size, np.arange(count)
-    priority, success = np.ones((count, gpus)), np.ones(count)
-    while teams * nodes > 1 and len(active) and not should_stop():
-        order = (
-            (state.bound.terms * priority)[active]
-            .reshape(len(active), nodes, -1)
-            .argsort(kind="stable")
-        )
-        order += np.arange(0, gpus, gpus // nodes)[:, None]
-        layers, source = active.repeat(nodes * teams), order[..., : -teams - 1 : -1].ravel()
-        others = order[..., np.arange((size - 1) * teams).reshape(-1, teams).T]
-        changes = _best_changes(state, layers, source, others.reshape(-1, size - 1))
-        gain = _gains(state, layers, changes, price).reshape(len(active), -1)
-        is_good = gain > TEAM_GAIN * gain.max(axis=1, keepdims=True)
-        state.swap(layers[is_good.ravel()], changes[is_good.ravel()])
-        state.bound.rescale(active)
-        priority[layers, source] *= np.where(gain.ravel() > 0, 1, DEMOTION)
-        success[active] = (success[active] + (gain > 0).mean(axis=1)) / 2
-        active = active[success[active] > TEAM_SUCCESS]
+THOROUGH = Effort()
+QUICK = Effort(patience=4)
 
 
 def descend(
@@ -80,54 +61,145 @@ def descend(
     max_moves: float | None = None,
     price: float = 0.0,
     should_stop: Callable[[], object] = lambda: None,
-    paths: list[list[IntArray]] | None = None,
+    trajectories: list[list[IntArray]] | None = None,
 ) -> IntArray:
-    """Return the improved placement [L, G, c]; append each layer's intermediate ones to `paths`.
+    """Improve `state` until no layer has a good change, and return its placement [L, G, c].
 
-    At most `max_moves` moves are made in total, and each must gain more than `price` tokens.
+    Parameters
+    ----------
+    state
+        The placement and its constraints.
+    effort
+        How much of the neighbourhood to search.
+    max_moves
+        Limit on the moves in all layers together; `None` for no limit.
+    price
+        Tokens by which each move must lower the bound on its layer's peak.
+    should_stop
+        Called before each round. A true value ends the search.
+    trajectories
+        If given, one list per layer, to which the layer [G, c] is appended after each change.
     """
-    bound, (count, gpus, per_gpu) = state.bound, state.slots.shape
+    layer_count, gpus, slots_per_gpu = state.slots.shape
     state.moves_left = np.inf if max_moves is None else max_moves
-    changes, gain = np.zeros(count, CHANGE), np.zeros(count)
-    failures, is_settled = np.zeros(count, int), np.zeros((count, gpus), bool)
-    sources = min(effort.sources, gpus)
-    while (is_active := failures < min(effort.patience, gpus)).any() and not should_stop():
-        gain[changes["moves"] > state.moves_left] = 0
-        layers = np.flatnonzero(is_active & (gain == 0))
-        busy = np.where(is_settled[layers], 1, -bound.terms[layers]).argsort(kind="stable")
-        rows, source = layers.repeat(sources), busy[:, :sources].ravel()
-        others = _partners(state, rows, source, max(effort.partners // per_gpu, 2))
-        found = _best_changes(state, rows, source, others, replaces=effort.replaces)
-        gains = _gains(state, rows, found, price)
-        best = gains.reshape(-1, sources).argmax(axis=1) + sources * np.arange(len(layers))
-        changes[layers], gain[layers] = found[best], gains[best]
-        is_settled[rows, source] = gains == 0
-        failures[layers] = (failures[layers] + sources) * (gain[layers] == 0)
+    sources_per_layer = min(effort.sources, gpus)
+    partner_count = max(effort.partners // slots_per_gpu, 2)
 
-        layers = np.flatnonzero(gain)
-        if state.moves_left < np.inf and len(layers):
-            layers = layers[np.argsort(-gain[layers], kind="stable")]
-            moves = changes["moves"][layers]
-            is_due = gain[layers] >= BATCH * gain.max()
-            layers = layers[(is_due & (moves.clip(0).cumsum() <= state.moves_left)) | (moves <= 0)]
-        if len(layers):
-            gain[layers] = 0
-            layers = layers[state.apply(layers, changes[layers])]
-            state.moves_left -= changes["moves"][layers].sum()
-            is_settled[layers[:, None], changes["slots"][layers] // per_gpu] = False
-            is_settled[bound.rescale(layers)] = False
-            if paths is not None:
-                for layer in layers:
-                    paths[layer].append(state.slots[layer].copy())
-    return state.slots
+    # Each layer has at most one pending change. A gain of zero means that it has none.
+    pending = np.zeros(layer_count, CHANGE)
+    pending_gain = np.zeros(layer_count)
+    failures = np.zeros(layer_count, int)
+    is_settled = np.zeros((layer_count, gpus), bool)
+
+    while True:
+        is_active = failures < min(effort.patience, gpus)
+        if not is_active.any() or should_stop():
+            return state.slots
+
+        # A layer searches again if it has no pending change that the budget still allows.
+        pending_gain[pending["moves"] > state.moves_left] = 0
+        searching = np.flatnonzero(is_active & (pending_gain == 0))
+
+        # Terms are positive, so the key 1 puts the settled GPUs last.
+        sort_key = np.where(is_settled[searching], 1, -state.bound.terms[searching])
+        source = sort_key.argsort(kind="stable")[:, :sources_per_layer].ravel()
+        source_layer = searching.repeat(sources_per_layer)
+        partners = _partners(state, source_layer, source, partner_count)
+        candidates = _best_changes(state, source_layer, source, partners, replaces=effort.replaces)
+        gains = _gains(state, source_layer, candidates, price)
+        is_settled[source_layer, source] = gains == 0
+
+        # The best candidate of each layer becomes its pending change.
+        best = gains.reshape(-1, sources_per_layer).argmax(axis=1)
+        best += sources_per_layer * np.arange(len(searching))
+        pending[searching] = candidates[best]
+        pending_gain[searching] = gains[best]
+        failures[searching] = np.where(gains[best] == 0, failures[searching] + sources_per_layer, 0)
+
+        due = _due_layers(pending, pending_gain, state.moves_left)
+        if not len(due):
+            continue
+        pending_gain[due] = 0
+        changed = due[state.apply(due, pending[due])]
+        state.moves_left -= pending["moves"][changed].sum()
+
+        # Look again at the GPUs that changed, and at whole layers whose terms were rescaled.
+        is_settled[changed[:, None], pending["slots"][changed] // slots_per_gpu] = False
+        is_settled[state.bound.rescale(changed)] = False
+        if trajectories is not None:
+            for layer in changed:
+                trajectories[layer].append(state.slots[layer].copy())
+
+
+def _due_layers(pending: np.ndarray, pending_gain: FloatArray, moves_left: float) -> IntArray:
+    """Return the layers that make their pending change in this round.
+
+    Without a limit on moves, all of them do. Otherwise the moves go to the highest gains.
+    """
+    layers = np.flatnonzero(pending_gain)
+    if moves_left == np.inf or not len(layers):
+        return layers
+
+    layers = layers[np.argsort(-pending_gain[layers], kind="stable")]
+    moves = pending["moves"][layers]
+    is_near_best = pending_gain[layers] >= MIN_SHARE_OF_BEST_GAIN * pending_gain.max()
+    is_affordable = moves.clip(0).cumsum() <= moves_left
+    return np.asarray(layers[(is_near_best & is_affordable) | (moves <= 0)])
+
+
+def swap_in_teams(
+    state: Neighbourhood, price: float = 0.0, should_stop: Callable[[], object] = lambda: None
+) -> None:
+    """Remove most of the imbalance cheaply, by swaps within disjoint teams of GPUs.
+
+    In each round, each of a node's busiest GPUs forms a team with some of the least busy ones,
+    and takes its best swap within that team. This needs even shares and no limit on the total
+    moves. `price` and `should_stop` are as for `descend`.
+    """
+    layer_count, gpus, slots_per_gpu = state.slots.shape
+    nodes = state.rules.nodes
+    gpus_per_node = gpus // nodes
+    team_size = max(TEAM_SLOTS // slots_per_gpu, 2)
+    teams_per_node = gpus_per_node // team_size
+    if teams_per_node * nodes <= 1:
+        return
+
+    # The least busy GPUs are dealt to the teams round-robin: [team, member] gives their ranks.
+    partner_ranks = np.arange((team_size - 1) * teams_per_node).reshape(-1, teams_per_node).T
+    first_gpu_of_node = np.arange(0, gpus, gpus_per_node)[:, None]
+
+    active = np.arange(layer_count)
+    priority = np.ones((layer_count, gpus))
+    success_rate = np.ones(layer_count)
+    while len(active) and not should_stop():
+        # `ranking` [active layers, nodes, GPUs of a node] starts with the least busy GPU.
+        urgency = (state.bound.terms * priority)[active].reshape(len(active), nodes, -1)
+        ranking = urgency.argsort(kind="stable") + first_gpu_of_node
+        source = ranking[..., ::-1][..., :teams_per_node].ravel()
+        partners = ranking[..., partner_ranks].reshape(-1, team_size - 1)
+        team_layer = active.repeat(nodes * teams_per_node)
+
+        changes = _best_changes(state, team_layer, source, partners)
+        gain = _gains(state, team_layer, changes, price).reshape(len(active), -1)
+        is_good = (gain > MIN_TEAM_GAIN * gain.max(axis=1, keepdims=True)).ravel()
+        state.swap(team_layer[is_good], changes[is_good])
+        state.bound.rescale(active)
+
+        # A source without a swap gives way to other GPUs in the next rounds.
+        priority[team_layer, source] *= np.where(gain.ravel() > 0, 1, DEMOTION)
+        success_rate[active] = (success_rate[active] + (gain > 0).mean(axis=1)) / 2
+        active = active[success_rate[active] > MIN_TEAM_SUCCESS]
 
 
 def _partners(state: Neighbourhood, layers: IntArray, source: IntArray, count: int) -> IntArray:
-    """Return [n, m]: at most `count` other GPUs of each source's node, the least busy ones."""
-    size, source = state.slots.shape[1] // state.rules.nodes, source[:, None]
-    others: IntArray = source // size * size + (source + np.arange(1, size)) % size
-    if count >= size - 1:
+    """Return [n, m]: the least busy other GPUs in the node of each source, at most `count`."""
+    gpus_per_node = state.slots.shape[1] // state.rules.nodes
+    first_in_node = source[:, None] // gpus_per_node * gpus_per_node
+    other_positions = (source[:, None] + np.arange(1, gpus_per_node)) % gpus_per_node
+    others: IntArray = first_in_node + other_positions
+    if count >= gpus_per_node - 1:
         return others
+
     order = state.bound.terms[layers[:, None], others].argsort(kind="stable")
     return np.take_along_axis(others, order[:, :count], axis=1)
 
@@ -136,28 +208,33 @@ def _best_changes(
     state: Neighbourhood,
     layers: IntArray,
     source: IntArray,
-    others: IntArray,
+    partners: IntArray,
     *,
     replaces: bool = False,
 ) -> np.ndarray:
+    """Return each source's best `CHANGE` [n]: a swap, or with `replaces` also a replacement."""
+    _, gpus, slots_per_gpu = state.slots.shape
+    has_redundant_slots = gpus * slots_per_gpu > state.rules.allowed.shape[2]
+    candidates_per_source = (partners.shape[1] + 1) * slots_per_gpu**2
+    sources_per_block = BLOCK_SIZE // candidates_per_source + 1
+
     changes = np.zeros(len(layers), CHANGE)
-    size = BLOCK // ((others.shape[1] + 1) * state.slots.shape[2] ** 2) + 1
-    for first in range(0, len(layers), size):
-        block = slice(first, first + size)
-        if others.size:
-            changes[block] = state.swaps(layers[block], source[block], others[block])
-        if replaces and state.slots[0].size > state.rules.allowed.shape[2]:
-            changes[block] = better(
-                changes[block], state.replacements(layers[block], source[block])
-            )
+    for first in range(0, len(layers), sources_per_block):
+        block = slice(first, first + sources_per_block)
+        if partners.size:
+            changes[block] = state.swaps(layers[block], source[block], partners[block])
+        if replaces and has_redundant_slots:
+            replacements = state.replacements(layers[block], source[block])
+            changes[block] = better(changes[block], replacements)
     return changes
 
 
 def _gains(state: Neighbourhood, layers: IntArray, changes: np.ndarray, price: float) -> FloatArray:
     """Return the tokens that `changes` [n] gain per move, or zero if they are not worth making."""
-    relative = changes["gain"] / state.bound.terms.sum(axis=1)[layers]
-    tokens = relative / state.bound.beta[layers]
-    is_good = (relative > MIN_GAIN / state.slots.shape[1]) & (
-        tokens > price * (changes["moves"] > 0)
-    )
-    return np.where(is_good, tokens, 0.0)
+    # The bound is log(sum of terms) / beta, so it falls by about the relative gain over beta.
+    relative_gain = changes["gain"] / state.bound.terms.sum(axis=1)[layers]
+    tokens = relative_gain / state.bound.beta[layers]
+
+    is_significant = relative_gain > MIN_GAIN / state.slots.shape[1]
+    pays_for_moves = tokens > np.where(changes["moves"] > 0, price, 0.0)
+    return np.where(is_significant & pays_for_moves, tokens, 0.0)
