@@ -1,4 +1,15 @@
-"""The table of methods: the instances each supports, in the order in which `auto` tries them."""
+"""The table of methods for expert placement, in the order in which `auto` tries them.
+
+Each `Method` names its entry point, and has predicates on the instance:
+
+- `refuses` returns why the method does not support the instance, or `None` if it does.
+- `fits` returns why `auto` selects the method, or `None` if a later method is better.
+- `follows` says whether `auto` also runs the method after another one has left a gap.
+- `is_quick` says whether it can keep a time limit without a worker process.
+
+The predicates read `instance.view`, in which `slots` are those of one GPU in one layer, and `width`
+those of a whole layer. The limits on sizes are tuning values.
+"""
 
 from collections.abc import Callable
 
@@ -16,7 +27,18 @@ from planner.solvers.contract import Answer, Method
 _HERE = "planner.solvers.expert_placement"
 _INITIAL_SOLUTION = f"{_HERE}.search.initial_solution:report_initial_solution"
 _EFFORT = "Multiplier for the search length; 1 by default."
-_PARTITIONS = ("affinity", "max_link", "fan_out")
+_PARTITIONING_OBJECTIVES = ("affinity", "max_link", "fan_out")
+
+# The largest instances that the exact methods accept.
+_MAX_PACKING_WIDTH = 96
+_MAX_PACKING_COUPLED_SLOTS = 1024
+_MAX_PACKING_STEPS = 64
+_MAX_EXFLOW_ROWS = 500_000
+
+# The largest instances that count as quick.
+_MAX_QUICK_SLOTS = 1000
+_MAX_QUICK_RECORDS = 500_000
+_MAX_QUICK_VITERBI_WORK = 2e7
 
 Refusal = Callable[[ExpertPlacement], str | None]
 
@@ -51,12 +73,14 @@ def _refuses_viterbi(instance: ExpertPlacement) -> str | None:
 
 def _refuses_packing(instance: ExpertPlacement) -> str | None:
     view = instance.view
-    if view.width > 96 or (instance.limits.moves is not None and view.layers * view.width > 1024):
+    # A limit on the total moves couples all layers into one program.
+    coupled_slots = 0 if instance.limits.moves is None else view.layers * view.width
+    if view.width > _MAX_PACKING_WIDTH or coupled_slots > _MAX_PACKING_COUPLED_SLOTS:
         return (
             "it handles up to 96 slots per layer, and 1024 in total if moves are limited; use "
             "`balance`"
         )
-    if view.sums_steps and view.profile.step_count > 64:
+    if view.sums_steps and view.profile.step_count > _MAX_PACKING_STEPS:
         return "it handles up to 64 steps; use `balance`"
     if view.planning_rule and not replica_sets.can_enumerate(view):
         return f"`split: {instance.split}` leaves too many ways to place an expert; use `balance`"
@@ -64,31 +88,56 @@ def _refuses_packing(instance: ExpertPlacement) -> str | None:
 
 
 def _fits_packing(instance: ExpertPlacement) -> str | None:
-    view = instance.view
-    coupled_layers = view.layers if view.counts_moves or instance.split == "uneven" else 1
-    is_small = view.width <= 16 and coupled_layers * view.width <= 48
-    if view.sums_steps:  # Counting seldom closes the gap, so every layer needs a search.
-        steps = view.layers * view.profile.step_count
-        is_small = view.gpus <= 4 and view.width <= 10 and steps <= 12
-        if step_packings.applies(view) and not view.counts_moves:
-            has_few_orders = view.gpus <= 4 or (view.splits_evenly and len(view.gpu_classes) == 1)
-            is_small |= has_few_orders and view.width <= 12 and view.layers <= 4 and steps <= 48
+    if instance.view.sums_steps:
+        is_small = _is_small_for_step_load(instance)
+    else:
+        is_small = _is_small_for_total_load(instance)
     return "a layer has few enough slots for an exact search" if is_small else None
 
 
-def _may_close_gap(instance: ExpertPlacement) -> bool:
-    """Return whether `packing` often proves, or improves, what `balance` has found."""
+def _is_small_for_total_load(instance: ExpertPlacement) -> bool:
+    """Return whether `packing` is fast for an objective with one peak per layer."""
     view = instance.view
-    # For future traffic `balance` gives up a little of the objective on purpose.
-    is_steadied = view.sums_steps or (view.evaluation is not None and view.can_steady)
-    return view.width <= packings.MAX_SLOTS * (view.nodes if view.groups else 1) and not is_steadied
+    if view.counts_moves or instance.split == "uneven":
+        return view.width <= 16 and view.layers * view.width <= 48
+    return view.width <= 16
+
+
+def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
+    """Return whether `packing` is fast for an objective with one peak per layer and step.
+
+    The limits are tight, because the counting bound seldom spares a layer the exact search.
+    """
+    view = instance.view
+    peak_count = view.layers * view.profile.step_count
+    if view.gpus <= 4 and view.width <= 10 and peak_count <= 12:
+        return True
+
+    # Branch and bound reaches further than the ILP, unless it must try many orders of the GPUs.
+    if not step_packings.applies(view) or view.counts_moves:
+        return False
+    has_few_gpu_orders = view.gpus <= 4 or (view.splits_evenly and len(view.gpu_classes) == 1)
+    return has_few_gpu_orders and view.width <= 12 and view.layers <= 4 and peak_count <= 48
+
+
+def _may_close_gap(instance: ExpertPlacement) -> bool:
+    """Return whether `packing` is likely to prove optimal, or improve, the plan of `balance`."""
+    view = instance.view
+    # To suit future traffic, `balance` gives up a little of the objective on purpose.
+    plans_for_future = view.sums_steps or (view.evaluation is not None and view.can_steady)
+    # With groups on nodes, each node is packed on its own.
+    independent_packings = view.nodes if view.groups else 1
+    return view.width <= packings.MAX_SLOTS * independent_packings and not plans_for_future
 
 
 def _refuses_exflow(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.fills_slots or view.width != view.experts:
         return "ExFlow supports neither replicas nor empty slots"
-    if (rows := 2 * view.gpus * int((view.profile.transitions > 0).sum())) > 500_000:
+
+    # Each pair of experts with tokens between them has two rows per GPU.
+    rows = 2 * view.gpus * int((view.profile.transitions > 0).sum())
+    if rows > _MAX_EXFLOW_ROWS:
         return (
             f"its integer program would have {rows:,} rows, above the limit of 500,000; use "
             "`local_search`"
@@ -98,8 +147,9 @@ def _refuses_exflow(instance: ExpertPlacement) -> str | None:
 
 def _refuses_eplb(instance: ExpertPlacement) -> str | None:
     view = instance.view
-    is_filled = view.fills_slots or view.width <= view.experts
-    return _refuses_pins(instance) if is_filled else "EPLB leaves no slot empty; use `contiguous`"
+    if not view.fills_slots and view.width > view.experts:
+        return "EPLB leaves no slot empty; use `contiguous`"
+    return _refuses_pins(instance)
 
 
 def _refuses_current(instance: ExpertPlacement) -> str | None:
@@ -110,8 +160,10 @@ def _refuses_current(instance: ExpertPlacement) -> str | None:
 
 
 def _is_small(instance: ExpertPlacement) -> bool:
+    """Return whether the model and its recording are so small that any heuristic is quick."""
     view = instance.view
-    return view.layers * view.width <= 1000 and view.profile.records.size <= 500_000
+    has_few_slots = view.layers * view.width <= _MAX_QUICK_SLOTS
+    return has_few_slots and view.profile.records.size <= _MAX_QUICK_RECORDS
 
 
 METHODS = (
@@ -173,8 +225,8 @@ METHODS = (
         summary="Viterbi algorithm: all partitions of every layer; any distances and load cap.",
         entry=f"{_HERE}.search.traffic.exact:viterbi",
         opening=_INITIAL_SOLUTION,
-        is_quick=lambda instance: partitions.work(instance.view) < 2e7,
-        refuses=_supports(_PARTITIONS, _refuses_viterbi),
+        is_quick=lambda instance: partitions.work(instance.view) < _MAX_QUICK_VITERBI_WORK,
+        refuses=_supports(_PARTITIONING_OBJECTIVES, _refuses_viterbi),
         fits=lambda instance: "a layer has few enough partitions to enumerate",
         wins_on="mixtral_like",
     ),
@@ -186,14 +238,13 @@ METHODS = (
         uses_seed=True,
         is_quick=_is_small,
         opening=_INITIAL_SOLUTION,
-        refuses=_supports(_PARTITIONS),
+        refuses=_supports(_PARTITIONING_OBJECTIVES),
         fits=lambda instance: "a layer has too many partitions to enumerate",
         wins_on="olmoe_like",
         options={
             "effort": _EFFORT,
             "shrinkage": "Whether to denoise the transition counts before searching; on by "
-            "default if "
-            "tokens are held out and a layer has at least 32 experts.",
+            "default if tokens are held out and a layer has at least 32 experts.",
             "sdp": "Whether to compute the semidefinite bound; by default as far as the time "
             "limit, or about 20 s, allows.",
         },
@@ -251,12 +302,18 @@ METHODS = (
 
 
 def verification_seconds(instance: ExpertPlacement, answer: Answer) -> float:
-    """Return about how long evaluating a plan and checking its proof takes."""
-    view, proof = instance.view, answer.certificate
+    """Return about how many seconds it takes to evaluate a plan and check its certificate.
+
+    The coefficients are rough estimates of the seconds per array element or operation.
+    """
+    view = instance.view
+    proof = answer.certificate
     seconds = 6e-8 * view.profile.records.size + 5e-8 * view.layers * view.width * view.gpus
+
     if isinstance(proof, WindowCertificate):
-        spectra = sum(window.prices is None for window in (*proof.gpus, *proof.nodes))
-        seconds += (1.5e-9 * spectra * view.width + 5e-8 * view.layers) * view.width**2
+        # A window of layers without dual `prices` is checked by its eigenvalues, in cubic time.
+        eigenproblems = sum(window.prices is None for window in (*proof.gpus, *proof.nodes))
+        seconds += (1.5e-9 * eigenproblems * view.width + 5e-8 * view.layers) * view.width**2
     if isinstance(proof, PeakCertificate) and proof.multipliers is not None:
         seconds += check_seconds(view)
     if isinstance(proof, PartitionCertificate):

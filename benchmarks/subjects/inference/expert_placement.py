@@ -37,7 +37,8 @@ from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.variants.samples import synthetic_trace
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.load import balance
-from planner.solvers.expert_placement.search.traffic.chain import LayerChain, balanced_assignment
+from planner.solvers.expert_placement.search.traffic.assignments import balanced_assignment
+from planner.solvers.expert_placement.search.traffic.chain import LayerChain
 
 LIMIT = 20.0
 """Seconds for ExFlow's programme, and for ours on recorded routing."""

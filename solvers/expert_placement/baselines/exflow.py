@@ -1,5 +1,7 @@
 """ExFlow's integer program (Yao et al., arXiv 2401.08383), first for nodes and then for GPUs.
 
+ExFlow places the E experts of each of L layers so that few tokens change GPU from one layer to the
+next. It first partitions the experts among the nodes, and then each node's experts among its GPUs.
 Each stage solves the partitioning program of `formulation/affinity_ilp.py`.
 """
 
@@ -19,37 +21,60 @@ from planner.solvers.expert_placement.formulation.decoding import chosen_parts
 
 DEFAULT_SECONDS = 60.0
 """Seconds for all programs together if there is no time limit."""
+NODE_TIME_SHARE = 0.5
+"""Share of the time for the partition among nodes. A tuning value."""
+GPU_TIME_SHARE = 0.9
+"""Share of the remaining time that is divided among the remaining nodes. A tuning value."""
 
 
 @method
 def solve(view: View, run: Run) -> Answer:
-    """Return the best placement that the solver finds from the contiguous one."""
-    remaining, counts = run.remaining(), view.profile.transitions
-    ilp_run, layer = run.part(seconds=remaining or DEFAULT_SECONDS), np.arange(view.layers)[:, None]
+    """Return the best placement that the solver finds, starting from experts in index order."""
+    counts = view.profile.transitions  # [L - 1, E, E] tokens from expert to expert
+    ilp_run = run.part(seconds=run.remaining() or DEFAULT_SECONDS)
     gpu_of = np.tile(np.arange(view.experts) // view.slots, (view.layers, 1))
     run.report("build", answer=answer_of(view, into_slots(view, gpu_of)))
-    sizes, node, outcomes = np.bincount(view.node), view.node[gpu_of], []
+
+    outcomes = []
+    node_of = view.node[gpu_of]
     if view.nodes > 1:
-        node, outcome = _partition(counts, node[0], ilp_run.part(0.5))
+        node_of, outcome = _partition(counts, node_of[0], ilp_run.part(NODE_TIME_SHARE))
         outcomes.append(outcome)
-    for index, gpus in enumerate(sizes):
-        members = np.nonzero(node == index)[1].reshape(view.layers, -1)
-        inner = counts[layer[:-1, None], members[:-1, :, None], members[1:, None]]
-        node_run = ilp_run.part(0.9 / (view.nodes - index))
-        gpu, outcome = _partition(inner, np.arange(gpus).repeat(view.slots), node_run)
-        gpu_of[layer, members] = sizes[:index].sum() + gpu
+
+    layer = np.arange(view.layers)[:, None]
+    node_sizes = np.bincount(view.node)
+    for node, gpus in enumerate(node_sizes):
+        # Select the node's m experts [L, m] and the tokens [L - 1, m, m] between them.
+        _, experts = np.nonzero(node_of == node)
+        experts = experts.reshape(view.layers, -1)
+        node_counts = counts[layer[:-1, None], experts[:-1, :, None], experts[1:, None]]
+
+        node_run = ilp_run.part(GPU_TIME_SHARE / (view.nodes - node))
+        gpu_in_node, outcome = _partition(node_counts, np.arange(gpus).repeat(view.slots), node_run)
+        first_gpu = node_sizes[:node].sum()
+        gpu_of[layer, experts] = first_gpu + gpu_in_node
         outcomes.append(outcome)
-    stopped = next((result.stopped_by for result in outcomes if result.stopped_by), None)
+
+    stopped_by = next((result.stopped_by for result in outcomes if result.stopped_by), None)
     answer = answer_of(view, into_slots(view, gpu_of))
-    return replace(answer, stopped_by=stopped, backends=outcome.backends)
+    return replace(answer, stopped_by=stopped_by, backends=outcome.backends)
 
 
 def _partition(counts: FloatArray, start: IntArray, run: Run) -> tuple[IntArray, Outcome]:
-    """Return the part [L, n] of each expert; parts are as large as in `start` [n]."""
-    problem, x, crossings = build_partition_ilp(counts, np.bincount(start).tolist())
-    hint = {binary.name: float(start[i] == p) for (_, i, p), binary in np.ndenumerate(x)}
-    hint |= {crosses.name: float(start[i] != start[k]) for (_, i, k), crosses in crossings.items()}
+    """Return the part (node or GPU) [L, n] of each of n experts, and the solver's outcome.
+
+    `start` [n] is a partition for every layer. It sets the sizes of the parts, is the solver's
+    initial solution, and is returned if the solver has none.
+    """
+    problem, in_part, crossings = build_partition_ilp(counts, np.bincount(start).tolist())
+
+    hint = {}
+    for (_, expert, part), variable in np.ndenumerate(in_part):
+        hint[variable.name] = float(start[expert] == part)
+    for (_, expert, next_expert), crosses in crossings.items():
+        hint[crosses.name] = float(start[expert] != start[next_expert])
+
     outcome = solve_pulp(problem, run=run, hint=hint)
     if not outcome.has_solution:
-        return np.tile(start, (len(x), 1)), outcome
-    return chosen_parts(x), outcome
+        return np.tile(start, (len(in_part), 1)), outcome
+    return chosen_parts(in_part), outcome

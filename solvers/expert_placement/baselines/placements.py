@@ -23,7 +23,7 @@ def eplb(view: View, run: Run) -> Answer:
 
 @method
 def contiguous_baseline(view: View, run: Run) -> Answer:
-    """Return the contiguous placement."""
+    """Return the experts in index order, the default of serving engines."""
     return answer_of(view, contiguous(view))
 
 
@@ -37,13 +37,22 @@ def current_baseline(view: View, run: Run) -> Answer:
 @method
 def random_baseline(view: View, run: Run) -> Answer:
     """Sample random permutations of the experts; return the last, with statistics over all."""
-    rng, slots, values = run.rng("random"), contiguous(view), []
+    rng = run.rng("random")
+    in_index_order = contiguous(view)
+    costs = []
     for _ in range(DRAWS):
-        placed = np.array([np.append(rng.permutation(view.experts), -1)[row] for row in slots])
-        values.append(total_cost(view, placed))
+        layers = []
+        for slots in in_index_order:
+            # An empty slot holds -1, which selects the appended -1 and so stays empty.
+            new_ids = np.append(rng.permutation(view.experts), -1)
+            layers.append(new_ids[slots])
+        placed = np.array(layers)
+        costs.append(total_cost(view, placed))
         if run.stopping():
             break
-    low, high = np.percentile(values, [5, 95]).tolist()
-    mean, error = float(np.mean(values)), float(np.std(values) / max(len(values) - 1, 1) ** 0.5)
-    spread = Spread(mean=mean, p5=low, p95=high, stderr=error, draws=len(values), seed=run.seed)
+
+    p5, p95 = np.percentile(costs, [5, 95]).tolist()
+    mean = float(np.mean(costs))
+    stderr = float(np.std(costs) / max(len(costs) - 1, 1) ** 0.5)
+    spread = Spread(mean=mean, p5=p5, p95=p95, stderr=stderr, draws=len(costs), seed=run.seed)
     return replace(answer_of(view, placed), statistics={view.fields.objective: spread})

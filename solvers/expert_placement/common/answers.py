@@ -1,4 +1,10 @@
-"""The wrapper around every method: infeasibility check, held-out trial, options and answer."""
+"""The wrapper around every method of expert placement, and helpers for answers and options.
+
+A method is written as `solve(view, run)`, where the view is the instance as arrays. The decorator
+`method` checks for infeasibility before the call, and afterwards adds the *trial*: for the
+objective `step_load`, a second plan that is made without the held-out steps. Evaluating the trial
+on those steps shows how well the method does on traffic that it has not seen.
+"""
 
 import functools
 from collections.abc import Callable
@@ -19,6 +25,8 @@ from planner.solvers.expert_placement.common.pins import GroupAssignmentError
 
 NO_GROUP_ASSIGNMENT = "No plan was found that keeps both `pin` and `limits.groups_on_nodes`."
 LOOSE = "The bound assumes a new placement for every step, so it may be out of reach."
+NOTICEABLE_GAP = 1e-4
+"""Relative gap above which a plan is not called optimal, and `step_load` gets the note `LOOSE`."""
 
 
 def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:
@@ -28,13 +36,18 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
     def entry(instance: ExpertPlacement, run: Run) -> Answer:
         if shortage(instance.view) is not None:
             return infeasible_answer()
+
         with blas_threads(run.budget.workers):
             try:
                 answer = _with_trial(solve, instance.view, run)
             except GroupAssignmentError:
                 answer = Answer(notes=(NO_GROUP_ASSIGNMENT,))
-        bound = max(getattr(answer.certificate, "bound", float("inf")), answer.solver_bound or 0.0)
-        if instance.view.sums_steps and (answer.objective or 0.0) > bound * (1 + 1e-4):
+
+        # An answer without a certificate states no bound, so it needs no note on the bound.
+        certified_bound = getattr(answer.certificate, "bound", float("inf"))
+        bound = max(certified_bound, answer.solver_bound or 0.0)
+        has_gap = (answer.objective or 0.0) > bound * (1 + NOTICEABLE_GAP)
+        if instance.view.sums_steps and has_gap:
             answer = replace(answer, notes=(*answer.notes, LOOSE))
         return replace(answer, stopped_by=run.stopping() or answer.stopped_by)
 
@@ -42,17 +55,21 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
 
 
 def _with_trial(solve: Callable[[View, Run], Answer], view: View, run: Run) -> Answer:
-    """Plan on all steps, and again without the held-out ones if time is left."""
+    """Plan on all steps, and if time is left, attach the trial to that plan."""
     answer = solve(view, run)
     if view.trial is None or not isinstance(answer.plan, Placement) or run.stopping():
         return answer
+
+    # The report keeps the plan in case the run is stopped during the trial.
     run.report("search", answer=answer, bound=getattr(answer.certificate, "bound", None))
     trial_run = run.part()
     trial_run.options = run.options
-    plan = solve(view.trial, trial_run).plan
-    if not isinstance(plan, Placement):
+    trial_plan = solve(view.trial, trial_run).plan
+    if not isinstance(trial_plan, Placement):
         return answer
-    trial = Trial(experts=plan.experts, shares=plan.shares, checksum=view.trial.profile.checksum)
+
+    checksum = view.trial.profile.checksum
+    trial = Trial(experts=trial_plan.experts, shares=trial_plan.shares, checksum=checksum)
     return replace(answer, plan=answer.plan.model_copy(update={"trial": trial}))
 
 
@@ -64,13 +81,16 @@ def infeasible_answer(layer: int | None = None) -> Answer:
 def answer_of(
     view: View, placed: IntArray, proof: Certificate | None = None, shares: FloatArray | None = None
 ) -> Answer:
-    """Return the answer with a placement [L, G, c]."""
+    """Return the answer for `placed` [layers, GPUs, slots per GPU], the expert in each slot.
+
+    `shares` [layers, slots] divide each expert's tokens among its replicas, if they are planned.
+    """
     plan = Placement(experts=placed.reshape(view.layers, -1), shares=shares)
     return Answer(plan=plan, objective=total_cost(view, placed, shares), certificate=proof)
 
 
 def effort(run: Run) -> float:
-    """Return the option `effort`; raises `InputError`."""
+    """Return the option `effort`, a factor on the length of a search; raises `InputError`."""
     value = run.options.get("effort", 1.0)
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value <= 1e6:
         fix = "Give a number above 0, up to 1e6."

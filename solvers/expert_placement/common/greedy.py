@@ -1,7 +1,10 @@
 """EPLB: greedy replication of experts, then longest-processing-time (LPT) packing onto GPUs.
 
-LPT (Graham, 1969) is restricted here to bins with equally many items. Every function solves n
-independent problems at once, one per row. There are L layers, E experts, and G GPUs of c slots.
+EPLB is DeepSeek's expert-parallel load balancer (github.com/deepseek-ai/EPLB). It fills the c slots
+of G GPUs with replicas of E experts, in each of L layers. An expert's replicas share its load
+equally. LPT (Graham, 1969) is restricted here to bins with equally many items.
+
+`replicate` and `longest_first` solve n independent problems at once, one per row.
 """
 
 import numpy as np
@@ -13,70 +16,92 @@ from planner.models.expert_placement.view import View
 def replicate(weights: FloatArray, width: int, max_replicas: int) -> tuple[IntArray, FloatArray]:
     """Return the expert and the load of each of `width` replicas, both [n, width].
 
-    Each extra replica goes to the expert with the highest load per replica, up to `max_replicas`.
-    This minimises the load of the heaviest replica.
+    `weights` [n, E] are the experts' loads. Every expert gets one replica. Each further one goes
+    to the expert with the highest load per replica, up to `max_replicas`. This minimises the load
+    of the heaviest replica.
     """
-    rows, experts = np.arange(len(weights)), weights.shape[1]
-    owner = np.tile(np.arange(width), (len(rows), 1))
-    replicas, priority = np.ones_like(weights), weights.copy()
-    for slot in range(experts, width):
-        owner[:, slot] = hot = priority.argmax(axis=1)
-        replicas[rows, hot] = count = replicas[rows, hot] + 1
-        priority[rows, hot] = np.where(count < max_replicas, weights[rows, hot] / count, -1)
-    return owner, np.take_along_axis(weights / replicas, owner, axis=1)
+    row_count, experts = weights.shape
+    rows = np.arange(row_count)
+    replica_experts = np.tile(np.arange(width), (row_count, 1))
+    counts = np.ones_like(weights)
+    priority = weights.copy()
+
+    for replica in range(experts, width):
+        busiest = priority.argmax(axis=1)
+        replica_experts[:, replica] = busiest
+        new_count = counts[rows, busiest] + 1
+        counts[rows, busiest] = new_count
+        load_per_replica = weights[rows, busiest] / new_count
+        priority[rows, busiest] = np.where(new_count < max_replicas, load_per_replica, -1)
+
+    return replica_experts, np.take_along_axis(weights / counts, replica_experts, axis=1)
 
 
 def longest_first(loads: FloatArray, bins: int, speed: FloatArray | None = None) -> IntArray:
-    """Pack `loads` [n, items] by LPT; return the items in each bin [n, bins, size].
+    """Pack `loads` [n, items] by LPT; return the items in each bin [n, bins, items per bin].
 
-    Heaviest first, each item goes to the lightest bin that is not full, or with `speed` [n, bins]
-    to the one that would finish it first. Ties go to the lowest index.
+    Heaviest first, each item goes to the lightest bin that is not full. With `speed` [n, bins] it
+    goes to the bin that would finish it first. Ties go to the lowest index.
     """
-    count, items = loads.shape
-    size, order = items // bins, np.argsort(-loads, axis=1, kind="stable")
-    if size == 1 and speed is None:
-        return np.tile(np.arange(items), (count, 1))[:, :, None]
-    total, filled = (
-        np.zeros(count * bins, dtype=loads.dtype),
-        np.zeros(count * bins, dtype=np.int64),
-    )
-    table, row_offset = total.reshape(count, bins), np.arange(count) * bins
-    # A bin's last item makes its load infinite, so that it is not chosen again.
-    closing = np.append(np.zeros(size - 1), np.inf).astype(loads.dtype)
-    packed = np.empty((count * bins, size), dtype=np.int64)
-    for item, load in zip(order.T, np.take_along_axis(loads, order, axis=1).T, strict=True):
-        target = row_offset + (table if speed is None else (table + load[:, None]) / speed).argmin(
-            axis=1
-        )
-        rank = filled[target]
-        packed[target, rank], filled[target] = item, rank + 1
-        total[target] += load + closing[rank]
-    return packed.reshape(count, bins, size)
+    row_count, items = loads.shape
+    bin_size = items // bins
+    if bin_size == 1 and speed is None:
+        return np.tile(np.arange(items), (row_count, 1))[:, :, None]
+
+    # The bins of all rows are numbered consecutively. `load_by_row` is a view of `bin_load`.
+    first_bin = np.arange(row_count) * bins
+    bin_load = np.zeros(row_count * bins, dtype=loads.dtype)
+    load_by_row = bin_load.reshape(row_count, bins)
+    filled = np.zeros(row_count * bins, dtype=np.int64)
+    packed = np.empty((row_count * bins, bin_size), dtype=np.int64)
+    # A bin's last item makes its load infinite, so that the bin is not chosen again.
+    full_penalty = np.append(np.zeros(bin_size - 1), np.inf).astype(loads.dtype)
+
+    order = np.argsort(-loads, axis=1, kind="stable")
+    sorted_loads = np.take_along_axis(loads, order, axis=1)
+    for item, load in zip(order.T, sorted_loads.T, strict=True):
+        finish_time = load_by_row if speed is None else (load_by_row + load[:, None]) / speed
+        target = first_bin + finish_time.argmin(axis=1)
+        position = filled[target]
+        packed[target, position] = item
+        filled[target] = position + 1
+        bin_load[target] += load + full_penalty[position]
+
+    return packed.reshape(row_count, bins, bin_size)
 
 
-def pick(values: IntArray, places: IntArray) -> IntArray:
-    """Return the `values` [n, m] at `places` [n, G, c], row by row."""
-    return values[np.arange(len(values))[:, None, None], places]
+def take_by_row(values: IntArray, indices: IntArray) -> IntArray:
+    """Return [n, G, c]: the entries of `values` [n, m] at `indices` [n, G, c], row by row."""
+    return values[np.arange(len(values))[:, None, None], indices]
 
 
 def eplb_placement(view: View, loads: FloatArray) -> IntArray:
     """Return `eplb` for `loads` [L, E] on an instance's GPUs, ignoring speeds, pins and moves."""
-    groups, nodes = (view.groups, view.nodes) if view.groups else (1, 1)
-    return eplb(loads, view.gpus, view.slots, groups, nodes)
+    if view.groups:
+        return eplb(loads, view.gpus, view.slots, view.groups, view.nodes)
+    return eplb(loads, view.gpus, view.slots)
 
 
 def eplb(loads: FloatArray, gpus: int, slots: int, groups: int = 1, nodes: int = 1) -> IntArray:
-    """Return [L, G, c] as DeepSeek's EPLB (github.com/deepseek-ai/EPLB) places `loads` [L, E].
+    """Return the expert in each slot [L, G, c], as EPLB places experts with `loads` [L, E].
 
-    It packs groups onto nodes, replicates experts within each node, and packs the replicas onto
-    GPUs. Like the original, it computes in single precision.
+    The experts form `groups` equal ranges, each of which stays on one of the `nodes`. Like the
+    original, this computes in single precision, and may put two replicas of an expert on one GPU.
     """
     weights: FloatArray = loads.astype("float32")
     layers, experts = weights.shape
-    node_groups = longest_first(weights.reshape(layers, groups, -1).sum(axis=2), nodes)
-    members = np.arange(experts).reshape(groups, -1)[node_groups].reshape(layers * nodes, -1)
-    local = np.take_along_axis(weights.repeat(nodes, axis=0), members, axis=1)
-    owner, per_replica = replicate(local, gpus * slots // nodes, gpus * slots + 1)
-    return pick(members, pick(owner, longest_first(per_replica, gpus // nodes))).reshape(
-        layers, gpus, -1
-    )
+
+    # Pack the groups onto the nodes. From here on, each node of each layer is one row.
+    group_loads = weights.reshape(layers, groups, -1).sum(axis=2)
+    node_groups = longest_first(group_loads, nodes)
+    node_experts = np.arange(experts).reshape(groups, -1)[node_groups].reshape(layers * nodes, -1)
+    node_weights = np.take_along_axis(weights.repeat(nodes, axis=0), node_experts, axis=1)
+
+    # Replicate the experts within each node, and pack the replicas onto its GPUs.
+    no_limit = gpus * slots + 1
+    replica_experts, replica_loads = replicate(node_weights, gpus * slots // nodes, no_limit)
+    slot_replicas = longest_first(replica_loads, gpus // nodes)
+
+    # Translate each slot's replica into its expert within the node, and then within the model.
+    local_experts = take_by_row(replica_experts, slot_replicas)
+    return take_by_row(node_experts, local_experts).reshape(layers, gpus, -1)

@@ -1,4 +1,14 @@
-"""Linear program that divides each expert's tokens among its replicas, as in DeepSeek's LPLB."""
+"""Linear program that divides each expert's tokens among its replicas, as in DeepSeek's LPLB.
+
+The placement [L, G, c] is given: it holds an expert in each of c slots of G GPUs in L layers. The
+variables are the share s[i] of its expert's tokens that each slot i takes, and the peak z[t, l] of
+each layer l in each step t. With w[t, i] for the tokens of the slot's expert in step t:
+
+    minimise    the sum of all z[t, l]
+    subject to  sum of s[i] over the slots of an expert in a layer = 1
+                sum of w[t, i] s[i] over the slots of a GPU in layer l <= speed x z[t, l]
+                s, z >= 0
+"""
 
 import numpy as np
 from scipy import sparse
@@ -11,38 +21,50 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_lp
 
 TERMS = 200_000
-"""Slots times steps of the LP above which consecutive steps are merged."""
+"""Limit on slots times steps, above which consecutive steps are merged. A tuning value."""
 
 
 def best_shares(view: View, placed: IntArray, run: Run) -> FloatArray | None:
-    """Return the slots' shares [layers, slots] that minimise the peaks; `None` on a timeout.
+    """Return the slots' shares [L, G c] that minimise the peaks; `None` on a timeout."""
+    weights = view.profile.weights
+    slot_count = placed.size
 
-    Minimise the sum of z[t, l]: an expert's shares sum to 1, and a GPU's load in step t is at
-    most speed x z[t, l].
-    """
-    weights, slot = view.profile.weights, np.arange(placed.size)
-    steps = step_weights(view, max(TERMS // placed.size, 1))
-    relative = len(steps) * steps / np.maximum(weights.mean(axis=1, keepdims=True), 1e-300)
-    expert = slot // view.width * view.experts + placed.ravel()
-    sum_to_one = sparse.coo_array((np.ones(len(slot)), (expert, slot)))
-    cells = (slot // view.slots, slot)
-    load = sparse.vstack([sparse.coo_array((step.ravel()[expert], cells)) for step in relative])
-    peaks = len(steps) * view.layers
-    peak = sparse.kron(sparse.eye_array(peaks), -view.speed[:, None] / view.speed.mean())
-    cost, rows = np.repeat([0.0, 1.0], [len(slot), peaks]), [weights.size, load.shape[0]]
+    # The tokens [steps, L, E] are scaled so that a layer's mean is about 1.
+    steps = step_weights(view, max(TERMS // slot_count, 1))
+    scaled_steps = len(steps) * steps / np.maximum(weights.mean(axis=1, keepdims=True), 1e-300)
+    peak_count = len(steps) * view.layers
+
+    # Slots, GPUs and experts are numbered consecutively over all layers.
+    slot = np.arange(slot_count)
+    gpu_of_slot = slot // view.slots
+    expert_of_slot = slot // view.width * view.experts + placed.ravel()
+
+    # The columns are s and then z. There is a row for each expert, then for each step and GPU.
+    share_sums = sparse.coo_array((np.ones(slot_count), (expert_of_slot, slot)))
+    load_blocks = []
+    for step in scaled_steps:
+        load_blocks.append(sparse.coo_array((step.ravel()[expert_of_slot], (gpu_of_slot, slot))))
+    gpu_loads = sparse.vstack(load_blocks)
+    gpu_peaks = sparse.kron(sparse.eye_array(peak_count), -view.speed[:, None] / view.speed.mean())
+    row_counts = [weights.size, gpu_loads.shape[0]]
+
     outcome = solve_lp(
-        cost,
-        sparse.block_array([[sum_to_one, None], [load, peak]], format="csc"),
-        np.repeat([1.0, -np.inf], rows),
-        np.repeat([1.0, 0.0], rows),
-        np.zeros(len(cost)),
-        np.full(len(cost), np.inf),
+        cost=np.repeat([0.0, 1.0], [slot_count, peak_count]),
+        matrix=sparse.block_array([[share_sums, None], [gpu_loads, gpu_peaks]], format="csc"),
+        row_lower=np.repeat([1.0, -np.inf], row_counts),
+        row_upper=np.repeat([1.0, 0.0], row_counts),
+        col_lower=np.zeros(slot_count + peak_count),
+        col_upper=np.full(slot_count + peak_count, np.inf),
         run=run,
     )
     if outcome.values is None:
         return None
-    shares = np.maximum(outcome.values[: len(slot)], 0.0).reshape(placed.shape)
-    # Shares that fit merged steps can lose to equal ones on the single steps.
-    costs, equal = (layer_costs(view, view.profile, placed, split) for split in (shares, None))
-    shares[costs > equal] = 1.0
+    shares = np.maximum(outcome.values[:slot_count], 0.0).reshape(placed.shape)
+
+    # Shares that fit merged steps can be worse than equal shares on the single steps.
+    lp_costs = layer_costs(view, view.profile, placed, shares)
+    equal_share_costs = layer_costs(view, view.profile, placed, None)
+    shares[lp_costs > equal_share_costs] = 1.0
+
+    # Splitting one token per expert normalises each expert's shares to a sum of 1.
     return slot_loads(np.ones_like(weights), placed, shares).reshape(view.layers, -1)

@@ -1,7 +1,9 @@
 """Relabelling of interchangeable GPUs by linear assignment.
 
-Permuting interchangeable GPUs does not change the cost of an expert placement. The permutation is
-chosen to minimise the moves from the current placement, or to align consecutive layers.
+A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. GPUs are
+*interchangeable* if permuting them does not change the cost of any placement, such as equal GPUs
+in one node. `Symmetry` finds the best such permutation for a linear cost. `relabelled` uses it to
+minimise the *moves*: the experts that GPUs have to fetch, given the current placement.
 """
 
 import numpy as np
@@ -11,75 +13,109 @@ from planner.models.expert_placement.costs.objectives import layer_costs, moves
 from planner.models.expert_placement.view import View, holdings
 from planner.solvers.rebalancing.policy import preserve_slots
 
+_LAYER_COUPLING_OBJECTIVES = ("affinity", "max_link")
+"""The objectives that count the traffic between GPUs of consecutive layers."""
+
 
 def linear_assignment(costs: FloatArray) -> IntArray:
     """Return the column of each row in a minimum-cost linear assignment."""
-    # Importing it takes longer than `quick` runs, which seldom needs it.
+    # This import takes longer than the method `quick`, which seldom needs it.
     from scipy.optimize import linear_sum_assignment
 
-    return np.asarray(linear_sum_assignment(costs)[1], dtype=np.int64)
+    _, columns = linear_sum_assignment(costs)
+    return np.asarray(columns, dtype=np.int64)
 
 
 class Symmetry:
-    """The cost-preserving permutations of GPUs.
+    """The permutations of GPUs that preserve the cost of every placement.
 
-    GPUs permute freely within each of `gpu_classes`; with `classes_permute`, so do entire classes.
+    Parameters
+    ----------
+    gpu_classes
+        Sets of GPUs, within each of which any permutation is allowed.
+    classes_permute
+        Whether entire classes may also change places, as equal nodes can.
     """
 
     def __init__(self, gpu_classes: list[IntArray], *, classes_permute: bool = False) -> None:
-        self.gpu_classes, self.classes_permute = gpu_classes, classes_permute
+        self.gpu_classes = gpu_classes
+        self.classes_permute = classes_permute
 
     @classmethod
     def of(cls, view: View) -> "Symmetry":
         """Return the symmetry of an instance."""
-        gpu_classes, objective = view.gpu_classes, view.fields.objective
-        classes_permute = len({len(members) for members in gpu_classes}) == 1 and not np.ptp(
-            view.speed
-        )
-        classes_permute &= view.allowed is None
-        if classes_permute and objective in ("affinity", "max_link"):
-            first, last = np.array(gpu_classes)[:, [0, -1]].T
-            between = view.distance[np.ix_(first, first)][~np.eye(len(gpu_classes), dtype=bool)]
-            classes_permute = len(set(between)) <= 1 and not np.ptp(view.distance[first, last])
-        return cls(gpu_classes, classes_permute=classes_permute and objective != "distance")
+        return cls(view.gpu_classes, classes_permute=_are_classes_interchangeable(view))
 
-    def best(self, costs: FloatArray) -> IntArray:
-        """Return the new label of each GPU, minimising the sum of `costs` [old, new]."""
-        gpu_classes, label = self.gpu_classes, np.arange(len(costs))
+    def best_labels(self, costs: FloatArray) -> IntArray:
+        """Return the new label [G] of each GPU that minimises the sum of `costs` [old, new]."""
 
-        def match(old: IntArray, new: IntArray) -> IntArray:
-            return new[linear_assignment(costs[old[:, None], new])]
+        def match(old_class: IntArray, new_class: IntArray) -> IntArray:
+            """Return the best label in `new_class` for each GPU of `old_class`."""
+            return new_class[linear_assignment(costs[old_class[:, None], new_class])]
 
-        targets = gpu_classes
-        if self.classes_permute and len(gpu_classes) > 1:
-            class_costs = [
-                [costs[old, match(old, new)].sum() for new in gpu_classes] for old in gpu_classes
-            ]
-            targets = [gpu_classes[target] for target in linear_assignment(np.array(class_costs))]
-        for old, new in zip(gpu_classes, targets, strict=True):
-            label[old] = match(old, new)
-        return label
+        # First match the classes. A pair of classes costs as much as its best matching of GPUs.
+        classes = self.gpu_classes
+        targets = classes
+        if self.classes_permute and len(classes) > 1:
+            class_costs = []
+            for old_class in classes:
+                row = [costs[old_class, match(old_class, new_class)].sum() for new_class in classes]
+                class_costs.append(row)
+            targets = [classes[target] for target in linear_assignment(np.array(class_costs))]
+
+        labels = np.arange(len(costs))
+        for old_class, new_class in zip(classes, targets, strict=True):
+            labels[old_class] = match(old_class, new_class)
+        return labels
+
+
+def _are_classes_interchangeable(view: View) -> bool:
+    """Return whether entire classes of GPUs can change places without changing any cost."""
+    classes = view.gpu_classes
+    has_equal_sizes = len({len(gpus) for gpus in classes}) == 1
+    has_equal_speeds = np.ptp(view.speed) == 0
+    has_pins = view.allowed is not None
+    if not has_equal_sizes or not has_equal_speeds or has_pins:
+        return False
+    if view.fields.objective not in _LAYER_COUPLING_OBJECTIVES:
+        return view.fields.objective != "distance"
+
+    # All distances between classes must be equal, and so must those within classes.
+    first_gpus = np.array([gpus[0] for gpus in classes])
+    last_gpus = np.array([gpus[-1] for gpus in classes])
+    is_other_class = ~np.eye(len(classes), dtype=bool)
+    between_classes = view.distance[np.ix_(first_gpus, first_gpus)][is_other_class]
+    within_classes = view.distance[first_gpus, last_gpus]
+    return len(set(between_classes)) <= 1 and len(set(within_classes)) == 1
 
 
 def relabelled(view: View, placed: IntArray) -> IntArray:
     """Return the equivalent of `placed` [L, G, c] with the fewest moves from the current one."""
     if view.current is None:
         return placed
-    symmetry, result = Symmetry.of(view), np.empty_like(placed)
-    kept = holdings(placed, view.experts).astype(np.float64) @ view.held.swapaxes(1, 2)
-    if view.fields.objective in ("affinity", "max_link"):
-        # These objectives couple consecutive layers, so all layers share one permutation.
-        result[:, symmetry.best(-kept.sum(axis=0))] = placed
+
+    # `overlap` [L, G, G] counts the experts that a GPU of `placed` shares with a current GPU.
+    overlap = holdings(placed, view.experts).astype(np.float64) @ view.held.swapaxes(1, 2)
+    symmetry = Symmetry.of(view)
+    result = np.empty_like(placed)
+    if view.fields.objective in _LAYER_COUPLING_OBJECTIVES:
+        # All layers need the same permutation, or the traffic between them would change.
+        result[:, symmetry.best_labels(-overlap.sum(axis=0))] = placed
     else:
-        for layer, overlap in enumerate(kept):
-            result[layer, symmetry.best(-overlap)] = placed[layer]
+        for layer, layer_overlap in enumerate(overlap):
+            result[layer, symmetry.best_labels(-layer_overlap)] = placed[layer]
+
+    # Under an engine's replica rule, the order of the GPUs decides which replica a rank takes.
     if view.planning_rule is not None:
-        # The order of the GPUs decides which replica a rank takes.
         max_costs = layer_costs(view, view.profile, placed) * (1 + 1e-14)
         is_worse = layer_costs(view, view.profile, result) > max_costs
         result[is_worse] = placed[is_worse]
-    if (limit := view.fields.limits.moves_per_gpu) is not None:
-        # Fewer moves in all can mean more on one GPU.
-        is_over = moves(view, result).max(axis=1) > moves(view, placed).max(axis=1, initial=limit)
-        result[is_over] = placed[is_over]
+
+    # Fewer moves in all can mean more on one GPU.
+    gpu_limit = view.fields.limits.moves_per_gpu
+    if gpu_limit is not None:
+        tolerated_moves = moves(view, placed).max(axis=1, initial=gpu_limit)
+        is_over_limit = moves(view, result).max(axis=1) > tolerated_moves
+        result[is_over_limit] = placed[is_over_limit]
+
     return preserve_slots(result, view.current)

@@ -1,5 +1,9 @@
 """Balanced partitioning of consecutive layers: ExFlow's ILP (Yao et al., arXiv 2401.08383).
 
+Each expert of a mixture-of-experts model gets one GPU, so that few tokens change GPU between their
+expert in one layer and their expert in the next. The code uses the symbols below. A *part* is a
+GPU, or a node where the same constraints apply to nodes.
+
 Sets and data:
 
     l, e, f, g   layers, experts of a layer and of the next one, and GPUs
@@ -44,7 +48,10 @@ Crossings = dict[tuple[int, int, int], pulp.LpVariable]
 def build_affinity_ilp(
     view: View, gpu_cost: float, node_cost: float
 ) -> tuple[pulp.LpProblem, Members]:
-    """Return the whole program and its variables n; changing node costs `node_cost` more."""
+    """Return the whole program and its variables n.
+
+    A token costs `gpu_cost` if it changes GPU, and `node_cost` more if it also changes node.
+    """
     problem = pulp.LpProblem("affinity")
     a = view.profile.transitions
     n = _partition(problem, view.layers, [view.slots] * view.gpus)
@@ -65,7 +72,10 @@ def build_affinity_ilp(
 def build_partition_ilp(
     a: FloatArray, sizes: list[int]
 ) -> tuple[pulp.LpProblem, Members, Crossings]:
-    """Return one stage of the baseline `exflow`, with n and z: 1 to 3 for parts of these sizes."""
+    """Return one stage of the baseline `exflow`, with its variables n and z.
+
+    It has only constraints 1 to 3, for the affinities `a` and parts with `sizes` slots.
+    """
     problem = pulp.LpProblem("exflow")
     n = _partition(problem, len(a) + 1, sizes)
     z = add_crossing(problem, a, n, "r")

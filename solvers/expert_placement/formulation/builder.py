@@ -1,6 +1,11 @@
 """The integer programs for `planner.formulate`: which instances they accept, and what they expose.
 
-Both expose the variables `copies[layer, expert, gpu]`, the replicas of an expert on a GPU.
+`planner.formulate` gives users a solver model of expert placement to which they can add
+constraints. The load objectives have a program for PuLP (`LINEAR`) and CP-SAT (`CP`), and the
+objective `affinity` has one for PuLP. All expose the variables `copies[layer, expert, gpu]`, the
+replicas of an expert on a GPU.
+
+Each `_refuses_...` function returns why an instance has no such model, or `None` if it has one.
 """
 
 from collections.abc import Callable, Set
@@ -28,16 +33,19 @@ from planner.solvers.expert_placement.formulation.load_ilp import (
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
 from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
 
-_KEPT, _HEAVIEST, _REPLICATED = 100, 20, 300
-"""Agreement of a replica that stays, more if it is heavy, and of any of a replicated expert: moving
-light replicas, even two, harms the balance less than taking one from a busy expert."""
-_MOST_COEFFICIENTS = 2_000_000
-"""Of the load rows, which every step repeats; PuLP builds as many in some seconds."""
+# The weights in `_agreement`, which are tuning values. Moving light replicas, even two of them,
+# harms the balance less than taking a replica from a busy expert.
+_UNMOVED_WEIGHT = 100
+_HEAVIEST_BONUS = 20
+_REPLICATED_WEIGHT = 300
+
+_MAX_COEFFICIENTS = 2_000_000
+"""Limit on the coefficients in the load rows of all steps. PuLP builds as many in some seconds."""
 _WITHOUT_MODEL = (
     "keep experts on given GPUs with `pin`, leave GPUs out with `topology.failed_gpus`, or score "
     "your own placements with `pl.evaluator`"
 )
-"""What an operator can do at any size, whose layers and GPUs are given."""
+"""The advice for an instance that is too large for a solver model."""
 
 
 def _refuses_linear(instance: ExpertPlacement) -> str | None:
@@ -52,21 +60,27 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if not instance.balances:
         return "it supports the objectives load, step_load and activated_experts"
-    if (reason := _refuses_load(view)) or has_integer_loads(view, list(range(view.layers))):
+    if reason := _refuses_load(view):
         return reason
-    return "CP-SAT needs integer loads, a round price, equal GPUs, and no `split: uneven`"
+    if not has_integer_loads(view, list(range(view.layers))):
+        return "CP-SAT needs integer loads, a round price, equal GPUs, and no `split: uneven`"
+    return None
 
 
 def _refuses_load(view: View) -> str | None:
     if view.planning_rule and not replica_sets.can_enumerate(view):
         return f"`split: {view.fields.split}` leaves too many ways to place an expert"
-    choices = 1 if view.fields.split == "uneven" else replica_sets.max_replicas(view)
+
+    # An expert's share on a GPU has a variable for each possible number of replicas.
+    replica_counts = 1 if view.fields.split == "uneven" else replica_sets.max_replicas(view)
+    share_variables = view.layers * view.experts * view.gpus * replica_counts
     steps = view.profile.step_count if view.sums_steps else 1
-    shares = view.layers * view.experts * view.gpus * choices
-    if steps * shares > _MOST_COEFFICIENTS:
-        return f"its load rows would have {steps * shares:,} coefficients; {_WITHOUT_MODEL}"
-    others = view.layers * (view.experts * (view.gpus + choices) + steps)
-    return too_large(shares + others, _WITHOUT_MODEL)
+    coefficients = steps * share_variables
+    if coefficients > _MAX_COEFFICIENTS:
+        return f"its load rows would have {coefficients:,} coefficients; {_WITHOUT_MODEL}"
+
+    other_variables = view.layers * (view.experts * (view.gpus + replica_counts) + steps)
+    return too_large(share_variables + other_variables, _WITHOUT_MODEL)
 
 
 def _refuses_affinity(view: View) -> str | None:
@@ -74,18 +88,25 @@ def _refuses_affinity(view: View) -> str | None:
         return "for affinity it supports neither replicas nor empty slots"
     if _level_costs(view) is None:
         return "for affinity it needs one cost within nodes and a higher one between them"
+
     # Each pair of experts has two rows per GPU, which take as long to build as variables.
     pairs = int(np.count_nonzero(view.profile.transitions))
     return too_large(view.gpus * (view.layers * view.experts + pairs), _WITHOUT_MODEL)
 
 
 def _level_costs(view: View) -> tuple[float, float] | None:
-    """Return the cost of changing the GPU and the extra cost of changing the node, or `None`."""
-    other_gpu, other_node = ~np.eye(view.gpus, dtype=bool), view.node[:, None] != view.node
-    far = float(view.distance.max())
-    near = float(view.distance[other_gpu].min(initial=far))
-    is_two_level = np.allclose(view.distance, near * other_gpu + (far - near) * other_node)
-    return (near, far - near) if is_two_level else None
+    """Return the cost of changing the GPU, and the extra cost of changing the node.
+
+    The result is `None` if these two costs do not describe all distances between GPUs.
+    """
+    is_other_gpu = ~np.eye(view.gpus, dtype=bool)
+    is_other_node = view.node[:, None] != view.node
+    largest = float(view.distance.max())
+    gpu_cost = float(view.distance[is_other_gpu].min(initial=largest))
+    node_cost = largest - gpu_cost
+
+    two_levels = np.where(is_other_gpu, gpu_cost, 0.0) + np.where(is_other_node, node_cost, 0.0)
+    return (gpu_cost, node_cost) if np.allclose(view.distance, two_levels) else None
 
 
 def _linear(instance: ExpertPlacement) -> Formulation:
@@ -94,19 +115,21 @@ def _linear(instance: ExpertPlacement) -> Formulation:
 
 
 def _load_formulation(view: View, library: Library) -> Formulation:
-    # The lower bounds on the peaks stay valid when constraints are added.
-    layers = list(range(view.layers))
-    # An infinite bound cannot be written as a row; the other rows then admit no plan either.
+    """Return the min-max bin packing of all layers, for PuLP or CP-SAT."""
+    # The lower bounds on the peaks stay valid when users add constraints. An infinite bound cannot
+    # be written as a row, but the other rows then admit no plan either.
     bounds = np.nan_to_num(layer_bounds(view), posinf=0)
+    layers = list(range(view.layers))
     program, counts = build_load_ilp(view, layers, bounds, is_integral=library == "cpsat")
     add_served(program, counts)
 
-    copies = {
-        (layer, expert, gpu): count
-        for layer, by_gpu in enumerate(counts)
-        for gpu, on_gpu in zip(view.working.tolist(), by_gpu, strict=True)
-        for expert, count in enumerate(on_gpu)
-    }
+    # Users number the GPUs including failed ones, while the program has only the working ones.
+    copies = {}
+    for layer, by_gpu in enumerate(counts):
+        for gpu, on_gpu in zip(view.working.tolist(), by_gpu, strict=True):
+            for expert, count in enumerate(on_gpu):
+                copies[layer, expert, gpu] = count
+
     placement = partial(load_placement, program, counts)
     scale = 1 / program.scale
     cost_rows = program.row_names(PRICING_CONSTRAINTS)
@@ -114,6 +137,7 @@ def _load_formulation(view: View, library: Library) -> Formulation:
 
 
 def _affinity_formulation(view: View) -> Formulation:
+    """Return ExFlow's partitioning program, for PuLP."""
     # That module loads PuLP, which a refusal does not need.
     from planner.solvers.expert_placement.formulation.affinity_ilp import build_affinity_ilp
 
@@ -141,23 +165,30 @@ def _formulation(
     placement: Callable[[FloatArray], IntArray],
     cost_rows: Set[str] = frozenset(),
 ) -> Formulation:
+    """Wrap a solver model, with the conversions between its solutions and plans.
+
+    Parameters
+    ----------
+    view, library, model
+        The instance as arrays, and its model in that solver library.
+    copies
+        The model's variables by layer, expert and GPU.
+    scale
+        Factor from the model's objective to the instance's objective.
+    placement
+        Returns the expert in each slot [layers, GPUs, slots per GPU] from a solution's values.
+    cost_rows
+        Names of the rows that exclude no plan, and only compute its objective.
+    """
+
     def decode(values: FloatArray) -> Placement:
-        placed, shares = placement(values), None
+        placed = placement(values)
+        shares = None
         if view.fields.balances and view.fields.split == "uneven":
             from planner.solvers.expert_placement.common.shares import best_shares
 
             shares = best_shares(view, placed, Run())
         return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
-
-    def agreement(plan: Placement) -> Agreement:
-        placed, kept = plan.by_gpu(view), dict[Any, int]()
-        loads = slot_loads(view.profile.loads, placed, None)
-        for (layer, gpu, slot), expert in np.ndenumerate(placed):
-            share = float(loads[layer, gpu, slot] / (loads[layer].max() or 1.0))
-            kept[layer, expert, view.working[gpu]] = _KEPT + round(_HEAVIEST * share)
-        bonus = _REPLICATED * (by_expert(placed, view.experts) > 1)
-        weights = [(each, kept.get(key, 0) + int(bonus[key[:2]])) for key, each in copies.items()]
-        return Agreement(weights, cost_rows)
 
     objective = view.fields.objective
     return Formulation(
@@ -169,8 +200,37 @@ def _formulation(
         scale=scale,
         scope="every placement within the limits",
         decode=decode,
-        agreement=agreement,
+        agreement=partial(_agreement, view, copies, cost_rows),
     )
+
+
+def _agreement(
+    view: View, copies: dict[tuple[int, int, int], Any], cost_rows: Set[str], plan: Placement
+) -> Agreement:
+    """Return a weighted sum of the `copies` that measures how near a solution is to `plan`.
+
+    Maximising it gives the solver an initial solution if a user's constraints exclude the plan.
+    """
+    placed = plan.by_gpu(view)
+    loads = slot_loads(view.profile.loads, placed, None)
+    is_replicated = by_expert(placed, view.experts) > 1
+
+    # A replica counts if it stays on its GPU, and counts more if it is heavy.
+    unmoved_weights: dict[Any, int] = {}
+    for layer, gpu, slot in np.ndindex(placed.shape):
+        expert = int(placed[layer, gpu, slot])
+        relative_load = float(loads[layer, gpu, slot] / (loads[layer].max() or 1.0))
+        bonus = round(_HEAVIEST_BONUS * relative_load)
+        unmoved_weights[layer, expert, view.working[gpu]] = _UNMOVED_WEIGHT + bonus
+
+    # Every replica of an expert that the plan replicates also counts, on whichever GPU.
+    weights = []
+    for (layer, expert, gpu), variable in copies.items():
+        weight = unmoved_weights.get((layer, expert, gpu), 0)
+        if is_replicated[layer, expert]:
+            weight += _REPLICATED_WEIGHT
+        weights.append((variable, weight))
+    return Agreement(weights, cost_rows)
 
 
 LINEAR = Builder(build=_linear, refuses=_refuses_linear, takes_plan="start")

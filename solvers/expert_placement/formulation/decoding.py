@@ -13,17 +13,27 @@ from planner.solvers.expert_placement.formulation.scaled_program import ScaledPr
 def load_placement(
     program: ScaledProgram, copies: list[Copies], values: FloatArray | None
 ) -> IntArray:
-    """Return the solution of `load_ilp` as [layers, G, c]."""
+    """Return the expert in each slot [layers, GPUs, slots per GPU] of a solution of `load_ilp`.
+
+    `copies` are the program's replica counts. CP-SAT's solution is in `values`, while PuLP's
+    variables hold their own values.
+    """
     assert values is not None
 
-    def slots(on_gpu: list[Any]) -> IntArray:
-        counts = [round(values[n.index] if program.is_integral else n.value()) for n in on_gpu]
-        return np.arange(len(on_gpu)).repeat(counts)
+    def experts_on(gpu_copies: list[Any]) -> IntArray:
+        if program.is_integral:
+            counts = [round(values[variable.index]) for variable in gpu_copies]
+        else:
+            counts = [round(variable.value()) for variable in gpu_copies]
+        return np.arange(len(gpu_copies)).repeat(counts)
 
-    return np.array([[slots(on_gpu) for on_gpu in layer] for layer in copies])
+    layers = []
+    for layer_copies in copies:
+        layers.append([experts_on(gpu_copies) for gpu_copies in layer_copies])
+    return np.array(layers)
 
 
 def chosen_parts(member: NDArray[Any]) -> IntArray:
-    """Return the part [L, E] of each expert, from the binaries [L, E, parts] of `affinity_ilp`."""
+    """Return each expert's GPU or node [L, E], from `affinity_ilp`'s binaries [L, E, parts]."""
     values = np.array([binary.value() for binary in member.flat]).reshape(member.shape)
     return np.asarray(values.argmax(axis=2))

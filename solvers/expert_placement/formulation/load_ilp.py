@@ -1,5 +1,9 @@
 """Min-max bin packing with replicas: the ILP of `load`, `step_load` and `activated_experts`.
 
+In each layer of a mixture-of-experts model, the GPUs' slots are filled with replicas of experts so
+that the busiest GPU has the fewest tokens. A *move* is a replica that a GPU has to fetch, given the
+current placement. The code uses the symbols below, and has one function for each constraint.
+
 Sets and data; the index of the layer is left out:
 
     e, g, t, r   experts, GPUs, steps (only `step_load` has several), and numbers of replicas
@@ -34,10 +38,12 @@ Minimise the sum of P[t] over layers and steps, plus p M, subject to:
     11. moves          the sum of f over all layers <= M
     12. served         sum_g n[e, g] >= 1
 
-With `split: uneven`, s is a variable, and 13 replaces 2 to 4. Under an engine's replica rule, the
-shares depend on where all replicas are. The sets q of GPUs for an expert's replicas are then
-enumerated with their shares beforehand, and the binary b[e, q] only chooses among them. 14 replaces
-2 and 3; in 4 and in s, b takes the place of x, with the replicas and the shares of q as weights.
+With `split: uneven`, s is a variable, and 13 replaces 2 to 4.
+
+A serving engine may have a *replica rule* for which replica each rank uses, so that the shares
+depend on where all replicas are. The sets q of GPUs for an expert's replicas are then enumerated
+with their shares beforehand, and the binary b[e, q] only chooses among them. 14 replaces 2 and 3.
+In 4 and in s, b takes the place of x, with the replicas and the shares of q as weights.
 
     13. shares         sum_g s[e, g] = 1, and s[e, g] <= n[e, g]
     14. replica_set    sum_q b[e, q] = 1
@@ -61,27 +67,35 @@ ByReplicas = dict[int, Any]
 """Variables by the number of replicas r."""
 
 PRICING_CONSTRAINTS = ("peak", "replica_count", "replicas", "replica_set", "copies")
-"""The constraints that only price a placement; `served` states what they imply."""
+"""The constraints that serve to compute the peaks. Without them, `served` must be added."""
 
 
 def build_load_ilp(
     view: View, layers: list[int], lower_bounds: FloatArray, *, is_integral: bool
 ) -> tuple[ScaledProgram, list[Copies]]:
-    """Return the program of some layers and their variables n; `lower_bounds` [L] has all layers.
+    """Return the program for some `layers`, and the variables n of each of them.
 
-    The other constraints imply `served`, so it is left to callers that may drop those.
+    `lower_bounds` has a bound on the sum of the peaks for every layer of the model. `is_integral`
+    selects CP-SAT instead of PuLP. The constraint `served` is not added, since the others imply it.
     """
     program = ScaledProgram(view, lower_bounds[layers].max(), is_integral=is_integral)
     steps = step_weights(view, view.profile.step_count)
     experts = range(view.experts)
-    most_replicas = max_replicas(view)
+    replica_limit = max_replicas(view)
 
     copies: list[Copies] = []
     layer_peaks = []
     for layer in layers:
-        n = [[program.variable(_most_per_gpu(view)) for _ in experts] for _ in range(view.gpus)]
+        n = []
+        for _ in range(view.gpus):
+            n.append([program.variable(_max_copies(view)) for _ in experts])
         add_pin(program, view, layer, n)
-        s = [_shares(program, view, e, [row[e] for row in n], most_replicas) for e in experts]
+
+        s = []
+        for e in experts:
+            copies_of_expert = [on_gpu[e] for on_gpu in n]
+            s.append(_shares(program, view, e, copies_of_expert, replica_limit))
+
         peaks = sum(add_peak(program, view, w, s) for w in steps[:, layer])
         add_lower_bound(program, peaks, float(lower_bounds[layer]))
         add_slots(program, view, n)
@@ -97,7 +111,7 @@ def build_load_ilp(
 
 
 def _shares(
-    program: ScaledProgram, view: View, expert: int, n: list[Any], most_replicas: int
+    program: ScaledProgram, view: View, expert: int, n: list[Any], replica_limit: int
 ) -> list[Any]:
     """Tie an expert's replicas n [G] to its shares s [G] as `split` demands, and return s."""
     if view.fields.split == "uneven":
@@ -105,13 +119,16 @@ def _shares(
     if view.planning_rule:
         return _shares_by_rule(program, view, expert, n)
 
-    numbers = range(1, most_replicas + 1)
-    y = {r: program.variable(1) for r in numbers}
-    x = [{r: program.variable(min(r, _most_per_gpu(view))) for r in numbers} for _ in n]
+    counts = range(1, replica_limit + 1)
+    y = {r: program.variable(1) for r in counts}
+    x = []
+    for _ in range(view.gpus):
+        x.append({r: program.variable(min(r, _max_copies(view))) for r in counts})
+
     add_replica_count(program, y)
     add_replicas(program, x, y)
     add_copies(program, [sum(on_gpu.values()) for on_gpu in x], n)
-    return [sum(program.scaled(1 / r) * on_gpu[r] for r in numbers) for on_gpu in x]
+    return [sum(program.scaled(1 / r) * on_gpu[r] for r in counts) for on_gpu in x]
 
 
 def _shares_by_rule(program: ScaledProgram, view: View, expert: int, n: list[Any]) -> list[Any]:
@@ -120,7 +137,8 @@ def _shares_by_rule(program: ScaledProgram, view: View, expert: int, n: list[Any
     b = [program.variable(1) for _ in replicas]
     add_replica_set(program, b)
 
-    counts, s = [], []
+    counts = []
+    s = []
     for gpu in range(view.gpus):
         sets = np.flatnonzero(replicas[:, gpu])
         counts.append(sum(int(replicas[q, gpu]) * b[q] for q in sets))
@@ -158,7 +176,7 @@ def add_replica_count(program: ScaledProgram, y: ByReplicas) -> None:
 
 
 def add_replicas(program: ScaledProgram, x: list[ByReplicas], y: ByReplicas) -> None:
-    """(3) The GPUs together hold that many."""
+    """(3) The GPUs together hold the chosen number of replicas of an expert."""
     for r in y:
         program.add("replicas", sum(on_gpu[r] for on_gpu in x) == r * y[r])
 
@@ -202,13 +220,13 @@ def add_groups(program: ScaledProgram, view: View, n: Copies) -> None:
         for gpu in np.flatnonzero(view.node == node).tolist():
             for expert, copies in enumerate(n[gpu]):
                 group = expert * view.groups // view.experts
-                program.add("groups", copies <= _most_per_gpu(view) * h[group])
+                program.add("groups", copies <= _max_copies(view) * h[group])
 
 
 def add_fetched(program: ScaledProgram, view: View, copies: Any) -> Any:
     """(9) Return the binary f, which is 1 if a GPU gets `copies` of an expert that it lacks."""
     f = program.variable(1)
-    program.add("fetched", copies <= _most_per_gpu(view) * f)
+    program.add("fetched", copies <= _max_copies(view) * f)
     return f
 
 
@@ -245,6 +263,6 @@ def add_replica_set(program: ScaledProgram, b: list[Any]) -> None:
     program.add("replica_set", sum(b) == 1)
 
 
-def _most_per_gpu(view: View) -> int:
-    """Return u."""
+def _max_copies(view: View) -> int:
+    """Return u, the maximum number of replicas of an expert on one GPU."""
     return 1 if view.fields.limits.distinct_gpus else view.slots

@@ -1,7 +1,9 @@
 """One interface to CP-SAT and PuLP for `load_ilp`: scaled coefficients, and numbered rows.
 
-CP-SAT needs integer coefficients, so loads are multiplied by lcm(1..r) for up to r replicas.
-HiGHS solves all other programs, in which the largest lower bound on a peak is scaled to 1,000.
+The program balances the loads of GPUs that hold replicas of experts, and a replica takes 1 / r of
+the load of an expert with r replicas. CP-SAT needs integer coefficients, so its loads are
+multiplied by the least common multiple of all possible r. Programs that cannot be made integral go
+to HiGHS through PuLP. They are scaled so that the largest lower bound on a peak load is 1,000.
 """
 
 import math
@@ -19,9 +21,31 @@ from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome
 
+SCALED_BOUND = 1e3
+"""Value of the largest lower bound on a peak in a PuLP model. A tuning value."""
+MAX_SCALED_LOAD = 1e13
+"""Limit on the scaled total load of a CP-SAT model, well within the exact integers of a float."""
+
 
 class ScaledProgram:
-    """A CP-SAT model if `is_integral`, or else a PuLP model; its objective is a cost x `scale`."""
+    """A solver model whose objective is the cost of a placement times `scale`.
+
+    Parameters
+    ----------
+    view
+        The instance as arrays.
+    largest_bound
+        The largest lower bound on the peak load of a layer, in tokens.
+    is_integral
+        Whether to build a CP-SAT model, or else a PuLP model.
+
+    Attributes
+    ----------
+    model
+        The model of the solver's library.
+    sum
+        That library's function for summing a list of expressions.
+    """
 
     def __init__(self, view: View, largest_bound: float, *, is_integral: bool) -> None:
         self.is_integral = is_integral
@@ -39,7 +63,7 @@ class ScaledProgram:
 
             self.model = pulp.LpProblem("packing")
             self.sum = pulp.lpSum
-            self.scale = 1e3 / (largest_bound or 1.0)
+            self.scale = SCALED_BOUND / (largest_bound or 1.0)
 
     def scaled(self, value: float) -> float:
         """Return a cost or a share in the units of the program."""
@@ -67,18 +91,22 @@ class ScaledProgram:
 
     def minimise(self, objective: Any) -> None:
         """Set the objective."""
-        (self.model.minimize if self.is_integral else self.model.setObjective)(objective)
+        if self.is_integral:
+            self.model.minimize(objective)
+        else:
+            self.model.setObjective(objective)
 
     def row_names(self, families: Iterable[str]) -> set[str]:
         """Return the names of all rows of some families."""
         return {f"{family}_{row}" for family in families for row in range(self._rows[family])}
 
     def solve(self, run: Run) -> Outcome:
-        """Return what CP-SAT or HiGHS finds."""
+        """Solve the model with CP-SAT or HiGHS."""
         if self.is_integral:
             from planner.solvers.engines.cpsat import solve_cpsat
 
             return solve_cpsat(self.model, run=run)
+
         from planner.solvers.engines.pulp_engine import solve_pulp
 
         return solve_pulp(self.model, run=run)
@@ -86,15 +114,18 @@ class ScaledProgram:
 
 def has_integer_loads(view: View, layers: list[int]) -> bool:
     """Return whether the program of some layers has integer coefficients, as CP-SAT requires."""
-    numbers = step_weights(view, view.profile.step_count)[:, layers]
-    return (
-        view.fields.split != "uneven"
-        and bool((view.speed == 1).all() and (numbers == np.rint(numbers)).all())
-        and _integer_scale(view) < 1e13 / max(float(numbers.sum()) + view.price, 1.0)
-    )
+    if view.fields.split == "uneven" or (view.speed != 1).any():
+        return False
+
+    loads = step_weights(view, view.profile.step_count)[:, layers]
+    if (loads != np.rint(loads)).any():
+        return False
+    return _integer_scale(view) < MAX_SCALED_LOAD / max(float(loads.sum()) + view.price, 1.0)
 
 
 def _integer_scale(view: View) -> int:
-    """Return the factor that makes integers of the price, and of shares of integer loads."""
-    scale = math.lcm(*range(1, max_replicas(view) + 1), Fraction(str(view.price)).denominator)
+    """Return the factor that makes integers of the replicas' shares and of the price of a move."""
+    price_denominator = Fraction(str(view.price)).denominator
+    scale = math.lcm(*range(1, max_replicas(view) + 1), price_denominator)
+    # Under an engine's replica rule, each GPU sends an equal part of the tokens.
     return scale * view.gpus if view.planning_rule else scale

@@ -1,4 +1,10 @@
-"""A fast heuristic placement, which every search reports before it starts."""
+"""A fast heuristic expert placement, which every search reports before it starts.
+
+It is the fallback if a short time limit ends before the search has a plan. Load objectives start
+from EPLB's greedy placement, and traffic objectives from the experts in index order. A placement
+[L, G, c] holds the expert in each of c slots of G GPUs in L layers. A *move* is a replica that a
+GPU has to fetch, given the current placement.
+"""
 
 from dataclasses import replace
 
@@ -24,50 +30,71 @@ from planner.solvers.expert_placement.search.traffic.search import initial_affin
 from planner.solvers.rebalancing.search import QUICK
 
 INITIAL_MIGRATION_SECONDS = 3.0
-"""Time that the initial solution may spend on moves from the current placement."""
+"""Time that the initial solution may spend on moves from the current placement. A tuning value."""
+INITIAL_MIGRATION_SHARE = 0.8
+"""Share of the remaining time that it may spend on them. A tuning value."""
 
 
 def report_initial_solution(instance: ExpertPlacement, run: Run) -> Answer | None:
-    """Report a fast heuristic placement, if feasible, as the fallback under a short time limit.
+    """Report a fast heuristic placement to `run`, if that placement is feasible.
 
-    An answer is returned only if counting proves the instance infeasible.
+    An answer is returned only if counting slots, memory or moves proves the instance infeasible.
     """
     view = instance.view
     if shortage(view) is not None:
         return infeasible_answer()
-    # Index order seldom keeps a load cap. A balanced placement does, but it fills every slot.
-    is_capped = instance.limits.peak_to_average is not None and view.width == view.experts
+
     try:
-        placed = quick_placement(view, run) if instance.balances or is_capped else contiguous(view)
+        placed = _heuristic_placement(instance, run)
     except GroupAssignmentError:
         return None
-    if (
-        instance.objective == "affinity"
-        and instance.limits.peak_to_average is None
-        and min(view.layers, view.gpus) > 1
-    ):
-        with blas_threads(1):
-            placed = min(
-                placed,
-                relabelled(view, initial_affinity_placement(view, run)),
-                key=lambda candidate: total_cost(view, candidate),
-            )
     placed = repair_pins(view, placed)
-    start = repair_current(view, placed) if view.counts_moves else placed
+
+    if not view.counts_moves:
+        _report_if_feasible(instance, placed, run)
+        return None
+
+    # If moves are limited or have a price, start from the current placement instead.
+    start = repair_current(view, placed)
     _report_if_feasible(instance, start, run)
-    if view.counts_moves and not run.stopping():
-        # The first moves gain the most, and a short time limit ends before the worker makes any.
-        part = run.part(0.8, seconds=INITIAL_MIGRATION_SECONDS)
-        moved = plan_migration(view, placed, part, start, QUICK)
-        if moved is not None:
-            _report_if_feasible(instance, moved, run)
+    if not run.stopping():
+        # The first moves gain the most, and a short time limit may end before the search makes any.
+        migration_run = run.part(INITIAL_MIGRATION_SHARE, seconds=INITIAL_MIGRATION_SECONDS)
+        migrated = plan_migration(view, placed, migration_run, start, QUICK)
+        if migrated is not None:
+            _report_if_feasible(instance, migrated, run)
     return None
 
 
-def _report_if_feasible(instance: ExpertPlacement, placed: IntArray, run: Run) -> None:
+def _heuristic_placement(instance: ExpertPlacement, run: Run) -> IntArray:
+    """Return a placement [L, G, c] that suits the objective, but may break pins and move limits."""
     view = instance.view
-    if not any(constraint_violations(view, placed)):
-        answer = answer_of(view, placed, counting_certificate(view) if instance.balances else None)
-        if instance.objective in ("affinity", "max_link"):
-            answer = replace(answer, certificate=WindowCertificate(bound=chain_bound(view, (), ())))
-        run.report("opening", answer=answer, bound=getattr(answer.certificate, "bound", None))
+    has_load_cap = instance.limits.peak_to_average is not None
+
+    # Index order seldom meets a load cap. A balanced placement does, but it fills every slot.
+    if instance.balances or (has_load_cap and view.width == view.experts):
+        placed = quick_placement(view, run)
+    else:
+        placed = contiguous(view)
+
+    has_traffic = view.layers > 1 and view.gpus > 1
+    if instance.objective == "affinity" and has_traffic and not has_load_cap:
+        with blas_threads(1):
+            clustered = relabelled(view, initial_affinity_placement(view, run))
+            if total_cost(view, clustered) < total_cost(view, placed):
+                placed = clustered
+    return placed
+
+
+def _report_if_feasible(instance: ExpertPlacement, placed: IntArray, run: Run) -> None:
+    """Report a placement that meets all constraints, with a bound if one is cheap to compute."""
+    view = instance.view
+    if any(constraint_violations(view, placed)):
+        return
+
+    answer = answer_of(view, placed)
+    if instance.balances:
+        answer = replace(answer, certificate=counting_certificate(view))
+    elif instance.objective in ("affinity", "max_link"):
+        answer = replace(answer, certificate=WindowCertificate(bound=chain_bound(view, (), ())))
+    run.report("opening", answer=answer, bound=getattr(answer.certificate, "bound", None))

@@ -17,7 +17,7 @@ from planner.models.expert_placement.variants.samples import synthetic_trace
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.initial_solution import report_initial_solution
 from planner.solvers.expert_placement.search.traffic import search
-from planner.solvers.expert_placement.search.traffic.chain import denoise_transitions
+from planner.solvers.expert_placement.search.traffic.denoising import denoise_transitions
 from planner.solvers.expert_placement.search.traffic.exact import viterbi
 
 

@@ -1,6 +1,7 @@
 """Methods that minimise the peak GPU load.
 
-Read `swaps` (iterated local search), and `balance`, which applies it to EPLB's placement. It calls
+Read `packing_batch` (the packing problems), `swaps` (the descent) and `iterated_search`. `balance`
+applies them to EPLB's placement, which `subproblems` divides into independent problems. It calls
 `step_search` for per-step loads, `migration` for limited moves, and `replica_duals` for its bound.
 `replica_layout` adapts the search to engines' replica rules. `packing` is the exact method.
 """

@@ -1,9 +1,17 @@
 """Re-planning under a budget of moves: greedy descent, then a multiple-choice knapsack.
 
-A move is a replica that a GPU has to fetch. Descent from the current placement gives each layer a
-sequence of candidates that trade moves for peak load, and the knapsack picks one per layer. A
-placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers.
+A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. A *move* is
+an expert that a GPU has to fetch, because it does not hold it in the current placement
+(`view.held`). Moves may have a price, a total limit, and a limit per GPU and layer.
+
+1. `repair_current` makes the current placement feasible with few moves, as after a GPU failure.
+2. A descent from there gives each layer a sequence of candidates that trade moves for peak load.
+3. A knapsack picks one candidate per layer, at the lowest cost within the total limit.
+
+The constants are tuning values.
 """
+
+from typing import NamedTuple
 
 import numpy as np
 
@@ -21,163 +29,246 @@ from planner.solvers.rebalancing.replicas import even_shares
 from planner.solvers.rebalancing.search import THOROUGH, Effort, descend
 
 SOURCES = 4
-"""See `Effort.sources`."""
+"""Number of busiest GPUs among whose changes the descent picks the best. More save moves."""
 DISCOUNT = 0.5
-"""Share of the move penalty that the descent charges; the knapsack then decides where to stop."""
+"""Share of a move's price that the descent charges; the knapsack then decides where to stop."""
 CHECKPOINTS = 8
 """Placements of a descent that are evaluated on every step; all of them would take too long."""
 SPARE_MOVES = 3
-"""Moves per layer by which the descent on exact loads may exceed `limits.moves`.
+"""Moves per layer by which the descent on total loads may exceed `limits.moves`.
 
 It minimises a smooth surrogate of the peak, so the knapsack gains from extra candidates.
 """
+
+
+class _Candidates(NamedTuple):
+    """The n placements of one layer among which the knapsack chooses."""
+
+    placed: IntArray
+    """[n, G, c] expert in each slot."""
+    moves: IntArray
+    """[n] moves from the current placement."""
+    costs: FloatArray
+    """[n] objective including the price of the moves; infinite if a GPU has too many moves."""
 
 
 def plan_migration(
     view: View,
     fresh: IntArray,
     run: Run,
-    starts: IntArray | None = None,
+    start: IntArray | None = None,
     depth: Effort = THOROUGH,
 ) -> IntArray | None:
-    """Return a placement with low peaks plus move penalties; `None` if none meets the limits.
+    """Return a placement with low peaks and few moves; `None` if no candidate meets the limits.
 
-    Each layer comes from its descent or from `fresh`, a placement planned without regard to moves.
-    `starts` is the result of `repair_current`, if the caller has it.
+    Parameters
+    ----------
+    view
+        The instance as arrays.
+    fresh
+        [L, G, c] placement planned without regard to moves. Its layers are further candidates.
+    run
+        Tells the descent when to stop.
+    start
+        The result of `repair_current`, if the caller already has it.
+    depth
+        How much of its neighbourhood the descent searches.
     """
-    starts = repair_current(view, fresh) if starts is None else starts
-    limits, weights = view.fields.limits, view.profile.weights
-    forecast = step_forecast(view) if view.sums_steps else Forecast.exact(weights)
-    budget = limits.moves
-    if budget is not None:
-        budget += 0 if view.sums_steps else SPARE_MOVES * view.layers
-        budget -= int(moves(view, starts).sum())
-    state = Neighbourhood(forecast, constraints(view, starts, view.held), starts)
-    paths = [[start] for start in starts]
-    descend(
-        state, depth._replace(sources=SOURCES), budget, DISCOUNT * view.price, run.stopping, paths
-    )
+    if start is None:
+        start = repair_current(view, fresh)
+    trajectories = _descend_from(view, start, depth, run)
+
     # Beside an unfinished descent, `fresh` would win with many moves that are not needed.
-    excludes_fresh = view.price > 0 and not view.fields.limits_moves and run.stopping()
-    options, counts, costs = [], [], []
-    for layer, path in enumerate(paths):
-        stride = len(path) // CHECKPOINTS + 1 if view.sums_steps else 1
-        placed = np.array(
-            [*path[:-1:stride], path[-1], path[-1] if excludes_fresh else fresh[layer]]
-        )
-        by_gpu = (holdings(placed, view.experts) & ~view.held[layer]).sum(axis=2)
-        cost = _candidate_costs(view, layer, placed) + view.price * by_gpu.sum(axis=1)
-        if limits.moves_per_gpu is not None:
-            cost[by_gpu.max(axis=1) > limits.moves_per_gpu] = np.inf
-        options.append(placed)
-        counts.append(by_gpu.sum(axis=1))
-        costs.append(cost)
-    chosen = _knapsack(counts, costs, limits.moves)
+    has_only_price = view.price > 0 and not view.fields.limits_moves
+    excludes_fresh = has_only_price and run.stopping() is not None
+
+    candidates = []
+    for layer, trajectory in enumerate(trajectories):
+        stride = len(trajectory) // CHECKPOINTS + 1 if view.sums_steps else 1
+        placements = [*trajectory[:-1:stride], trajectory[-1]]
+        placements.append(trajectory[-1] if excludes_fresh else fresh[layer])
+        candidates.append(_evaluate_candidates(view, layer, np.array(placements)))
+
+    chosen = _knapsack(candidates, view.fields.limits.moves)
     if chosen is None:
         return None
-    return np.array([options[layer][option] for layer, option in enumerate(chosen)])
+    return np.array([candidates[layer].placed[option] for layer, option in enumerate(chosen)])
 
 
-def _candidate_costs(view: View, layer: int, placed: IntArray) -> FloatArray:
-    """Return the objective of placements [n, G, c] of one layer, without the move penalty."""
-    if not view.sums_steps:
-        return split_peaks(view, np.tile(view.profile.weights[layer], (len(placed), 1)), placed)
-    steps, shares = view.profile.by_step(layer), (view.rule.shares if view.rule else even_shares)
-    return np.asarray(step_peaks(steps, placed, shares(placed), view.speed).sum(axis=1))
+def _descend_from(view: View, start: IntArray, depth: Effort, run: Run) -> list[list[IntArray]]:
+    """Return, for each layer, the placements [G, c] that a descent from `start` passes through."""
+    forecast = step_forecast(view) if view.sums_steps else Forecast.exact(view.profile.weights)
+    state = Neighbourhood(forecast, constraints(view, start, view.held), start)
+
+    budget = view.fields.limits.moves
+    if budget is not None:
+        budget -= int(moves(view, start).sum())
+        if not view.sums_steps:
+            budget += SPARE_MOVES * view.layers
+
+    trajectories = [[layer] for layer in start]
+    effort = depth._replace(sources=SOURCES)
+    descend(state, effort, budget, DISCOUNT * view.price, run.stopping, trajectories)
+    return trajectories
 
 
-def _knapsack(
-    sizes: list[IntArray], costs: list[FloatArray], budget: int | None
-) -> list[int] | None:
-    """Pick one option per layer at minimum cost within `budget` moves, by dynamic programming."""
-    cheapest_options = [int(row.argmin()) for row in costs]
-    if any(np.isinf(row).all() for row in costs):
+def _evaluate_candidates(view: View, layer: int, placed: IntArray) -> _Candidates:
+    """Return the placements [n, G, c] of one layer with their moves and exact costs."""
+    if view.sums_steps:
+        shares = view.rule.shares(placed) if view.rule else even_shares(placed)
+        peaks = step_peaks(view.profile.by_step(layer), placed, shares, view.speed).sum(axis=1)
+    else:
+        peaks = split_peaks(view, np.tile(view.profile.weights[layer], (len(placed), 1)), placed)
+
+    gpu_moves = (holdings(placed, view.experts) & ~view.held[layer]).sum(axis=2)
+    total_moves = gpu_moves.sum(axis=1)
+    costs = peaks + view.price * total_moves
+    gpu_limit = view.fields.limits.moves_per_gpu
+    if gpu_limit is not None:
+        costs[gpu_moves.max(axis=1) > gpu_limit] = np.inf
+    return _Candidates(placed, total_moves, costs)
+
+
+def _knapsack(layers: list[_Candidates], budget: int | None) -> list[int] | None:
+    """Return the option of each layer that minimises the total cost within `budget` moves.
+
+    This is a multiple-choice knapsack, solved by dynamic programming. `None` means infeasible.
+    """
+    if any(np.isinf(layer.costs).all() for layer in layers):
         return None
-    if (
-        budget is None
-        or sum(row[option] for row, option in zip(sizes, cheapest_options, strict=True)) <= budget
-    ):
-        return cheapest_options
-    best, choices = np.zeros(budget + 1), np.zeros((len(sizes), budget + 1), dtype=np.int32)
-    for counts, values, choice in zip(sizes, costs, choices, strict=True):
-        before, best = best, np.full(budget + 1, np.inf)
-        for option in np.flatnonzero(counts <= budget):
-            count = counts[option]
-            total = before[: budget + 1 - count] + values[option]
-            choice[count:][total < best[count:]] = option
-            np.minimum(best[count:], total, out=best[count:])
+
+    cheapest = [int(layer.costs.argmin()) for layer in layers]
+    moves_needed = sum(layer.moves[option] for layer, option in zip(layers, cheapest, strict=True))
+    if budget is None or moves_needed <= budget:
+        return cheapest
+
+    # `best[m]` is the lowest cost of the layers so far with at most m moves, and `choices[l, m]`
+    # the option of layer l that attains it.
+    best = np.zeros(budget + 1)
+    choices = np.zeros((len(layers), budget + 1), dtype=np.int32)
+    for layer, choice in zip(layers, choices, strict=True):
+        previous_best = best
+        best = np.full(budget + 1, np.inf)
+        for option in np.flatnonzero(layer.moves <= budget):
+            used = layer.moves[option]
+            total = previous_best[: budget + 1 - used] + layer.costs[option]
+            choice[used:][total < best[used:]] = option
+            np.minimum(best[used:], total, out=best[used:])
     if np.isinf(best[budget]):
         return None
+
+    # Backtrack from the last layer.
     chosen = []
-    for counts, choice in zip(sizes[::-1], choices[::-1], strict=True):
-        chosen.append(int(choice[budget]))
-        budget -= int(counts[chosen[-1]])
+    moves_left = budget
+    for layer, choice in zip(layers[::-1], choices[::-1], strict=True):
+        chosen.append(int(choice[moves_left]))
+        moves_left -= int(layer.moves[chosen[-1]])
     return chosen[::-1]
 
 
 def repair_current(view: View, fresh: IntArray) -> IntArray:
-    """Return the current placement, made feasible with few moves."""
+    """Return the current placement [L, G, c], made feasible with few moves.
+
+    `fresh` is a feasible placement. Its assignment of expert groups to nodes is the fallback for a
+    layer whose current assignment conflicts with the pins.
+    """
     current = view.current
     assert current is not None
-    is_feasible = np.asarray(
-        (view.held.sum(axis=1).min(axis=1) > 0) & (current.min(axis=(1, 2)) >= 0)
-    )
-    is_feasible &= current.shape == fresh.shape
+
+    has_every_expert = view.held.any(axis=1).all(axis=1)
+    has_no_empty_slot = current.min(axis=(1, 2)) >= 0
+    is_feasible = np.asarray(has_every_expert & has_no_empty_slot)
+    if current.shape != fresh.shape:
+        is_feasible[:] = False
     if view.fields.limits.distinct_gpus:
         is_feasible &= (view.held.sum(axis=2) == view.slots).all(axis=1)
     if view.groups:
         is_feasible &= (surplus_groups(view, current) <= 0).all(axis=1)
     if view.allowed is not None:
         is_feasible &= ~(view.held & ~view.allowed).any(axis=(1, 2))
-    return np.array(
-        [
-            current[layer] if ok else _repair_layer(view, layer, fresh[layer])
-            for layer, ok in enumerate(is_feasible)
-        ]
-    )
+
+    layers = []
+    for layer in range(view.layers):
+        if is_feasible[layer]:
+            layers.append(current[layer])
+        else:
+            layers.append(_repair_layer(view, layer, fresh[layer]))
+    return np.array(layers)
 
 
 def _repair_layer(view: View, layer: int, fresh: IntArray) -> IntArray:
-    """Give each expert one slot by linear assignment, then fill the other slots greedily."""
-    held, weights = view.held[layer], view.profile.weights[layer]
-    allowed, distinct = _allowed_gpus(view, layer, held), view.fields.limits.distinct_gpus
+    """Return a feasible layer [G, c] with few moves from the current one."""
+    weights = view.profile.weights[layer]
+    allowed = _allowed_gpus(view, layer, view.held[layer])
     if view.allowed is not None and repair_layer_pins(view, layer, fresh, allowed) is None:
         allowed = _allowed_gpus(view, layer, holdings(fresh, view.experts))
-    held = held & allowed
-    kept = held.sum(axis=1) if distinct else np.where(held.any(axis=1), view.slots, view.slots - 1)
-    # A slot beyond those that a GPU can fill from its own takes a move whatever comes into it.
-    is_open = (np.arange(view.slots) >= kept[:, None]).reshape(-1, 1)
-    is_held = held.repeat(view.slots, axis=0)
-    costs = np.where(is_open, 0.5 / view.width, ~is_held * 1.0)
-    # Among equals, heavy experts that were lost go to light GPUs.
-    load = held @ (weights / np.maximum(held.sum(axis=0), 1)) / view.speed
-    tie_break = np.outer(load.repeat(view.slots), weights) * ~is_held
-    costs += 0.1 / view.width * tie_break / max(tie_break.max(), 1e-300)
-    if (limit := view.fields.limits.moves_per_gpu) is not None:
-        # Only a GPU's last slots, the open ones among them, should receive experts.
-        is_closed = np.tile(np.arange(view.slots) < view.slots - limit, view.gpus)
-        costs[is_closed[:, None] & ~is_held] += view.width
-    costs[~allowed.repeat(view.slots, axis=0)] = np.inf
+    can_stay = view.held[layer] & allowed
+
+    # A linear assignment gives each expert one slot.
     slots = np.full((view.gpus, view.slots), -1)
+    costs = _slot_costs(view, weights, can_stay, allowed)
     slots.ravel()[linear_assignment(costs.T)] = np.arange(view.experts)
-    replicas = np.ones(view.experts)
+
+    # Each other slot takes the expert with the highest load per replica, among those that need no
+    # move if there are any.
+    replica_counts = np.ones(view.experts)
     for gpu, slot in np.argwhere(slots < 0):
         is_present = holdings(slots[gpu], view.experts)
-        # Prefer experts that need no move: one held before, then a repeat, then any other.
-        preferences = (
-            held[gpu] & ~is_present,
-            is_present & (not distinct),
-            allowed[gpu] & ~is_present,
-        )
-        options = np.flatnonzero(next(mask for mask in preferences if mask.any()))
-        slots[gpu, slot] = expert = options[(weights / replicas)[options].argmax()]
-        replicas[expert] += 1
+        is_candidate = can_stay[gpu] & ~is_present
+        if not is_candidate.any() and not view.fields.limits.distinct_gpus:
+            is_candidate = is_present
+        if not is_candidate.any():
+            is_candidate = allowed[gpu] & ~is_present
+
+        candidates = np.flatnonzero(is_candidate)
+        expert = candidates[(weights / replica_counts)[candidates].argmax()]
+        slots[gpu, slot] = expert
+        replica_counts[expert] += 1
     return slots
 
 
-def _allowed_gpus(view: View, layer: int, held: BoolArray) -> BoolArray:
-    """Return [G, E]: where experts may be if each group takes the node that holds most of it."""
+def _slot_costs(
+    view: View, weights: FloatArray, can_stay: BoolArray, allowed: BoolArray
+) -> FloatArray:
+    """Return the cost [G c, E] of each expert in each slot of a layer, in moves.
+
+    `weights` [E] are the experts' loads. `can_stay` [G, E] marks the experts that a GPU has and may
+    keep, and `allowed` [G, E] those that it may hold at all.
+    """
+    needs_move = ~can_stay.repeat(view.slots, axis=0)
+    costs = np.where(needs_move, 1.0, 0.0)
+
+    # A GPU that has too few experts to fill its slots must fetch one, whichever that is. Such a
+    # slot is nearly free for every expert: all of them together cost less than one move.
+    if view.fields.limits.distinct_gpus:
+        slots_without_move = can_stay.sum(axis=1)
+    else:
+        slots_without_move = np.where(can_stay.any(axis=1), view.slots, view.slots - 1)
+    must_fetch = (np.arange(view.slots) >= slots_without_move[:, None]).ravel()
+    costs[must_fetch] = 0.5 / view.width
+
+    # A still smaller term breaks ties, by sending heavy experts to lightly loaded GPUs.
+    replica_loads = weights / np.maximum(can_stay.sum(axis=0), 1)
+    gpu_times = can_stay @ replica_loads / view.speed
+    tie_break = np.where(needs_move, np.outer(gpu_times.repeat(view.slots), weights), 0.0)
+    costs += 0.1 / view.width * tie_break / max(tie_break.max(), 1e-300)
+
+    # With a limit of k moves per GPU, only its last k slots should receive experts.
+    gpu_limit = view.fields.limits.moves_per_gpu
+    if gpu_limit is not None:
+        is_beyond_limit = np.tile(np.arange(view.slots) < view.slots - gpu_limit, view.gpus)
+        costs[is_beyond_limit[:, None] & needs_move] += view.width
+
+    costs[~allowed.repeat(view.slots, axis=0)] = np.inf
+    return costs
+
+
+def _allowed_gpus(view: View, layer: int, has_expert: BoolArray) -> BoolArray:
+    """Return [G, E]: whether a GPU may hold an expert, given the pins and the groups on nodes.
+
+    Each group goes, if it can, to the node that has most of it according to `has_expert` [G, E].
+    """
     if not view.groups:
-        return np.ones_like(held) if view.allowed is None else view.allowed[layer]
-    by_group = held.reshape(view.nodes, -1, view.groups, view.experts // view.groups)
-    return assign_groups(view, layer, by_group.sum(axis=(1, 3)))
+        return np.ones_like(has_expert) if view.allowed is None else view.allowed[layer]
+    by_node_and_group = has_expert.reshape(view.nodes, -1, view.groups, view.experts // view.groups)
+    return assign_groups(view, layer, preference=by_node_and_group.sum(axis=(1, 3)))

@@ -1,6 +1,15 @@
 """The method `packing`: local search, then exact search and the ILP for layers with a gap.
 
-The program is in `formulation/load_ilp.py`.
+The method minimises the *peak*, the highest load of a GPU divided by its speed, summed over L
+layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. The steps are:
+
+1. The local search of `balance` finds a placement.
+2. Exhaustive searches try to prove each layer optimal. Their bounds go into the certificate, since
+   they can be verified without a solver.
+3. Each layer whose cost still exceeds its lower bound goes to the integer program of
+   `formulation/load_ilp.py`. The solver's bound is reported separately.
+
+A *move* is a replica that a GPU has to fetch, given the current placement.
 """
 
 import math
@@ -9,14 +18,14 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs.objectives import layer_costs, moves, split_peaks
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.proofs.certificate import PeakCertificate
 from planner.models.expert_placement.proofs.packings import is_lower_bound
 from planner.models.expert_placement.proofs.peaks import load_bound
 from planner.models.expert_placement.proofs.step_packings import placements_below
-from planner.models.expert_placement.view import View
+from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Status
 from planner.solvers.expert_placement.common.answers import NO_GROUP_ASSIGNMENT, method
@@ -30,116 +39,168 @@ from planner.solvers.expert_placement.search.load.replica_duals import peak_cert
 
 DEFAULT_SECONDS = 60.0
 """Seconds for all programs together if there is no time limit."""
+MAX_TIME_SHARE = 0.9
+"""Largest share of the remaining time that one program gets. A tuning value."""
 
 
 @method
 def solve(view: View, run: Run) -> Answer:
     """Run the local search, then solve the program for each layer that still has a gap."""
-    bounds, values = _LayerBounds(view, run), np.full(view.layers, np.inf)
-    counting = bounds.certificate()
-    placed, heuristic = _solve_heuristically(view, counting, bounds, run)
+    bounds = _LayerBounds(view, run)
+    initial_proof = bounds.certificate()
+    placed, heuristic = _solve_heuristically(view, initial_proof, bounds, run)
+
+    costs = np.full(view.layers, np.inf)
     if isinstance(heuristic.plan, Placement):
         placed = heuristic.plan.by_gpu(view).copy()
-        values = layer_costs(view, view.profile, placed, heuristic.plan.shares)
-        if view.price:
-            values += view.price * moves(view, placed).sum(axis=1)
-    has_gap = values > bounds.lower * (1 + run.budget.gap)
-    blocks = [[layer] for layer in np.flatnonzero(has_gap).tolist()]
-    if blocks and view.fields.limits.moves is not None:
-        # The budget of moves couples the layers.
-        blocks = [list(range(view.layers))]
-    solver_bound, outcomes = float(bounds.lower.sum()), []
+        costs = _costs_by_layer(view, placed, heuristic.plan.shares)
     is_placed = np.full(view.layers, heuristic.plan is not None)
+
+    blocks = _unsolved_blocks(view, has_gap=costs > bounds.lower * (1 + run.budget.gap))
     ilp_run = run.part(seconds=DEFAULT_SECONDS) if run.remaining() is None else run
-    for done, layers in enumerate(blocks):
+    solver_bound = float(bounds.lower.sum())
+    outcomes = []
+    for index, layers in enumerate(blocks):
         if ilp_run.stopping():
             break
+
+        # A program may take up to about twice its equal share of the remaining time.
         is_integral = has_integer_loads(view, layers)
         program, copies = build_load_ilp(view, layers, bounds.lower, is_integral=is_integral)
-        known_bound = bounds.lower[layers].sum()
-        time_share = min(0.9, 2 / (len(blocks) - done + 1))
-        outcomes.append(outcome := program.solve(ilp_run.part(time_share)))
+        time_share = min(MAX_TIME_SHARE, 2 / (len(blocks) - index + 1))
+        outcome = program.solve(ilp_run.part(time_share))
+        outcomes.append(outcome)
         if outcome.status is Status.INFEASIBLE and heuristic.plan is None:
             return Answer(infeasible=True, solver=outcome.backend, notes=heuristic.notes)
-        solver_bound += max((outcome.bound or 0.0) / program.scale - known_bound, 0.0)
+
+        block_bound = (outcome.bound or 0.0) / program.scale
+        solver_bound += max(block_bound - bounds.lower[layers].sum(), 0.0)
         objective = math.inf if outcome.objective is None else outcome.objective / program.scale
-        if objective < values[layers].sum() * (1 - 1e-9):
+        if objective < costs[layers].sum() * (1 - 1e-9):
             placed[layers] = load_placement(program, copies, outcome.values)
             is_placed[layers] = True
-            bounds.extend(placed, layers)
+            bounds.try_to_prove(placed, layers)
+
     if not is_placed.all():
         return heuristic
     answer = balance.with_shares(view, relabelled(view, placed), bounds.certificate(), run)
+    best_answer = run.better(answer, initial_proof.bound)
     if not outcomes:
-        return run.better(answer, counting.bound)
+        return best_answer
+
+    stop_reasons = (outcome.stopped_by for outcome in outcomes if outcome.stopped_by)
     return replace(
-        run.better(answer, counting.bound),
+        best_answer,
         solver_bound=min(solver_bound * (1 - 1e-9), answer.objective or 0.0),
         solver=outcomes[0].backend,
         backends=outcomes[0].backends,
-        stopped_by=next(
-            (result.stopped_by for result in outcomes if result.stopped_by), ilp_run.stopping()
-        ),
+        stopped_by=next(stop_reasons, ilp_run.stopping()),
         deterministic=False,
     )
 
 
+def _costs_by_layer(view: View, placed: IntArray, shares: FloatArray | None) -> FloatArray:
+    """Return the objective [L] of each layer, including the price of its moves."""
+    costs = layer_costs(view, view.profile, placed, shares)
+    if view.price:
+        costs += view.price * moves(view, placed).sum(axis=1)
+    return costs
+
+
+def _unsolved_blocks(view: View, has_gap: BoolArray) -> list[list[int]]:
+    """Return the layers of each program that is to be solved, given the layers with a gap [L]."""
+    if has_gap.any() and view.fields.limits.moves is not None:
+        return [list(range(view.layers))]  # The limit on the total moves couples all layers.
+    return [[layer] for layer in np.flatnonzero(has_gap).tolist()]
+
+
 def _solve_heuristically(
-    view: View, counting: PeakCertificate, bounds: "_LayerBounds", run: Run
+    view: View, proof: PeakCertificate, bounds: "_LayerBounds", run: Run
 ) -> tuple[IntArray, Answer]:
-    """Return the placement of the local search, and its answer, which may have no plan."""
+    """Run steps 1 and 2, which raise `bounds`; return a placement and an answer with `proof`.
+
+    The answer has no plan if none was found within the pins and the limits on moves. The placement
+    is then merely a placeholder.
+    """
     try:
         initial = balance.quick_placement(view, run)
         placed = balance.improve_placement(view, initial, balance.ITERATIONS, run)
     except GroupAssignmentError:
-        return contiguous(view), Answer(certificate=counting, notes=(NO_GROUP_ASSIGNMENT,))
-    answer = balance.finish_answer(view, placed, counting, run)
-    run.report("search", answer=answer, bound=counting.bound)
+        return contiguous(view), Answer(certificate=proof, notes=(NO_GROUP_ASSIGNMENT,))
+    answer = balance.finish_answer(view, placed, proof, run)
+    run.report("search", answer=answer, bound=proof.bound)
+
     if view.sums_steps and not view.counts_moves:
         placed = bounds.branch_and_bound(placed.copy())
-        answer = balance.finish_answer(view, placed, counting, run)
-    bounds.extend(placed, list(range(view.layers)))
+        answer = balance.finish_answer(view, placed, proof, run)
+    bounds.try_to_prove(placed, list(range(view.layers)))
     return placed, answer
 
 
 class _LayerBounds:
-    """A lower bound on each layer's peak that can be verified without a solver."""
+    """A lower bound on each layer's cost that can be verified without a solver.
+
+    Attributes
+    ----------
+    lower
+        [L] the best bound so far; at first the one that needs no enumeration.
+    exhausted
+        [L] the bound from an exhaustive search, or 0 where there is none.
+    """
 
     def __init__(self, view: View, run: Run) -> None:
-        self.view, self.run = view, run
-        self.counting, self.lower = peak_certificate(view, run)
+        self.view = view
+        self.run = run
+        self._initial_proof, self.lower = peak_certificate(view, run)
         self.exhausted = np.zeros(view.layers)
 
     def branch_and_bound(self, placed: IntArray) -> IntArray:
-        """Make the tiny layers of a placement optimal for `step_load`, and return it."""
+        """Make the layers of a placement optimal for `step_load`, in place, and return it.
+
+        The first layer that is too large for the search ends the attempt.
+        """
         view = self.view
-        for layer, value in enumerate(layer_costs(view, view.profile, placed)):
+        for layer, cost in enumerate(layer_costs(view, view.profile, placed)):
             begun = time.monotonic()
-            if self.run.stopping() or (better := placements_below(view, layer, value)) is None:
+            if self.run.stopping():
                 break
-            if len(better):
-                placed[layer] = better[0]
+            better_layers = placements_below(view, layer, cost)
+            if better_layers is None:
+                break
+
+            if len(better_layers):
+                placed[layer] = better_layers[0]  # They are sorted by cost.
             optimum = layer_costs(view, view.profile, placed)[layer]
-            if optimum > self.lower[layer] * (1 + 1e-12):
-                self.lower[layer] = self.exhausted[layer] = optimum
-                self.run.reserve += time.monotonic() - begun
+            if self._exceeds_bound(layer, optimum):
+                self._record_optimum(layer, optimum, begun)
         return placed
 
-    def extend(self, placed: IntArray, layers: list[int]) -> None:
+    def try_to_prove(self, placed: IntArray, layers: list[int]) -> None:
         """Try to prove by exhaustive search that these layers of a placement are optimal."""
         peaks = split_peaks(self.view, self.view.profile.weights, placed)
         for layer in layers:
-            begun, is_open = time.monotonic(), peaks[layer] > self.lower[layer] * (1 + 1e-12)
-            if (
-                is_open
-                and not self.run.stopping()
-                and is_lower_bound(self.view, layer, float(peaks[layer]))
-            ):
-                self.lower[layer] = self.exhausted[layer] = peaks[layer]
-                # Verification repeats the search, so it needs the same time.
-                self.run.reserve += time.monotonic() - begun
+            begun = time.monotonic()
+            peak = float(peaks[layer])
+            if not self._exceeds_bound(layer, peak) or self.run.stopping():
+                continue
+            if is_lower_bound(self.view, layer, peak):
+                self._record_optimum(layer, peak, begun)
 
     def certificate(self) -> PeakCertificate:
-        exhausted = self.exhausted if self.exhausted.any() else None
-        bound, multipliers = load_bound(self.view, self.lower), self.counting.multipliers
-        return PeakCertificate(bound=bound, exhausted=exhausted, multipliers=multipliers)
+        """Return the certificate of the bounds so far."""
+        return PeakCertificate(
+            bound=load_bound(self.view, self.lower),
+            exhausted=self.exhausted if self.exhausted.any() else None,
+            multipliers=self._initial_proof.multipliers,
+        )
+
+    def _exceeds_bound(self, layer: int, cost: float) -> bool:
+        """Return whether a cost is above the layer's bound by more than a rounding error."""
+        return bool(cost > self.lower[layer] * (1 + 1e-12))
+
+    def _record_optimum(self, layer: int, optimum: float, begun: float) -> None:
+        """Raise a layer's bound to an optimum whose exhaustive search started at `begun`."""
+        self.lower[layer] = optimum
+        self.exhausted[layer] = optimum
+        # Verification repeats the search, so it needs the same time.
+        self.run.reserve += time.monotonic() - begun

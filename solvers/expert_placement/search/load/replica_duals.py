@@ -1,4 +1,14 @@
-"""Multipliers for the bound from shared replica counts, by iterative proportional scaling."""
+"""Dual multipliers for a lower bound on `step_load`, by iterative proportional scaling.
+
+`step_load` sums the peak GPU load over the steps of a recording and the L layers of a model. Each
+step would give the S spare slots of a layer to replicas of its own busiest experts, but all steps
+must share one placement. `proofs/shared_replicas.py` turns this into a bound. It divides what each
+step would save among the replicas that the step wants, in proportion to one multiplier per replica.
+A replica's *credit* is the sum of its parts. No placement saves more than the S largest credits.
+
+Any positive multipliers give a valid bound, and it is tightest if the credits are level. This
+module searches for such multipliers.
+"""
 
 import numpy as np
 
@@ -11,30 +21,48 @@ from planner.solvers.contract import Run
 
 ROUNDS = 30
 """Rounds of scaling; three times as many raise the bound by about 0.2 %."""
+MAX_FACTOR = 2
+"""Largest factor by which a round raises or lowers a multiplier. A tuning value."""
 MAX_SLOTS = 4
 """Slots per GPU above which a single replica seldom decides the peak."""
+MIN_TIME_IN_CHECKS = 5
+"""Time that must remain, as a multiple of the time to check the bound. Finding it takes two."""
 
 
 def peak_certificate(view: View, run: Run) -> tuple[PeakCertificate, FloatArray]:
-    """Return the best certificate that needs no enumeration, and its bounds [L] by layer."""
-    bounds, multipliers = layer_bounds(view), None
-    may_help = view.sums_steps and view.has_replicas and view.slots <= MAX_SLOTS
-    is_trial = view.evaluation is not None  # The certificate of a trial plan is discarded.
-    seconds = run.remaining()
-    if may_help and not is_trial and (seconds is None or seconds > 5 * check_seconds(view)):
+    """Return the best certificate that needs no enumeration, and its bound [L] for each layer.
+
+    A layer has the counting bound of `layer_bounds`, or the bound above if that is higher.
+    """
+    bounds = layer_bounds(view)
+    multipliers = None
+    if _is_worth_scaling(view, run):
         demand = ReplicaDemand(view)
-        scaled = _level_credits(demand)
-        if ((shared := demand.bounds(scaled)) > bounds).any():
-            bounds, multipliers = np.maximum(bounds, shared), scaled
+        scaled_multipliers = _level_credits(demand)
+        shared_replica_bounds = demand.bounds(scaled_multipliers)
+        if (shared_replica_bounds > bounds).any():
+            bounds = np.maximum(bounds, shared_replica_bounds)
+            multipliers = scaled_multipliers
     return PeakCertificate(bound=load_bound(view, bounds), multipliers=multipliers), bounds
 
 
+def _is_worth_scaling(view: View, run: Run) -> bool:
+    """Return whether the bound from shared replicas may help, and there is time for it."""
+    if not view.sums_steps or not view.has_replicas or view.slots > MAX_SLOTS:
+        return False
+    if view.evaluation is not None:
+        return False  # This is a trial without the held-out steps, whose certificate is discarded.
+    seconds = run.remaining()
+    return seconds is None or seconds > MIN_TIME_IN_CHECKS * check_seconds(view)
+
+
 def _level_credits(demand: ReplicaDemand) -> FloatArray:
-    """Return multipliers that move credit from the replicas that fit to those that do not."""
-    peaks, multipliers = demand.peaks(unwanted=1), np.ones(demand.shape)
+    """Return multipliers [L, wanted replicas] that move credits towards the S-th largest one."""
+    peaks = demand.peaks(unwanted=1)
+    multipliers = np.ones(demand.shape)
     for _ in range(ROUNDS):
         credits = demand.credits(peaks, multipliers)
-        marginal = np.sort(credits)[:, [-demand.spare]]
-        ratio = np.divide(marginal, credits, out=np.ones(demand.shape), where=credits > 0)
-        multipliers *= ratio.clip(0.5, 2)
+        marginal_credit = np.sort(credits)[:, [-demand.spare]]
+        ratio = np.divide(marginal_credit, credits, out=np.ones(demand.shape), where=credits > 0)
+        multipliers *= ratio.clip(1 / MAX_FACTOR, MAX_FACTOR)
     return multipliers

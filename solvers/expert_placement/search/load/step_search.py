@@ -1,8 +1,13 @@
 """Multi-start local search for `step_load`, the peak GPU load summed over the steps.
 
-This applies the descent of `solvers.rebalancing`, which minimises the expected peak under a
-Gaussian load forecast, to an instance's speeds, replica rule, groups and pins. A placement
-[L, G, c] holds the expert in each of c slots of G GPUs in L layers.
+A step is a batch or a time window of the recording, and a placement [L, G, c] holds one of E
+experts in each of c slots of G GPUs in L layers. The related objective `load` has only one peak
+per layer, for the loads summed over all steps.
+
+The descent of `solvers.rebalancing` minimises a bound on the expected peak under a Gaussian
+forecast of the loads. This module runs it from several starts, under an instance's constraints.
+Since that bound is only a surrogate, every result is a candidate, and each layer takes the
+candidate with the lowest `step_load` on the recording.
 """
 
 from collections.abc import Sequence
@@ -26,30 +31,34 @@ from planner.solvers.rebalancing.replicas import apportion, even_shares
 from planner.solvers.rebalancing.search import QUICK, THOROUGH, Effort, descend, swap_in_teams
 
 STEADY_SLACK = 0.005
-"""Share by which the option `steady` may raise a layer's `load`."""
+"""Share by which the option `steady` may raise a layer's `load`. A tuning value."""
 RESTART_NOISE = 0.7
-"""Standard deviation of the logarithm of the factors that perturb loads for a restart."""
+"""Standard deviation of the log-normal noise on the loads of a restart. A tuning value."""
 
 
 def step_forecast(view: View) -> Forecast:
-    """Return the forecast from the steps of the profile."""
+    """Return the forecast of the loads that is fitted to the recorded steps."""
     layers = [view.profile.by_step(layer) for layer in range(view.layers)]
     return Forecast.fitted(layers, view.model.groups or 1)
 
 
 def constraints(
-    view: View, placed: IntArray, held: BoolArray | None = None, caps: FloatArray | None = None
+    view: View,
+    placed: IntArray,
+    current: BoolArray | None = None,
+    caps: FloatArray | None = None,
 ) -> Constraints:
-    """Return the constraints on a descent from `placed` [L, G, c].
+    """Return the constraints on a descent from `placed`, whose groups stay on their nodes.
 
-    Moves count only from a placement `held` [L, G, E]. `caps` [L] limit the peaks of the totals.
+    `current` [L, G, E] says whether a GPU already has an expert, so that receiving it is no move.
+    Without it, no moves are counted. `caps` [L] limit each layer's `load`.
     """
-    nodes, groups = (view.nodes, view.groups) if view.groups else (1, 1)
-    allowed = group_mask(placed, nodes, groups)
+    nodes = view.nodes if view.groups else 1
+    allowed = group_mask(placed, nodes, view.groups or 1)
     return Constraints(
         speed=view.speed,
         allowed=allowed if view.allowed is None else allowed & view.allowed,
-        is_move=np.zeros_like(allowed) if held is None else ~held,
+        is_move=np.zeros_like(allowed) if current is None else ~current,
         nodes=nodes,
         moves_per_gpu=view.fields.limits.moves_per_gpu,
         distinct=view.fields.limits.distinct_gpus,
@@ -67,52 +76,79 @@ def minimise_step_load(
     depth: Effort = THOROUGH,
     caps: FloatArray | None = None,
 ) -> IntArray:
-    """Descend from each start; return, layer by layer, the candidate of lowest `step_load`.
+    """Return the placement [L, G, c] with the best candidate of each layer.
 
-    A restart first descends on randomly perturbed loads, to leave the local optimum.
+    Parameters
+    ----------
+    view
+        The instance as arrays.
+    starts
+        Feasible placements. The first also gets new replica counts, and the last a new assignment
+        of expert groups to nodes, unless there are `caps`.
+    run
+        Tells the search when to stop, and seeds it.
+    restarts
+        Number of times that the search leaves its local optimum, by a descent on perturbed loads.
+    depth
+        Effort of the descents from the starts and of the restarts. `QUICK` skips the former.
+    caps
+        [L] limit on each layer's `load`, if any.
     """
-    forecast, candidates = step_forecast(view), list(starts)
-    if view.groups > view.nodes > 1 and view.allowed is None and caps is None:
-        speed = view.speed.reshape(view.nodes, -1).sum(axis=1)
-        candidates[-1] = reassign_groups(forecast, starts[-1], speed, view.groups, None)
+    forecast = step_forecast(view)
 
-    def descended(forecast: Forecast, start: IntArray, depth: Effort = depth) -> IntArray:
-        state = Neighbourhood(forecast, constraints(view, start, caps=caps), start)
-        if not view.planning_rule:
+    def descend_from(start: IntArray, loads: Forecast, effort: Effort) -> IntArray:
+        state = Neighbourhood(loads, constraints(view, start, caps=caps), start)
+        if not view.planning_rule:  # Teams need equal shares among an expert's replicas.
             swap_in_teams(state, should_stop=run.stopping)
-        return descend(state, depth, should_stop=run.stopping)
+        return descend(state, effort, should_stop=run.stopping)
 
-    starts = list(candidates)
+    # Balance the groups between the nodes. That step can respect neither pins nor caps.
+    starts = list(starts)
+    has_several_groups_per_node = view.groups > view.nodes > 1
+    if has_several_groups_per_node and view.allowed is None and caps is None:
+        node_speed = view.speed.reshape(view.nodes, -1).sum(axis=1)
+        starts[-1] = reassign_groups(forecast, starts[-1], node_speed, view.groups, None)
+    candidates = list(starts)
+
+    # Apportion the replicas for the forecast, then descend without and with changes to their
+    # counts. The surrogate can misjudge replica counts, so both stages are candidates.
     if caps is None and not run.stopping():
         apportioned = apportion(forecast, starts[0], constraints(view, starts[0]).allowed)
-        # The bound can misjudge replica counts, so each stage is a candidate.
-        swapped = descended(forecast, apportioned, QUICK._replace(replaces=False))
-        starts[0] = descended(forecast, swapped, QUICK)
+        swapped = descend_from(apportioned, forecast, QUICK._replace(replaces=False))
+        starts[0] = descend_from(swapped, forecast, QUICK)
         candidates += [swapped, starts[0]]
+
     if depth != QUICK:
-        candidates += [descended(forecast, start) for start in starts if not run.stopping()]
+        for start in starts:
+            if run.stopping():
+                break
+            candidates.append(descend_from(start, forecast, depth))
+
     rng = run.rng("steps")
     for _ in range(restarts):
-        if not run.stopping():
-            noisy = Forecast.exact(
-                forecast.mean * rng.lognormal(0, RESTART_NOISE, forecast.mean.shape)
-            )
-            candidates.append(descended(noisy, candidates[-1]))
-            candidates.append(descended(forecast, candidates[-1]))
-    values = [step_loads(view, view.profile, plan, shares_of(view, plan)) for plan in candidates]
-    return np.asarray(np.array(candidates)[np.argmin(values, axis=0), np.arange(view.layers)])
+        if run.stopping():
+            break
+        noise = rng.lognormal(0, RESTART_NOISE, forecast.mean.shape)
+        perturbed = descend_from(candidates[-1], Forecast.exact(forecast.mean * noise), depth)
+        candidates += [perturbed, descend_from(perturbed, forecast, depth)]
+
+    costs = [step_loads(view, view.profile, plan, shares_of(view, plan)) for plan in candidates]
+    best_candidate = np.argmin(costs, axis=0)
+    return np.asarray(np.array(candidates)[best_candidate, np.arange(view.layers)])
 
 
 def reduce_step_peaks(view: View, best: IntArray, greedy: IntArray, run: Run) -> IntArray:
-    """Lower the `step_load` of `best` [L, G, c] at a small cost in total `load`.
+    """Lower the `step_load` of `best` [L, G, c], the placement with the lowest `load`.
 
-    A layer's `load` rises by at most `STEADY_SLACK`, and not beyond EPLB's. `greedy` is a second
-    starting point.
+    A layer's `load` rises by at most `STEADY_SLACK`, and not beyond that of DeepSeek's heuristic
+    EPLB. `greedy`, the placement before the local search, is a second start.
     """
     weights = view.profile.weights
     eplb_peaks = peaks(weights, eplb_placement(view, weights), view.speed)
     best_peaks = split_peaks(view, weights, best)
     caps = np.clip(eplb_peaks, best_peaks, best_peaks * (1 + STEADY_SLACK))
+
     # Greedy replication splits the busiest experts, which also vary most.
-    start = np.where((split_peaks(view, weights, greedy) <= caps)[:, None, None], greedy, best)
-    return minimise_step_load(view, [best, start], run, caps=caps)
+    is_within_cap = split_peaks(view, weights, greedy) <= caps
+    second_start = np.where(is_within_cap[:, None, None], greedy, best)
+    return minimise_step_load(view, [best, second_start], run, caps=caps)

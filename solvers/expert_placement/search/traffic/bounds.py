@@ -1,9 +1,18 @@
 """Dual multipliers for lower bounds on the tokens that change GPU or node between layers.
 
-The layers are cut into windows, which are bounded independently at two levels: GPUs and nodes. A
-window starts with the better of a sub-graph (b-matching) and a spectral bound, and is then
-tightened by a semidefinite relaxation. Its *order* is the number of slots in all its layers.
-`proofs.locality` turns the multipliers into the bound.
+An upper bound on the tokens that stay in their *part*, a GPU or a node, from one layer to the next
+gives a lower bound on the traffic. GPUs and nodes are two *levels*, which are bounded separately.
+A `Window` has the multipliers that prove such a bound for some consecutive layers, and its *order*
+is the number of slots in those layers. This module finds the windows, and `proofs/locality.py`
+computes the bound from them:
+
+1. Each pair of layers gets the better of two cheap windows. The *sub-graph bound* relaxes the
+   partition to a b-matching: each expert keeps its tokens to b experts of the next layer, where b
+   is the number of slots in a part. The *spectral bound* needs no multipliers.
+2. `WindowBounds.tighten` improves on these by a semidefinite relaxation of each *span* of several
+   layers. It works in rounds, and gives each round to the level that gains most per unit of work.
+
+The constants are tuning values.
 """
 
 import math
@@ -17,151 +26,209 @@ from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.traffic.semidefinite import SdpRelaxation, has_low_rank
 
-WORK = 3e8
-"""Iterations x order^2 of all windows, where there is no time limit: about 20 seconds."""
+DEFAULT_WORK = 3e8
+"""Iterations x order^2 of all spans, where there is no time limit: about 20 seconds."""
 MAX_ENTRIES = 2e7
-"""Summed order^2 of a level's windows up to which they are relaxed by default; limits memory."""
-ORDER = 192
-"""Maximum order of a window, unless two layers already exceed it."""
+"""Summed order^2 of a level's spans up to which they are relaxed by default; limits memory."""
+MAX_ORDER = 192
+"""Maximum order of a span, unless two layers already exceed it."""
 LOW_RANK_SPEEDUP = 4
-"""Iterations with tracked eigenvectors that take as long as one without."""
-CONVERGED = 5e-4
-"""Share of the bound that a round must gain for its level to get another one."""
+"""Factor by which an iteration is faster if the relaxation has low rank."""
+FIRST_ROUND_WORK = 2e7
+"""Iterations x order^2 of a level's first round. Small spans may gain nothing from a short one."""
+MIN_FIRST_ITERATIONS = 6
+"""Lower limit on the iterations of that round, before `LOW_RANK_SPEEDUP`."""
+MAX_FIRST_ITERATIONS = 60
+"""Upper limit on the iterations of that round."""
+MIN_ROUND_GAIN = 5e-4
+"""Share of the total bound that a round must gain for its level to get another one."""
 DUAL_SWEEPS = 15
 """Sweeps of coordinate descent on the dual of the sub-graph bound."""
 
 
+class WindowBounds:
+    """The best windows so far, for GPUs and for nodes.
+
+    The constructor finds the cheap windows, for as many layers as `run` has time for.
+    """
+
+    def __init__(self, view: View, run: Run) -> None:
+        self.view = view
+        gpu_level, node_level = levels(view)
+        self.gpus = _LevelBound(view, gpu_level, run)
+        self.nodes = _LevelBound(view, node_level, run)
+
+    def tighten(self, run: Run, *, at_any_size: bool) -> bool:
+        """Run the semidefinite relaxations while they gain; return whether the bound has risen.
+
+        With `at_any_size`, each level gets a round even beyond the limits on memory and work.
+        """
+        initial_bound = self._total_bound()
+        work_left = DEFAULT_WORK if run.remaining() is None else math.inf
+
+        # Nodes go first: with skewed loads, the cheap windows prove next to nothing for few parts.
+        unfinished = []
+        for candidate in (self.nodes, self.gpus):
+            can_gain = bool(candidate.spans) and candidate.level.size > 1
+            if can_gain and (at_any_size or candidate.entries <= MAX_ENTRIES):
+                unfinished.append(candidate)
+
+        while unfinished and not run.stopping():
+            chosen = max(unfinished, key=lambda candidate: candidate.gain_per_work)
+            has_converged = chosen.last_gain <= MIN_ROUND_GAIN * self._total_bound()
+            is_forced = at_any_size and chosen.iterations_done == 0
+            if has_converged or (chosen.next_work > work_left and not is_forced):
+                unfinished.remove(chosen)
+            else:
+                work_left -= chosen.next_work
+                chosen.run_round(run)
+        return self._total_bound() > initial_bound
+
+    def certificate(self) -> WindowCertificate:
+        """Return the windows with their bound on the objective."""
+        gpus = self.gpus.windows()
+        nodes = self.nodes.windows()
+        return WindowCertificate(bound=chain_bound(self.view, gpus, nodes), gpus=gpus, nodes=nodes)
+
+    def _total_bound(self) -> float:
+        return self.gpus.bound + self.nodes.bound
+
+
+class _LevelBound:
+    """The spans of one level. They are tightened in rounds that double the total iterations.
+
+    Attributes
+    ----------
+    spans
+        The spans from the first layer on. Each starts at the last layer of the one before.
+    entries
+        The sum of the spans' squared orders.
+    iterations_done
+        Iterations of each span's relaxation so far.
+    last_gain, gain_per_work
+        The rise of `bound` in the last round, in all and per unit of work; at first infinite.
+    """
+
+    def __init__(self, view: View, level: Level, run: Run) -> None:
+        self.level = level
+        slots_per_layer = level.parts * level.size
+        pairs_per_span = max(MAX_ORDER // slots_per_layer, 2) - 1
+        counts = view.profile.transitions
+
+        # Windows are useless if leaving a part is free, and invalid if experts have replicas.
+        self.spans: list[_Span] = []
+        if level.cost and not view.fills_slots:
+            for first in range(0, len(counts), pairs_per_span):
+                if run.stopping():
+                    break
+                self.spans.append(_Span(counts[first : first + pairs_per_span], level))
+
+        self.entries = sum(((len(span.counts) + 1) * slots_per_layer) ** 2 for span in self.spans)
+        self.speedup = LOW_RANK_SPEEDUP if has_low_rank(level) else 1
+        self.iterations_done = 0
+        self.last_gain = math.inf
+        self.gain_per_work = math.inf
+
+    @property
+    def next_iterations(self) -> int:
+        """Iterations of the next round."""
+        if self.iterations_done:
+            return self.iterations_done
+        affordable = min(int(FIRST_ROUND_WORK / self.entries), MAX_FIRST_ITERATIONS)
+        return max(MIN_FIRST_ITERATIONS * self.speedup, affordable)
+
+    @property
+    def next_work(self) -> float:
+        """The work of the next round, in the unit of `DEFAULT_WORK`."""
+        return self.entries * self.next_iterations / self.speedup
+
+    @property
+    def bound(self) -> float:
+        """The lower bound on the cost of the tokens that leave a part of this level."""
+        leaving = sum(max(float(span.counts.sum()) - span.max_staying, 0.0) for span in self.spans)
+        return self.level.cost * leaving
+
+    def windows(self) -> tuple[Window, ...]:
+        """Return the best windows of all spans, from the first layer on."""
+        return tuple(window for span in self.spans for window in span.windows)
+
+    def run_round(self, run: Run) -> None:
+        """Continue the relaxation of every span."""
+        previous_bound = self.bound
+        for span in self.spans:
+            if not run.stopping():
+                span.tighten(self.next_iterations, run)
+
+        self.last_gain = self.bound - previous_bound
+        self.gain_per_work = self.last_gain / self.next_work
+        self.iterations_done += self.next_iterations
+
+
 class _Span:
-    """Some consecutive pairs of layers, with the windows that bound them best so far."""
+    """Some consecutive layers, with the windows that bound them best so far.
+
+    Attributes
+    ----------
+    counts
+        [layers - 1, n, n] tokens from expert to expert, padded with zeros for empty slots.
+    windows
+        One window for each pair of layers, or one from the relaxation for all of them.
+    max_staying
+        The windows' upper bound on the tokens that stay in their part.
+    """
 
     def __init__(self, counts: FloatArray, level: Level) -> None:
-        """Take for each pair of layers the better of the sub-graph and the spectral bound."""
         self.counts = level.padded(counts)
         self.level = level
         self.relaxation = SdpRelaxation(self.counts, level)
         self.windows: list[Window] = []
-        self.staying = 0.0
-        """Upper bound, from these windows, on the tokens that stay on their GPU or node."""
-        for pair in self.counts:
-            options = Window(layers=2, prices=_matching_duals(pair, level.size)), Window(layers=2)
-            bounds = [window_bound(pair[None], level, window) for window in options]
-            self.windows.append(options[int(np.argmin(bounds))])
-            self.staying += min(bounds)
+        self.max_staying = 0.0
+
+        for pair_counts in self.counts:
+            subgraph = Window(layers=2, prices=_matching_duals(pair_counts, level.size))
+            spectral = Window(layers=2)
+            subgraph_bound = window_bound(pair_counts[None], level, subgraph)
+            spectral_bound = window_bound(pair_counts[None], level, spectral)
+            self.windows.append(spectral if spectral_bound < subgraph_bound else subgraph)
+            self.max_staying += min(subgraph_bound, spectral_bound)
 
     def tighten(self, iterations: int, run: Run) -> None:
-        """Continue the relaxation, and take its window if that proves more."""
+        """Continue the relaxation, and take its window if that gives a better bound."""
         window = self.relaxation.advance(iterations, run)
-        staying = window_bound(self.counts, self.level, window)
-        if staying < self.staying:
+        max_staying = window_bound(self.counts, self.level, window)
+        if max_staying < self.max_staying:
             self.windows = [window]
-            self.staying = staying
+            self.max_staying = max_staying
 
 
-class _LevelBound:
-    """The spans of GPUs or of nodes. They are tightened in rounds that double the iterations."""
+def column_duals(counts: FloatArray, is_matched: BoolArray) -> FloatArray:
+    """Return column duals [n] that prove a matching of maximum `counts` [n, n] to be optimal.
 
-    def __init__(self, view: View, level: Level, run: Run) -> None:
-        self.level = level
-        pairs = max(ORDER // (level.parts * level.size), 2) - 1
-        counts = view.profile.transitions
-        firsts = range(0, len(counts), pairs) if level.cost and not view.fills_slots else ()
-        self.spans = [
-            _Span(counts[first : first + pairs], level) for first in firsts if not run.stopping()
-        ]
-        self.entries = sum(
-            ((len(span.counts) + 1) * level.parts * level.size) ** 2 for span in self.spans
-        )
-        self.speedup = LOW_RANK_SPEEDUP if has_low_rank(level) else 1
-        self.done = 0
-        """Iterations of each span so far."""
-        self.gain = math.inf
-        """What the last round added to the bound."""
-        self.rate = math.inf
-        """That gain for each unit of work."""
-
-    @property
-    def iterations(self) -> int:
-        """Iterations of the next round; many for small windows, where a few may gain nothing."""
-        return self.done or max(6 * self.speedup, min(int(2e7 / self.entries), 60))
-
-    @property
-    def work(self) -> float:
-        """The work of the next round, in the unit of `WORK`."""
-        return self.entries * self.iterations / self.speedup
-
-    @property
-    def bound(self) -> float:
-        """The part of the objective that this level proves."""
-        leaving = sum(max(float(span.counts.sum()) - span.staying, 0.0) for span in self.spans)
-        return self.level.cost * leaving
-
-    def tighten(self, run: Run) -> None:
-        """Run one round."""
-        before = self.bound
-        for span in self.spans:
-            if not run.stopping():
-                span.tighten(self.iterations, run)
-        self.gain = self.bound - before
-        self.rate = self.gain / self.work
-        self.done += self.iterations
-
-
-class WindowBounds:
-    """The best windows so far, of GPUs and of nodes."""
-
-    def __init__(self, view: View, run: Run) -> None:
-        self.view = view
-        self.levels = [_LevelBound(view, level, run) for level in levels(view)]
-
-    def tighten(self, run: Run, *, at_any_size: bool) -> bool:
-        """Spend each round on the level that gains most; return whether the bound has risen.
-
-        Nodes begin: with skewed loads the other bounds prove next to nothing about a few parts.
-        """
-        before = sum(state.bound for state in self.levels)
-        work_left = WORK if run.remaining() is None else math.inf
-        waiting = [
-            state
-            for state in reversed(self.levels)
-            if state.spans
-            and state.level.size > 1
-            and (at_any_size or state.entries <= MAX_ENTRIES)
-        ]
-        while waiting and not run.stopping():
-            chosen = max(waiting, key=lambda state: state.rate)
-            is_due = at_any_size and not chosen.done
-            is_converged = chosen.gain <= CONVERGED * sum(state.bound for state in self.levels)
-            if is_converged or (chosen.work > work_left and not is_due):
-                waiting.remove(chosen)
-            else:
-                work_left -= chosen.work
-                chosen.tighten(run)
-        return sum(state.bound for state in self.levels) > before
-
-    def certificate(self) -> WindowCertificate:
-        """Return the windows with their bound."""
-        gpus, nodes = (
-            tuple(window for span in state.spans for window in span.windows)
-            for state in self.levels
-        )
-        return WindowCertificate(bound=chain_bound(self.view, gpus, nodes), gpus=gpus, nodes=nodes)
-
-
-def column_duals(counts: FloatArray, chosen: BoolArray) -> FloatArray:
-    """Return the column duals of an optimal sub-graph `chosen` [n, n], by Bellman-Ford."""
-    inside, outside = np.where(chosen, counts, np.inf), np.where(chosen, -np.inf, counts)
+    They do so if each row's matched columns have its highest counts minus duals. Bellman-Ford
+    raises the duals from zero until that holds.
+    """
+    matched_counts = np.where(is_matched, counts, np.inf)
+    unmatched_counts = np.where(is_matched, -np.inf, counts)
     duals = np.zeros(len(counts))
-    for _ in counts:
-        required = (outside - (inside - duals).min(axis=1, keepdims=True)).max(axis=0)
+    for _ in range(len(counts)):
+        row_duals = (matched_counts - duals).min(axis=1, keepdims=True)
+        required = (unmatched_counts - row_duals).max(axis=0)
         if (required <= duals).all():
             break
         duals = np.maximum(duals, required)
     return duals
 
 
-def _matching_duals(counts: FloatArray, size: int) -> FloatArray:
-    """Return column duals of the b-matching with b = `size`, by block-coordinate descent."""
+def _matching_duals(counts: FloatArray, degree: int) -> FloatArray:
+    """Return column duals [n] of the b-matching with b = `degree`, by block-coordinate descent.
+
+    Rows and columns take turns. With the other side's duals subtracted, a row's or column's best
+    dual lies between its b-th and its (b + 1)-th highest count.
+    """
+    transposed = np.ascontiguousarray(counts.T)
     duals = np.zeros(len(counts))
-    for table in (counts, np.ascontiguousarray(counts.T)) * DUAL_SWEEPS:
-        duals = np.sort(table - duals, axis=1)[:, -size - 1 :][:, :2].mean(axis=1)
+    for _ in range(DUAL_SWEEPS):
+        for table in (counts, transposed):
+            highest = np.sort(table - duals, axis=1)[:, -degree - 1 :]
+            duals = highest[:, :2].mean(axis=1)
     return duals

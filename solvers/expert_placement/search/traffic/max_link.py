@@ -1,9 +1,17 @@
 """Swap descent on p-norms of the link costs, for `max_link` (MoETuner, arXiv 2502.06643).
 
-The objective sums, over consecutive layers, the highest cost (tokens x distance) between two GPUs.
-Few swaps change a maximum, so the search minimises the p-norm instead, with p = 2^`squarings`.
-`gpu_of` [layers, experts] gives the GPU of each expert.
+Each of L layers has n experts on G GPUs, and `gpu_of` [L, n] gives the GPU of each expert. A *link*
+is an ordered pair of GPUs. Its cost is the tokens that take it from one layer to the next, times
+its distance. The objective sums, over consecutive layers, the cost of the costliest link.
+
+Few swaps of two experts change a maximum, so the search minimises the p-norm of the link costs
+instead. It raises p step by step, with p = 2^`squarings`. `norm_descent` finds a local optimum, and
+`iterate_norm_descent` tries to escape from it.
+
+The constants are tuning values.
 """
+
+from typing import NamedTuple
 
 import numpy as np
 
@@ -12,10 +20,25 @@ from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.pins import may_swap
 from planner.solvers.expert_placement.search.traffic.chain import LayerChain
 
-SWEEP_ATTEMPTS = 12
-"""Maximum number of swaps that a sweep attempts in one layer."""
+DESCENT_SQUARINGS = range(2, 7)
+"""The norms of a full descent: p = 4, 8, 16, 32 and 64."""
+KICK_SQUARINGS = (2, 3, 5)
+"""The norms of the short descent after a kick: p = 4, 8 and 32."""
+MAX_KICK_GPUS = 3
+"""Maximum number of GPUs that a kick shuffles."""
+SWAP_ATTEMPTS = 12
+"""Maximum number of swaps that one visit to a layer attempts."""
 MAX_FAILED_GPUS = 4
-"""Number of GPUs without an improving swap after which a sweep ends."""
+"""Number of GPUs without an improving swap after which the visit to a layer ends."""
+
+
+class _AdjacentLayer(NamedTuple):
+    """The layer before or after the one that is being improved, as seen from the latter."""
+
+    tokens: FloatArray
+    """[n, G] tokens that each expert exchanges with each GPU of the adjacent layer."""
+    distance: FloatArray
+    """[G, G] distance between a GPU of the improved layer and a GPU of the adjacent layer."""
 
 
 def link_cost(chain: LayerChain, gpu_of: IntArray) -> float:
@@ -25,84 +48,135 @@ def link_cost(chain: LayerChain, gpu_of: IntArray) -> float:
 
 
 def norm_descent(chain: LayerChain, gpu_of: IntArray, sweeps: int, run: Run) -> IntArray:
-    """Return an assignment of no higher cost, by descent on the 4-, 8-, ... 64-norm."""
-    best, gpu_of = gpu_of, gpu_of.copy()
-    for squarings in range(2, 7):
+    """Return an assignment of no higher cost, after up to `sweeps` over the layers per norm."""
+    best = gpu_of
+    current = gpu_of.copy()
+    for squarings in DESCENT_SQUARINGS:
         for _ in range(sweeps):
-            gains = [
-                _sweep(chain, gpu_of, layer, squarings)
-                for layer in range(len(gpu_of))
-                if not run.stopping()
-            ]
-            if not any(gains):
+            has_gained = False
+            for layer in range(len(current)):
+                if not run.stopping():
+                    has_gained |= _improve_layer(chain, current, layer, squarings)
+            if not has_gained:
                 break
-        best = min(best, gpu_of.copy(), key=lambda candidate: link_cost(chain, candidate))
+
+        # A lower norm need not mean a lower maximum.
+        if link_cost(chain, current) < link_cost(chain, best):
+            best = current.copy()
     return best
 
 
 def iterate_norm_descent(
     chain: LayerChain, gpu_of: IntArray, kicks: int, rng: np.random.Generator, run: Run
 ) -> IntArray:
-    """Run an iterated local search: shuffle up to 3 GPUs in up to 3 layers, then descend."""
-    best_cost = link_cost(chain, gpu_of)
+    """Return an assignment of no higher cost, after an iterated local search of `kicks` steps."""
+    layers = len(gpu_of)
+    best = gpu_of
+    best_cost = link_cost(chain, best)
     for _ in range(kicks):
         if run.stopping():
             break
-        trial, gpus = gpu_of.copy(), rng.permutation(len(chain.distance))[: rng.integers(2, 4)]
-        middle = int(rng.integers(len(gpu_of)))
+
+        # Shuffle the experts of a few GPUs in one layer, and perhaps in its two neighbours.
+        gpus = rng.permutation(len(chain.distance))[: rng.integers(2, MAX_KICK_GPUS + 1)]
+        middle = int(rng.integers(layers))
         before, after = rng.integers(2, size=2).tolist()
-        for layer in range(len(gpu_of))[max(middle - before, 0) : middle + after + 1]:
+        trial = best.copy()
+        for layer in range(max(middle - before, 0), min(middle + after + 1, layers)):
             chain.reassign(trial, layer, gpus, rng)
-        for squarings in (2, 3, 5):
-            for layer in rng.permutation(
-                range(len(gpu_of))[max(middle - 2, 0) : middle + 3]
-            ).tolist():
-                _sweep(chain, trial, layer, squarings)
-        if (cost := link_cost(chain, trial)) <= best_cost:
-            gpu_of, best_cost = trial, cost
-    return gpu_of
+
+        # Descend in the five layers around it.
+        window = range(max(middle - 2, 0), min(middle + 3, layers))
+        for squarings in KICK_SQUARINGS:
+            for layer in rng.permutation(window).tolist():
+                _improve_layer(chain, trial, layer, squarings)
+
+        cost = link_cost(chain, trial)
+        if cost <= best_cost:
+            best = trial
+            best_cost = cost
+    return best
 
 
-def _sweep(chain: LayerChain, gpu_of: IntArray, layer: int, squarings: int) -> bool:
-    """Apply the best swaps of the GPUs with the costliest links; return whether any improved."""
-    member, here, sides = np.eye(len(chain.distance)), gpu_of[layer], []
+def _improve_layer(chain: LayerChain, gpu_of: IntArray, layer: int, squarings: int) -> bool:
+    """Swap experts off the GPUs with the costliest links, in place; return whether any moved."""
+    gpus = len(chain.distance)
+    one_hot = np.eye(gpus)
+    layer_gpus = gpu_of[layer]
+
+    sides = []
     if layer > 0:
-        sides.append((chain.counts[layer - 1].T @ member[gpu_of[layer - 1]], chain.distance.T))
+        received = chain.counts[layer - 1].T @ one_hot[gpu_of[layer - 1]]
+        sides.append(_AdjacentLayer(received, chain.distance.T))
     if layer < len(chain.counts):
-        sides.append((chain.counts[layer] @ member[gpu_of[layer + 1]], chain.distance))
-    has_gained, is_open = False, np.ones(len(member), dtype=bool)
-    for _ in range(SWEEP_ATTEMPTS):
-        links = [member[here].T @ tokens * distance for tokens, distance in sides]
-        worst = np.max([side.max(axis=1) / (side.max() or 1) for side in links], axis=0)
-        # `worst` is at most 1, so GPUs that have not failed yet come first.
-        gpu = int((worst + 2 * is_open).argmax())
-        own = np.flatnonzero(here == gpu)
-        change = np.zeros((len(own), len(here)))
-        for (tokens, distance), current in zip(sides, links, strict=True):
-            unit = current.max() or float(tokens.max() * distance.max()) or 1.0
-            shift, before = (tokens - tokens[own, None]) / unit, _powers(current / unit, squarings)
-            after = _powers(current[gpu] / unit + shift * distance[gpu], squarings)
-            after += _powers(current[here] / unit - shift * distance[here], squarings)
-            after += np.maximum(before.sum() - before[gpu] - before[here], 0)
-            change += unit * (after**0.5**squarings - before.sum() ** 0.5**squarings + 1e-9)
-        change[:, own] = 0
+        sent = chain.counts[layer] @ one_hot[gpu_of[layer + 1]]
+        sides.append(_AdjacentLayer(sent, chain.distance))
+
+    has_gained = False
+    has_failed = np.zeros(gpus, dtype=bool)
+    for _ in range(SWAP_ATTEMPTS):
+        # Choose the GPU whose costliest link comes closest to the maximum of its side. That ratio
+        # is at most 1, so adding 2 puts first the GPUs that have not failed yet.
+        side_links = [one_hot[layer_gpus].T @ side.tokens * side.distance for side in sides]
+        ratios = np.max([links.max(axis=1) / (links.max() or 1) for links in side_links], axis=0)
+        gpu = int(np.where(has_failed, ratios, ratios + 2).argmax())
+
+        # Score the swaps [its experts, n]. Those that are pointless or infeasible score zero.
+        residents = np.flatnonzero(layer_gpus == gpu)
+        change = np.zeros((len(residents), len(layer_gpus)))
+        for side, links in zip(sides, side_links, strict=True):
+            change += _norm_changes(side, links, layer_gpus, gpu, residents, squarings)
+        change[:, residents] = 0
         if chain.caps is not None:
-            change[~chain.caps[layer].allows(here)[own]] = 0
+            change[~chain.caps[layer].feasible_swaps(layer_gpus)[residents]] = 0
         if chain.allowed is not None:
-            change[~may_swap(chain.allowed[layer], here)[own]] = 0
-        one, other = np.unravel_index(change.argmin(), change.shape)
-        if change[one, other] < 0:
-            here[own[one]], here[other], has_gained = here[other], gpu, True
+            change[~may_swap(chain.allowed[layer], layer_gpus)[residents]] = 0
+
+        row, incoming = np.unravel_index(change.argmin(), change.shape)
+        if change[row, incoming] < 0:
+            layer_gpus[residents[row]] = layer_gpus[incoming]
+            layer_gpus[incoming] = gpu
+            has_gained = True
         else:
-            is_open[gpu] = False
-        if (~is_open).sum() >= min(MAX_FAILED_GPUS, len(member)):
+            has_failed[gpu] = True
+        if has_failed.sum() >= min(MAX_FAILED_GPUS, gpus):
             break
     return has_gained
 
 
-def _powers(links: FloatArray, squarings: int) -> FloatArray:
-    """Return the sum of p-th powers over the last axis, clipped to stay within range."""
-    links = np.clip(links, 1e-4, 1e4)
+def _norm_changes(
+    side: _AdjacentLayer,
+    links: FloatArray,
+    layer_gpus: IntArray,
+    gpu: int,
+    residents: IntArray,
+    squarings: int,
+) -> FloatArray:
+    """Return [residents, n]: the change in one side's p-norm if two experts change places.
+
+    `links` [G, G] are the side's present link costs, `layer_gpus` [n] the GPU of each expert, and
+    `residents` the experts on `gpu`.
+    """
+    tokens, distance = side
+    # Costs are measured relative to the costliest link, so that their powers stay within range.
+    unit = links.max() or float(tokens.max() * distance.max()) or 1.0
+    old_rows = _power_sums(links / unit, squarings)
+
+    # A swap changes two rows of `links`. `gpu` gains the tokens [residents, n, G] that the other
+    # expert's GPU loses.
+    gained = (tokens - tokens[residents, None]) / unit
+    new_total = _power_sums(links[gpu] / unit + gained * distance[gpu], squarings)
+    new_total += _power_sums(links[layer_gpus] / unit - gained * distance[layer_gpus], squarings)
+    new_total += np.maximum(old_rows.sum() - old_rows[gpu] - old_rows[layer_gpus], 0)
+
+    # The margin keeps rounding errors from counting as gains.
+    root = 0.5**squarings
+    return np.asarray(unit * (new_total**root - old_rows.sum() ** root + 1e-9))
+
+
+def _power_sums(links: FloatArray, squarings: int) -> FloatArray:
+    """Return the sum of p-th powers over the last axis, clipped so that 64th powers fit a float."""
+    powers = np.clip(links, 1e-4, 1e4)
     for _ in range(squarings):
-        links *= links
-    return np.asarray(links.sum(axis=-1))
+        powers *= powers
+    return np.asarray(powers.sum(axis=-1))

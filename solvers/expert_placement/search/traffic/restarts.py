@@ -1,8 +1,16 @@
 """Multi-start iterated local search for `affinity` and `max_link`, without replicas.
 
-Starts come from graduated assignment (annealing) and descent. A round then applies random kicks to
-the best one. `gpu_of` [layers, experts] gives the GPU of each expert, and `effort` scales the
-numbers of starts and kicks.
+Both objectives count the tokens that go from an expert on one GPU to an expert of the next layer
+on another: `affinity` in total, and `max_link` for the costliest pair of GPUs. A `LayerChain` has
+the token counts, the distances, the load caps, and the pins that restrict experts to some GPUs.
+A solution `gpu_of` [layers, experts] gives the GPU of each expert.
+
+A *start* comes from graduated assignment (annealing) and a descent. A *round* applies random
+*kicks* to a solution, each followed by a descent. `multi_start_search` runs one round on the best
+of several starts, and `further_rounds` continues if time is left. `effort` is a factor on the
+numbers of starts and kicks. A model's *size* is the number of slots in all its layers.
+
+The constants, and the formulas for the amount of work, are tuning values.
 """
 
 import functools
@@ -18,7 +26,8 @@ from planner.models.expert_placement.proofs.peaks import slot_weights
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.symmetry import Symmetry
-from planner.solvers.expert_placement.search.traffic.chain import LayerChain, balanced_assignment
+from planner.solvers.expert_placement.search.traffic.assignments import balanced_assignment
+from planner.solvers.expert_placement.search.traffic.chain import LayerChain
 from planner.solvers.expert_placement.search.traffic.max_link import (
     iterate_norm_descent,
     link_cost,
@@ -28,102 +37,137 @@ from planner.solvers.expert_placement.search.traffic.max_link import (
 SWEEPS = 60
 """Annealing sweeps of a start."""
 FEW_SWEEPS = 6
-"""Sweeps for restarts of a small chain, where long annealing finds the same few local optima."""
-KICKS = 4000
-"""Maximum number of kicks in one round of the iterated local search."""
-RECOVERY = 80
-"""Kicks per GPU and layer that a round needs to recover from accepting worse solutions."""
-AGREEING = 4
-"""Independent rounds that must end at the best cost for the search to end before its time limit."""
+"""Sweeps for restarts of a small model, where long annealing finds the same few local optima."""
 START_WORK = 8000
-"""Limit on starts times slots of all layers, at `effort` 1."""
+"""Limit on starts times size, at `effort` 1."""
+RESTART_EFFORT = 0.5
+"""The `effort` for the starts of a restart."""
+SMALL_ROUND_EFFORT = 0.35
+"""The `effort` for the further rounds of a small model."""
+FIRST_ROUND_TIME_SHARE = 1 / 3
+"""Share of the time left for the first round. The lower bounds gain more from the time."""
+AGREEING_RESTARTS = 4
+"""Restarts that must end at the best cost for the search to end before its time limit."""
+
+KICKS = 4000
+"""Maximum number of kicks in a round for `affinity`; a quarter as many under a load cap."""
+MAX_HEAT = 0.5
+"""Highest initial temperature of such a round, relative to the mean change in cost of a kick."""
+RECOVERY_KICKS = 80
+"""Kicks per GPU and layer that a round needs to recover from accepting worse solutions."""
+
+LINK_KICKS = 200
+"""Maximum number of kicks in a round for `max_link`."""
+LINK_KICK_WORK = 1e5
+"""Limit on those kicks times size."""
+NORM_DESCENT_SWEEPS = 10
+"""Maximum number of sweeps for each norm in the descent for `max_link`."""
 NORM_DESCENT_WORK = 30_000
-"""Limit on sweeps times slots of all layers in the descent for `max_link`, at `effort` 1."""
+"""Limit on those sweeps times size."""
 
 
 def multi_start_search(
-    view: View, chain: LayerChain, start: IntArray, effort: float, run: Run
+    view: View, chain: LayerChain, feasible: IntArray, effort: float, run: Run
 ) -> IntArray:
-    """Return the best of several annealed starts, improved; `start` keeps the caps and pins."""
+    """Return the best of several starts after one round.
+
+    `feasible` is a solution within the load caps and pins, and the result is no worse.
+    """
     rng = run.rng("chain")
-    best = _best_start(view, chain, start, effort, SWEEPS, rng, run)
-    best = min(best, start, key=_objective(view, chain))
-    # Kicks gain less than the bounds do, and can go on after them.
-    return _run_round(view, chain, best, effort, rng, run.part(1 / 3))
+    start = _best_start(view, chain, feasible, effort, SWEEPS, rng, run)
+    start = min(start, feasible, key=_objective(view, chain))
+    return _run_round(view, chain, start, effort, rng, run.part(FIRST_ROUND_TIME_SHARE))
 
 
 def further_rounds(view: View, chain: LayerChain, best: IntArray, run: Run) -> Iterator[IntArray]:
-    """Yield the incumbent after each further round, until independent rounds agree on its cost.
+    """Yield the best solution after each further round, until enough restarts agree on its cost.
 
-    A large chain gains from every round on the incumbent. A small one soon stalls, so every second
-    round is a restart.
+    A small model soon stalls, so every second round is a restart. A large one usually gains from
+    each round on the best solution, and restarts only after a round without a gain.
     """
     rng = run.rng("further")
-    cost = _objective(view, chain)
-    best_cost = cost(best)
-    is_small = RECOVERY * view.layers * view.gpus <= 2 * KICKS
+    cost_of = _objective(view, chain)
+    is_small = RECOVERY_KICKS * view.layers * view.gpus <= 2 * KICKS
     sweeps = FEW_SWEEPS if is_small else SWEEPS
-    agreeing = 0
+    round_effort = SMALL_ROUND_EFFORT if is_small else 1.0
+
+    best_cost = cost_of(best)
+    agreeing_restarts = 0
     has_improved = True
-    for iteration in itertools.count():
-        is_restart = iteration % 2 == 0 and (is_small or not has_improved)
-        gpu_of = (
-            _best_start(view, chain, best, 0.5, sweeps, rng, run) if is_restart else best.copy()
-        )
-        gpu_of = _run_round(view, chain, gpu_of, 0.35 if is_small else 1.0, rng, run)
-        new_cost = cost(gpu_of)
-        is_tie = math.isclose(new_cost, best_cost, rel_tol=1e-12)
-        has_improved = new_cost < best_cost and not is_tie
+    for round_number in itertools.count():
+        is_restart = round_number % 2 == 0 and (is_small or not has_improved)
+        if is_restart:
+            start = _best_start(view, chain, best, RESTART_EFFORT, sweeps, rng, run)
+        else:
+            start = best.copy()
+        result = _run_round(view, chain, start, round_effort, rng, run)
+
+        cost = cost_of(result)
+        is_tie = math.isclose(cost, best_cost, rel_tol=1e-12)
+        has_improved = cost < best_cost and not is_tie
         if has_improved:
-            best = gpu_of
-            best_cost = new_cost
-            agreeing = 0
+            best = result
+            best_cost = cost
+            agreeing_restarts = 0
         elif is_restart and is_tie:
-            agreeing += 1
+            agreeing_restarts += 1
+
         yield best
-        if agreeing == AGREEING:
+        if agreeing_restarts == AGREEING_RESTARTS:
             return
 
 
 def _objective(view: View, chain: LayerChain) -> Callable[[IntArray], float]:
-    is_summed = view.fields.objective == "affinity"
-    return chain.cost if is_summed else functools.partial(link_cost, chain)
+    """Return the function that computes the instance's objective of a solution."""
+    if view.fields.objective == "affinity":
+        return chain.cost
+    return functools.partial(link_cost, chain)
 
 
 def _best_start(
     view: View,
     chain: LayerChain,
-    start: IntArray,
+    feasible: IntArray,
     effort: float,
     sweeps: int,
     rng: np.random.Generator,
     run: Run,
 ) -> IntArray:
-    """Return the best annealed start; `start` replaces layers that cannot meet the load cap."""
+    """Return the best of several starts, each annealed for `sweeps`, repaired and descended.
+
+    A layer that cannot be repaired for the load cap is taken from the solution `feasible`.
+    """
     size = view.layers * view.width
-    candidates: list[IntArray] = []
-    is_hierarchical = 1 < view.nodes < view.gpus and not np.ptp(np.bincount(view.node))
+    has_equal_nodes = np.ptp(np.bincount(view.node)) == 0
+    is_hierarchical = 1 < view.nodes < view.gpus and has_equal_nodes
+
+    # With nodes or pins there are two kinds of start, and each gets at least one attempt.
     min_starts = 2 if is_hierarchical or chain.allowed is not None else 1
-    for attempt in range(max(round(effort * min(START_WORK / size, size / 8)), min_starts)):
-        if candidates and run.stopping():
+    attempts = max(round(effort * min(START_WORK / size, size / 8)), min_starts)
+
+    starts: list[IntArray] = []
+    for attempt in range(attempts):
+        if starts and run.stopping():
             break
-        if attempt % 2:
-            gpu_of = chain.annealed(sweeps, rng, run)
+
+        if attempt % 2 == 1:
+            gpu_of = chain.anneal(sweeps, rng, run)
         elif is_hierarchical:
             gpu_of = _hierarchical_start(view, chain, sweeps, rng, run)
         else:
-            gpu_of = replace(chain, allowed=None).annealed(sweeps, rng, run)
+            gpu_of = replace(chain, allowed=None).anneal(sweeps, rng, run)
+
         if chain.allowed is not None:
             gpu_of = _repair_pins(view, chain, gpu_of)
-        for layer, cap in enumerate(chain.caps or ()):
-            costs = chain.expert_costs(gpu_of, layer, np.arange(view.width), np.arange(view.gpus))
-            feasible = cap.repair(gpu_of[layer], costs)
-            gpu_of[layer] = start[layer] if feasible is None else feasible
-        candidates.append(chain.descend(gpu_of, run))
+        if chain.caps is not None:
+            _repair_caps(view, chain, gpu_of, feasible)
+        starts.append(chain.descend(gpu_of, run))
+
+    # So far the starts minimise the total traffic, even if only the costliest link counts.
     if view.fields.objective == "max_link":
-        passes = max(round(effort * min(NORM_DESCENT_WORK / size, 10)), 1)
-        candidates = [norm_descent(chain, gpu_of, passes, run) for gpu_of in candidates]
-    return min(candidates, key=_objective(view, chain))
+        norm_sweeps = max(round(effort * min(NORM_DESCENT_WORK / size, NORM_DESCENT_SWEEPS)), 1)
+        starts = [norm_descent(chain, start, norm_sweeps, run) for start in starts]
+    return min(starts, key=_objective(view, chain))
 
 
 def _run_round(
@@ -134,44 +178,63 @@ def _run_round(
     rng: np.random.Generator,
     run: Run,
 ) -> IntArray:
-    """Return an assignment of no higher cost after one round of the iterated local search."""
+    """Return a solution of no higher cost after one round. `gpu_of` may be overwritten."""
     size = view.layers * view.width
     if view.fields.objective == "max_link":
-        return iterate_norm_descent(
-            chain, gpu_of, int(effort * min(size**2 / 12, 200, 1e5 / size)), rng, run
-        )
-    kicks = int(effort * min(size**2 / 4, KICKS // 4 if chain.caps else KICKS))
-    # Losses pay only where every GPU of every layer gets enough kicks to recover from them.
-    chain.iterate(
-        gpu_of, kicks, 0.5 * min(kicks / (RECOVERY * view.layers * view.gpus), 1), rng, run
-    )
+        kicks = int(effort * min(size**2 / 12, LINK_KICKS, LINK_KICK_WORK / size))
+        return iterate_norm_descent(chain, gpu_of, kicks, rng, run)
+
+    max_kicks = KICKS // 4 if chain.caps else KICKS
+    kicks = int(effort * min(size**2 / 4, max_kicks))
+    # Accepting losses pays only if every GPU of every layer gets enough kicks to recover.
+    heat = MAX_HEAT * min(kicks / (RECOVERY_KICKS * view.layers * view.gpus), 1)
+    chain.iterated_local_search(gpu_of, kicks, heat, rng, run)
     return gpu_of
 
 
 def _repair_pins(view: View, chain: LayerChain, gpu_of: IntArray) -> IntArray:
-    """Return an assignment within the pins: relabel the GPUs to suit them, then move experts."""
+    """Return a solution within the pins: relabel the GPUs to suit them, then move experts."""
     assert chain.allowed is not None
+
+    # `misplaced[g, h]` sums the loads of the experts on GPU g that may not be on GPU h. One token
+    # is added to each load, so that idle experts count too.
+    loads = slot_weights(view) + 1
     misplaced = np.zeros((view.gpus, view.gpus))
-    tokens = slot_weights(view) + 1
-    np.add.at(misplaced, gpu_of, ~chain.allowed * tokens[:, :, None])
-    gpu_of = Symmetry.of(replace(view, allowed=None)).best(misplaced)[gpu_of]
+    np.add.at(misplaced, gpu_of, np.where(chain.allowed, 0.0, loads[:, :, None]))
+    labels = Symmetry.of(replace(view, allowed=None)).best_labels(misplaced)
+    gpu_of = labels[gpu_of]
+
     for layer, allowed in enumerate(chain.allowed):
         costs = chain.expert_costs(gpu_of, layer, np.arange(view.width), np.arange(view.gpus))
         gpu_of[layer] = balanced_assignment(costs, allowed)
     return gpu_of
 
 
+def _repair_caps(view: View, chain: LayerChain, gpu_of: IntArray, feasible: IntArray) -> None:
+    """Bring each layer of `gpu_of` within its load cap, or else copy it from `feasible`."""
+    assert chain.caps is not None
+    for layer, cap in enumerate(chain.caps):
+        costs = chain.expert_costs(gpu_of, layer, np.arange(view.width), np.arange(view.gpus))
+        repaired = cap.repair(gpu_of[layer], costs)
+        gpu_of[layer] = feasible[layer] if repaired is None else repaired
+
+
 def _hierarchical_start(
     view: View, chain: LayerChain, sweeps: int, rng: np.random.Generator, run: Run
 ) -> IntArray:
-    """Return a hierarchical start: assign experts to nodes, then to the GPUs of each node."""
-    outer, gpus = LayerChain.uniform(chain.counts, view.nodes), view.gpus // view.nodes
-    node = outer.descend(outer.annealed(sweeps, rng, run), run)
-    gpu_of, layer = np.empty_like(node), np.arange(view.layers)[:, None]
-    for index in range(view.nodes):
-        members = np.nonzero(node == index)[1].reshape(view.layers, -1)
-        counts = chain.counts[layer[:-1, None], members[:-1, :, None], members[1:, None]]
-        gpu_of[layer, members] = index * gpus + LayerChain.uniform(counts, gpus).annealed(
-            sweeps, rng, run
-        )
+    """Return a solution that assigns the experts to equal nodes, and then to each node's GPUs."""
+    node_chain = LayerChain.uniform(chain.counts, view.nodes)
+    node_of = node_chain.descend(node_chain.anneal(sweeps, rng, run), run)
+
+    gpus_per_node = view.gpus // view.nodes
+    layer = np.arange(view.layers)[:, None]
+    gpu_of = np.empty_like(node_of)
+    for node in range(view.nodes):
+        # Select the node's m experts [layers, m] and the tokens [layers - 1, m, m] between them.
+        _, experts = np.nonzero(node_of == node)
+        experts = experts.reshape(view.layers, -1)
+        counts = chain.counts[layer[:-1, None], experts[:-1, :, None], experts[1:, None]]
+
+        gpu_in_node = LayerChain.uniform(counts, gpus_per_node).anneal(sweeps, rng, run)
+        gpu_of[layer, experts] = node * gpus_per_node + gpu_in_node
     return gpu_of

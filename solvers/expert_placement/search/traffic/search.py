@@ -1,8 +1,18 @@
 """The method `local_search` for traffic objectives: feasible start, search, and lower bound.
 
-`affinity` and `max_link` use a multi-start iterated local search with spectral and semidefinite
-bounds; `fan_out` uses a tabu search in each layer. The searches place every expert once, as
-`gpu_of` [layers, experts]. Replicas are added greedily afterwards.
+The method places the experts of L layers on G GPUs with c slots per layer, for three objectives:
+
+- `affinity` and `max_link` count the tokens that change GPU from one layer to the next, in total or
+  for the costliest pair of GPUs. They get a multi-start iterated local search over the *chain* of
+  all layers, and then spectral and semidefinite bounds.
+- `fan_out` counts the GPUs or nodes that a token reaches. It gets a tabu search in each layer.
+
+If a time limit leaves time after that, the search continues. It places every expert once, as
+`gpu_of` [L, experts], with a dummy expert for each empty slot. Replicas are added greedily
+afterwards, to the placement [L, G, c] that holds the expert in each slot. *Pins* restrict experts
+to some GPUs, and the *load cap* limits the tokens of a GPU.
+
+The constants are tuning values.
 """
 
 from collections.abc import Iterator
@@ -10,7 +20,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs.objectives import dispatch, expert_gpus, token_locations
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.certificate import FanOutCertificate, WindowCertificate
@@ -18,7 +28,7 @@ from planner.models.expert_placement.proofs.infeasibility import overload
 from planner.models.expert_placement.proofs.locality import fan_out_bound, levels
 from planner.models.expert_placement.proofs.peaks import peak_bounds, slot_weights
 from planner.models.expert_placement.proofs.pinned import pin_shortage
-from planner.models.expert_placement.view import View, holdings
+from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Answer, Run
 from planner.solvers.expert_placement.common.answers import (
     answer_of,
@@ -27,16 +37,17 @@ from planner.solvers.expert_placement.common.answers import (
     infeasible_answer,
     method,
 )
-from planner.solvers.expert_placement.common.pins import slot_mask
+from planner.solvers.expert_placement.common.pins import padded_pins
 from planner.solvers.expert_placement.common.symmetry import Symmetry, relabelled
-from planner.solvers.expert_placement.search.load import swaps
-from planner.solvers.expert_placement.search.traffic.bounds import WindowBounds
-from planner.solvers.expert_placement.search.traffic.chain import (
-    LayerChain,
+from planner.solvers.expert_placement.search.load.iterated_search import iterated_local_search
+from planner.solvers.expert_placement.search.load.packing_batch import PackingBatch
+from planner.solvers.expert_placement.search.traffic.assignments import (
     balanced_assignment,
-    denoise_transitions,
     round_greedily,
 )
+from planner.solvers.expert_placement.search.traffic.bounds import WindowBounds
+from planner.solvers.expert_placement.search.traffic.chain import LayerChain
+from planner.solvers.expert_placement.search.traffic.denoising import denoise_transitions
 from planner.solvers.expert_placement.search.traffic.fan_out import tabu_search
 from planner.solvers.expert_placement.search.traffic.load_cap import LoadCap
 from planner.solvers.expert_placement.search.traffic.restarts import (
@@ -44,118 +55,152 @@ from planner.solvers.expert_placement.search.traffic.restarts import (
     multi_start_search,
 )
 
-FIRST_SEARCH = 0.7
-"""Share of a time limit that the search may take before the bounds."""
-STALE_SWEEPS = 5
-"""Sweeps over all layers without a gain after which the search for `fan_out` ends."""
-_DENOISED_NOTE = (
-    "The recorded counts were smoothed, so that the plan suits unseen tokens. The option "
-    "`shrinkage=false` fits the recorded tokens more closely."
-)
-FIRST_BOUND_SHARE = 0.35
-"""Share of the remaining time for the sub-graph and spectral bounds."""
-SDP_SHARE = 0.6
-"""Share of the remaining time for the semidefinite bound."""
+# Shares of the remaining time, if there is a time limit.
+SEARCH_SHARE = 0.7  # For the search that precedes the bounds.
+DENOISING_SHARE = 0.5  # Of the time for that search.
+CHEAP_BOUND_SHARE = 0.35  # For the sub-graph and spectral bounds.
+SDP_SHARE = 0.6  # For the semidefinite bound.
+INITIAL_SOLUTION_SHARE = 0.25
+
+INITIAL_SOLUTION_SWEEPS = 6
+"""Sweeps of graduated assignment for the initial solution."""
 MIN_EXPERTS_TO_DENOISE = 32
-"""Experts per layer from which `shrinkage` is on by default, if tokens are held out."""
+"""Experts per layer from which the option `shrinkage` is on by default, if tokens are held out."""
 CAP_ITERATIONS = 400
 """Iterations of load balancing to meet the load cap, at `effort` 1."""
 TABU_STEPS = 4000
 """Target number of tabu steps in one sweep over all layers."""
+MAX_STALE_SWEEPS = 5
+"""Sweeps over all layers without a gain after which the search for `fan_out` ends."""
+
+_DENOISED_NOTE = (
+    "The recorded counts were smoothed, so that the plan suits unseen tokens. The option "
+    "`shrinkage=false` fits the recorded tokens more closely."
+)
 
 
 @method
 def solve(view: View, run: Run) -> Answer:
     """Return a placement for `affinity`, `max_link` or `fan_out`, with a bound."""
     unreplicated = _without_replicas(view)
-    gpu_of, caps = (
-        np.tile(np.arange(unreplicated.width) // unreplicated.slots, (view.layers, 1)),
-        None,
-    )
-    allowed = slot_mask(unreplicated)
+    allowed = padded_pins(unreplicated)
+
+    # Every search needs a start within the load cap and the pins.
+    caps = None
     if view.fields.limits.peak_to_average is not None:
-        packed = _start_within_cap(view, run)
-        if isinstance(packed, Answer):
-            return packed
-        capacity = view.load_cap[:, None] * view.speed * (1 - 1e-13)
-        gpu_of = packed
-        caps = [
-            LoadCap(loads, capacity[layer], None if allowed is None else allowed[layer])
-            for layer, loads in enumerate(slot_weights(view))
-        ]
+        start_or_failure = _start_within_cap(view, run)
+        if isinstance(start_or_failure, Answer):
+            return start_or_failure
+        gpu_of = start_or_failure
+        caps = _load_caps(view, allowed)
     elif allowed is not None:
-        gpu_of = np.array([balanced_assignment(np.zeros(mask.shape), mask) for mask in allowed])
+        gpu_of = np.array([balanced_assignment(np.zeros(pins.shape), pins) for pins in allowed])
+    else:
+        gpu_of = np.tile(np.arange(unreplicated.width) // unreplicated.slots, (view.layers, 1))
+
     if view.fields.objective == "fan_out":
         return _solve_fan_out(view, gpu_of, caps, run)
     return _solve_chain(view, gpu_of, caps, run)
 
 
+def initial_affinity_placement(view: View, run: Run) -> IntArray:
+    """Return a fast placement [L, G, c] for `affinity`, which ignores the load cap and pins."""
+    counts = _pad_to_slots(_without_replicas(view), view.profile.transitions)
+    chain = LayerChain(counts, view.distance, Symmetry([]))
+    soft = chain.graduated_assignment(
+        INITIAL_SOLUTION_SWEEPS, run.rng("draft"), run.part(INITIAL_SOLUTION_SHARE)
+    )
+    return _full_placement(view, round_greedily(soft))
+
+
 def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: Run) -> Answer:
     """Search from `gpu_of`, compute the bound, and resume the search in the remaining time."""
     unreplicated = _without_replicas(view)
-    shrinks, sdp = bool_option(run, "shrinkage"), bool_option(run, "sdp")
-    if shrinks is None:
-        shrinks = view.evaluation is not None and view.experts >= MIN_EXPERTS_TO_DENOISE
+    denoises = bool_option(run, "shrinkage")
+    if denoises is None:
+        denoises = view.evaluation is not None and view.experts >= MIN_EXPERTS_TO_DENOISE
+    sdp_option = bool_option(run, "sdp")
+    notes = (_DENOISED_NOTE,) if denoises else ()
 
     def answer_with(gpu_of: IntArray) -> Answer:
-        placed = into_slots(view, gpu_of)
-        placed = relabelled(view, _add_replicas(view, placed) if view.fills_slots else placed)
-        return replace(answer_of(view, placed), notes=(_DENOISED_NOTE,) if shrinks else ())
+        placed = relabelled(view, _full_placement(view, gpu_of))
+        return replace(answer_of(view, placed), notes=notes)
 
     run.report("start", answer=answer_with(gpu_of))
-    sub_run, stopped = run.part(FIRST_SEARCH), None
+    search_run = run.part(SEARCH_SHARE)
+    stopped_by = None
+
     counts = view.profile.transitions
-    if shrinks:
-        early = sub_run.part(0.5)
-        counts = np.array(
-            [matrix if early.stopping() else denoise_transitions(matrix) for matrix in counts]
-        )
-        stopped = early.stopping()
-    counts = levels(unreplicated)[0].padded(counts)
-    chain = LayerChain(counts, view.distance, Symmetry.of(view), caps, slot_mask(unreplicated))
-    has_choice = view.layers > 1 and view.gpus > 1
-    if has_choice:
-        gpu_of = multi_start_search(unreplicated, chain, gpu_of, effort(run), sub_run)
-    stopped = stopped or sub_run.stopping() or sub_run.ended_by
-    answer = _add_bound(view, answer_with(gpu_of), sdp, run)
-    answer = replace(answer, stopped_by=stopped or answer.stopped_by)
-    if not has_choice:
+    if denoises:
+        denoising_run = search_run.part(DENOISING_SHARE)
+        counts = _denoised(counts, denoising_run)
+        stopped_by = denoising_run.stopping()
+    counts = _pad_to_slots(unreplicated, counts)
+    chain = LayerChain(counts, view.distance, Symmetry.of(view), caps, padded_pins(unreplicated))
+
+    has_traffic = view.layers > 1 and view.gpus > 1
+    if has_traffic:
+        gpu_of = multi_start_search(unreplicated, chain, gpu_of, effort(run), search_run)
+    stopped_by = stopped_by or search_run.stopping() or search_run.ended_by
+
+    answer = _add_bound(view, answer_with(gpu_of), sdp_option, run)
+    answer = replace(answer, stopped_by=stopped_by or answer.stopped_by)
+    if not has_traffic:
         return answer
-    return _continue_search(
-        answer, map(answer_with, further_rounds(unreplicated, chain, gpu_of, run)), run
-    )
+
+    later_solutions = further_rounds(unreplicated, chain, gpu_of, run)
+    return _continue_search(answer, map(answer_with, later_solutions), run)
 
 
-def _add_bound(view: View, answer: Answer, sdp: bool | None, run: Run) -> Answer:
-    """Return the answer with the window bounds; `sdp` is the option."""
-    run.report(
-        "search",
-        answer=replace(answer, certificate=WindowBounds(view, run.part(seconds=0)).certificate()),
-    )
-    # The eigenvalues are computed here, for the certificate, and in its verification.
-    sub_run = run.part(FIRST_BOUND_SHARE)
-    windows = WindowBounds(view, sub_run)
-    stopped, begun = sub_run.stopping(), run.elapsed()
+def _denoised(counts: FloatArray, run: Run) -> FloatArray:
+    """Return the transition counts of all layers, denoised for as long as `run` has time."""
+    return np.array([pair if run.stopping() else denoise_transitions(pair) for pair in counts])
+
+
+def _add_bound(view: View, answer: Answer, sdp_option: bool | None, run: Run) -> Answer:
+    """Return the answer with a certificate, and report each stage of that certificate.
+
+    The semidefinite bound is skipped if `sdp_option` is false, and ignores its size limits if true.
+    """
+    # Given no time, `WindowBounds` proves only the trivial bound.
+    trivial_proof = WindowBounds(view, run.part(seconds=0)).certificate()
+    run.report("search", answer=replace(answer, certificate=trivial_proof))
+
+    # The eigenvalues are computed three times: here, for the certificate, and in its verification.
+    # The time for the certificate is therefore reserved once more.
+    cheap_run = run.part(CHEAP_BOUND_SHARE)
+    windows = WindowBounds(view, cheap_run)
+    stopped_by = cheap_run.stopping()
+    begun = run.elapsed()
     proof = windows.certificate()
     run.reserve += run.elapsed() - begun
     run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
-    sub_run = run.part(SDP_SHARE)
-    if sdp is not False and (answer.objective or 0) > proof.bound * (1 + run.budget.gap):
-        if windows.tighten(sub_run, at_any_size=bool(sdp)):
+
+    sdp_run = run.part(SDP_SHARE)
+    has_gap = (answer.objective or 0) > proof.bound * (1 + run.budget.gap)
+    if has_gap and sdp_option is not False:
+        has_risen = windows.tighten(sdp_run, at_any_size=sdp_option is True)
+        if has_risen:
             begun = run.elapsed()
             proof = windows.certificate()
             run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
             run.reserve += run.elapsed() - begun
-        stopped = stopped or sub_run.stopping()
-    return replace(answer, certificate=proof, stopped_by=stopped)
+        stopped_by = stopped_by or sdp_run.stopping()
+    return replace(answer, certificate=proof, stopped_by=stopped_by)
 
 
 def _continue_search(answer: Answer, rounds: Iterator[Answer], run: Run) -> Answer:
-    """Return the answer with the best plan of as many `rounds` as a time limit allows."""
+    """Return the answer with the best plan of as many further `rounds` as a time limit allows.
+
+    Without a time limit, no further round is run.
+    """
     assert isinstance(answer.certificate, WindowCertificate | FanOutCertificate)
+    if run.remaining() is None:
+        return answer
+
     target = answer.certificate.bound * (1 + max(run.budget.gap, 1e-9))
     best_cost = answer.objective or 0.0
-    while run.remaining() is not None and best_cost > target and not run.stopping():
+    while best_cost > target and not run.stopping():
         candidate = next(rounds, None)
         if candidate is None:
             break
@@ -166,108 +211,152 @@ def _continue_search(answer: Answer, rounds: Iterator[Answer], run: Run) -> Answ
     return answer
 
 
-def initial_affinity_placement(view: View, run: Run) -> IntArray:
-    """Return a fast placement [L, G, c] for `affinity`, which ignores the load cap."""
-    counts = levels(_without_replicas(view))[0].padded(view.profile.transitions)
-    chain = LayerChain(counts, view.distance, Symmetry([]))
-    placed = into_slots(
-        view, round_greedily(chain.graduated_assignment(6, run.rng("draft"), run.part(0.25)))
-    )
-    return _add_replicas(view, placed) if view.fills_slots else placed
+def _solve_fan_out(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: Run) -> Answer:
+    """Improve each layer of `gpu_of` in place by tabu search, and repeat while time is left."""
+    proof = FanOutCertificate(bound=fan_out_bound(view))
+    steps_per_layer = int(np.clip(TABU_STEPS // view.layers, view.width // 2, 8 * view.width))
+    allowed = padded_pins(view)
+    rngs = [run.rng(f"layer {layer}") for layer in range(view.layers)]
 
+    def current_answer() -> Answer:
+        return answer_of(view, relabelled(view, into_slots(view, gpu_of)), proof)
 
-def _without_replicas(view: View) -> View:
-    """Return the view in which every expert is placed exactly once."""
-    if not view.fills_slots:
-        return view
-    unreplicated = replace(view, slots=-(-view.experts // view.gpus), fills_slots=False)
-    # Pins may need the slots of the replicas on some GPUs.
-    return replace(unreplicated, slots=view.slots) if pin_shortage(unreplicated) else unreplicated
+    def sweep(steps: int) -> Answer:
+        stopped_by = None
+        for layer, rng in enumerate(rngs):
+            if run.stopping():
+                break
+            # The remaining layers get equal shares of the time, and one share is left over.
+            layer_run = run.part(1 / (view.layers - layer + 1))
+            cap = None if caps is None else caps[layer]
+            pins = None if allowed is None else allowed[layer]
+            gpu_of[layer] = tabu_search(
+                view, layer, gpu_of[layer], cap, pins, steps, rng, layer_run
+            )
+            stopped_by = stopped_by or layer_run.stopping()
+        return replace(current_answer(), stopped_by=stopped_by)
+
+    def further_sweeps() -> Iterator[Answer]:
+        stale_sweeps = 0
+        while stale_sweeps < MAX_STALE_SWEEPS:
+            before = gpu_of.copy()
+            yield sweep(steps_per_layer)
+            stale_sweeps = stale_sweeps + 1 if (gpu_of == before).all() else 0
+
+    run.report("start", answer=current_answer(), bound=proof.bound)
+    answer = sweep(int(effort(run) * steps_per_layer))
+    run.report("search", answer=answer, bound=proof.bound)
+    return _continue_search(answer, further_sweeps(), run)
 
 
 def _start_within_cap(view: View, run: Run) -> IntArray | Answer:
-    """Return an assignment within the load cap, or the final answer if none is found."""
-    utilisation = peak_bounds(view) / np.maximum(view.load_cap, 1e-300)
-    if utilisation.max() > 1 + 1e-9:
-        return infeasible_answer(int(utilisation.argmax()))
-    batch = swaps.PackingBatch(
-        slot_weights(view), np.tile(view.speed, (view.layers, 1)), view.slots, distinct=False
-    )
-    if (allowed := slot_mask(view)) is not None:
+    """Return a `gpu_of` within the load cap and the pins, or the final answer if none is found."""
+    min_utilisation = peak_bounds(view) / np.maximum(view.load_cap, 1e-300)
+    if min_utilisation.max() > 1 + 1e-9:
+        return infeasible_answer(int(min_utilisation.argmax()))
+
+    # Balance the loads until each layer is within the cap.
+    speed = np.tile(view.speed, (view.layers, 1))
+    batch = PackingBatch(slot_weights(view), speed, view.slots, distinct=False)
+    allowed = padded_pins(view)
+    if allowed is not None:
         batch = replace(batch, allowed=allowed.swapaxes(1, 2))
-    placed = swaps.iterated_local_search(
-        batch, batch.greedy(), view.load_cap, int(CAP_ITERATIONS * effort(run)), run
-    )
-    over = np.flatnonzero(batch.peaks(placed) > view.load_cap)
-    if not len(over):
+    start = batch.greedy()
+    iterations = int(CAP_ITERATIONS * effort(run))
+    placed = iterated_local_search(batch, start, view.load_cap, iterations, run)
+
+    peaks = batch.peaks(placed)
+    overloaded = np.flatnonzero(peaks > view.load_cap)
+    if not len(overloaded):
         return expert_gpus(placed, view.width)
-    for layer in over.tolist():
+
+    # Try to prove the cap infeasible. Failing that, name the cap that the search did meet.
+    for layer in overloaded.tolist():
         if not run.stopping() and overload(view, layer) is not None:
             return infeasible_answer(layer)
-    ratio = (batch.peaks(placed)[over] * view.speed.sum() / batch.weights[over].sum(axis=1)).max()
+    peak_to_average = peaks[overloaded] * view.speed.sum() / batch.weights[overloaded].sum(axis=1)
+    feasible_cap = peak_to_average.max() + 5e-06  # This rounds it up at five decimals.
     note = (
-        f"No placement within the load cap was found; one exists for a cap of {ratio + 5e-06:.5f}."
+        f"No placement within the load cap was found; one exists for a cap of {feasible_cap:.5f}."
     )
     return Answer(notes=(note,))
 
 
-def _solve_fan_out(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: Run) -> Answer:
-    """Partition each layer by tabu search, and repeat while a time limit allows."""
-    proof = FanOutCertificate(bound=fan_out_bound(view))
-    usual_steps = int(np.clip(TABU_STEPS // view.layers, view.width // 2, 8 * view.width))
-    allowed = slot_mask(view)
-    rngs = [run.rng(f"layer {layer}") for layer in range(view.layers)]
-
-    def current() -> Answer:
-        return answer_of(view, relabelled(view, into_slots(view, gpu_of)), proof)
-
-    def sweep(steps: int) -> Answer:
-        stopped = None
-        for layer, rng in enumerate(rngs):
-            if run.stopping():
-                break
-            sub_run = run.part(1 / (view.layers - layer + 1))
-            cap = caps[layer] if caps else None
-            pins = None if allowed is None else allowed[layer]
-            gpu_of[layer] = tabu_search(view, layer, gpu_of[layer], cap, pins, steps, rng, sub_run)
-            stopped = stopped or sub_run.stopping()
-        return replace(current(), stopped_by=stopped)
-
-    def sweeps() -> Iterator[Answer]:
-        stale = 0
-        while stale < STALE_SWEEPS:
-            before = gpu_of.copy()
-            yield sweep(usual_steps)
-            stale = stale + 1 if (gpu_of == before).all() else 0
-
-    run.report("start", answer=current(), bound=proof.bound)
-    answer = sweep(int(effort(run) * usual_steps))
-    run.report("search", answer=answer, bound=proof.bound)
-    return _continue_search(answer, sweeps(), run)
+def _load_caps(view: View, allowed: BoolArray | None) -> list[LoadCap]:
+    """Return each layer's load cap, together with its part of the pins [L, experts, G]."""
+    # The margin keeps sums in another order from exceeding the cap by a rounding error.
+    capacity = view.load_cap[:, None] * view.speed * (1 - 1e-13)
+    caps = []
+    for layer, loads in enumerate(slot_weights(view)):
+        pins = None if allowed is None else allowed[layer]
+        caps.append(LoadCap(loads, capacity[layer], pins))
+    return caps
 
 
-def _add_replicas(view: View, placed: IntArray) -> IntArray:
-    """Fill the empty slots, layer after layer, with the replicas that save most.
+def _without_replicas(view: View) -> View:
+    """Return the view in which every expert is placed exactly once, on as few slots as possible."""
+    if not view.fills_slots:
+        return view
+
+    unreplicated = replace(view, slots=-(-view.experts // view.gpus), fills_slots=False)
+    if pin_shortage(unreplicated):
+        # The pins need the slots of the replicas on some GPUs.
+        return replace(unreplicated, slots=view.slots)
+    return unreplicated
+
+
+def _pad_to_slots(view: View, counts: FloatArray) -> FloatArray:
+    """Return transition counts with a dummy expert, without tokens, for each empty slot."""
+    gpu_level, _ = levels(view)
+    return gpu_level.padded(counts)
+
+
+def _full_placement(view: View, gpu_of: IntArray) -> IntArray:
+    """Return the placement [L, G, c] of `gpu_of`, with replicas if the instance asks for them."""
+    placed = into_slots(view, gpu_of)
+    if view.fills_slots:
+        _add_replicas(view, placed)
+    return placed
+
+
+def _add_replicas(view: View, placed: IntArray) -> None:
+    """Fill the empty slots of `placed`, layer after layer, with the replicas that save most.
 
     Tokens on a replica's GPU need not travel to the expert, and continue from that GPU instead.
     """
-    gpu_of, counts = expert_gpus(placed, view.experts), view.profile.transitions
+    gpu_of = expert_gpus(placed, view.experts)
+    counts = view.profile.transitions
+
+    # `demand` [G, E] counts the tokens on each GPU that need each expert of the layer. It is
+    # unknown in the first layer, whose savings are weighted by the experts' total loads instead.
     demand = np.zeros((view.gpus, view.experts))
     for layer, slots in enumerate(placed):
-        saving = view.distance[:, gpu_of[layer]] if layer > 0 else np.zeros_like(demand)
-        if layer < len(counts):
-            next_expert = counts[layer] / np.maximum(
-                counts[layer].sum(axis=1, keepdims=True), 1e-300
-            )
-            onward = view.distance[:, gpu_of[layer + 1]] @ next_expert.T
-            saving += onward[gpu_of[layer], np.arange(view.experts)] - onward
-        saving *= demand if layer else view.profile.loads[0]
+        tokens = demand if layer > 0 else view.profile.loads[0]
+        saving = _saving_per_token(view, gpu_of, layer) * tokens
         saving[holdings(slots, view.experts)] = -np.inf
+
         for gpu, ranking in enumerate(np.argsort(-saving, axis=1)):
+            if view.allowed is not None:
+                ranking = ranking[view.allowed[layer, gpu, ranking]]
             is_empty = slots[gpu] < 0
-            usable = ranking if view.allowed is None else ranking[view.allowed[layer, gpu, ranking]]
-            slots[gpu, is_empty] = np.resize(usable, is_empty.sum())
+            slots[gpu, is_empty] = np.resize(ranking, is_empty.sum())  # A short ranking repeats.
+
         if layer < len(counts):
-            taken = dispatch(view, demand, slots)[1]
-            demand = token_locations(view, slots, taken) @ counts[layer]
-    return placed
+            _, served = dispatch(view, demand, slots)
+            demand = token_locations(view, slots, served) @ counts[layer]
+
+
+def _saving_per_token(view: View, gpu_of: IntArray, layer: int) -> FloatArray:
+    """Return [G, E]: the distance that a replica of an expert saves a token on the same GPU."""
+    counts = view.profile.transitions
+    saving = np.zeros((view.gpus, view.experts))
+    if layer > 0:
+        saving += view.distance[:, gpu_of[layer]]
+
+    # `onward` [G, E] is the mean distance from a GPU to the next expert of an expert's tokens.
+    if layer < len(counts):
+        tokens = counts[layer].sum(axis=1, keepdims=True)
+        next_expert_probability = counts[layer] / np.maximum(tokens, 1e-300)
+        onward = view.distance[:, gpu_of[layer + 1]] @ next_expert_probability.T
+        saving += onward[gpu_of[layer], np.arange(view.experts)] - onward
+    return saving

@@ -1,8 +1,21 @@
 """Resumable ADMM for the semidefinite relaxation of balanced graph partitioning.
 
-The graph has the n experts of each of m consecutive layers as vertices, and token counts C as
-weights. Y[i, j] = 1 if two experts are in the same part (GPU or node), so maximising <C, Y> bounds
-the tokens that stay in their part.
+The graph's vertices are the n experts of each of m consecutive layers, and its weights C are the
+tokens between experts. Each layer is divided equally among P *parts*, which are GPUs or nodes. Let
+Y[i, j] be 1 if two experts are in the same part, so that <C, Y> tokens stay in their part. With J
+for the all-ones matrix, the relaxation is
+
+    maximise    <C, Y>
+    subject to  Y >= 0 and diag Y = 1                                       (the entry constraints)
+                Y - J / P has eigenvalues from 0 to m n / P that sum to (P - 1) m n / P,
+                and is orthogonal to each layer's indicator vector          (the spectral set)
+
+The spectral set is a scaled Fantope (Vu, Cho, Lei and Rohe, NeurIPS 2013). The alternating
+direction method of multipliers (ADMM) projects onto the two sets in turn. Its multipliers for the
+entry constraints give an upper bound on the tokens that stay, which `proofs/locality.py` computes.
+Any multipliers give a valid bound, so single precision and approximate eigenvectors will do.
+
+The constants are tuning values.
 """
 
 import numpy as np
@@ -15,92 +28,116 @@ from planner.solvers.contract import Run
 OVER_RELAXATION = 1.7
 """Over-relaxation factor of each step."""
 SPARE_VECTORS = 12
-"""Eigenvectors that are tracked beyond those in use."""
+"""Eigenvectors that are tracked from step to step, beyond those in use."""
+LOW_RANK_PENALTY_FACTOR = 1.5
+"""Factor on the penalty if eigenvectors are tracked, since shorter steps change them less."""
+MAX_STORED_MULTIPLIER = 2**15
+"""The certificate stores the multipliers as integers up to this size, with a common scale."""
 
 
 def has_low_rank(level: Level) -> bool:
-    """Return whether the solution has so low a rank that tracking its eigenvectors pays."""
+    """Return whether there are few, large parts, so that tracking Y's eigenvectors saves time."""
     return level.size >= 32 and level.size >= 4 * level.parts
 
 
 class SdpRelaxation:
-    """Multipliers of Y >= 0 and diag Y = 1 for the padded `counts` [m - 1, n, n] of a window.
+    """The state of ADMM for one window of m layers.
 
-    ADMM alternates between these constraints and the convex hull of the scaled projections (the
-    Fantope; Vu, Cho, Lei and Rohe, NeurIPS 2013). Single precision and approximate eigenvectors
-    will do, as any multipliers give a bound.
+    Parameters
+    ----------
+    counts
+        [m - 1, n, n] tokens from each expert to each expert of the next layer.
+    level
+        The number of `parts`, and the `size` of a part in experts per layer.
     """
 
     def __init__(self, counts: FloatArray, level: Level) -> None:
         self.counts = counts
         self.level = level
-        self.point: FloatArray | None = None
-        """The last iterate; its projection is Y, and the difference the scaled multipliers."""
-        self.basis: FloatArray | None = None
-        """The leading eigenvectors of the last step, if they are tracked."""
+        self.iterate: FloatArray | None = None
+        """[m n, m n] the last iterate before its projection onto the entry constraints."""
+        self.tracked_vectors: FloatArray | None = None
+        """[m n, k] the leading eigenvectors of the last step, if they are tracked."""
 
     def advance(self, iterations: int, run: Run) -> Window:
-        """Return the multipliers after some more iterations."""
-        gains = chain_matrix(self.counts)
-        order = len(gains)
+        """Run some more iterations, and return the window with the resulting multipliers."""
+        weights = chain_matrix(self.counts)
+        order = len(weights)
         parts = self.level.parts
-        penalty = float(np.linalg.norm(gains)) * parts**0.5 / order or 1.0
+
+        # The penalty is the norm of C over the norm of a partition's Y, which is m n / sqrt(P).
+        penalty = float(np.linalg.norm(weights)) * parts**0.5 / order
+        if penalty == 0:
+            penalty = 1.0
         if has_low_rank(self.level):
-            penalty *= 1.5  # Shorter steps change the eigenvectors less.
-        gradient: FloatArray = (gains / penalty).astype("float32")
-        if self.point is None:
+            penalty *= LOW_RANK_PENALTY_FACTOR
+        gradient: FloatArray = (weights / penalty).astype("float32")
+
+        # `primal` is Y, and `dual` holds the multipliers divided by the penalty.
+        if self.iterate is None:
             primal = np.full_like(gradient, 1 / parts)
             dual = np.zeros_like(gradient)
         else:
-            primal = _project_entries(self.point)
-            dual = primal - self.point
+            primal = _project_entries(self.iterate)
+            dual = primal - self.iterate
+
         for _ in range(iterations):
             if run.stopping():
                 break
-            in_fantope = self._nearest_in_fantope(primal + dual + gradient)
-            self.point = OVER_RELAXATION * in_fantope - (OVER_RELAXATION - 1) * primal - dual
-            primal = _project_entries(self.point)
-            dual = primal - self.point
-        # With two parts, Y >= 0 follows from the other constraints.
-        kept = dual.diagonal() if parts == 2 else dual[np.triu_indices(order)]
-        # The certificate stores the multipliers as small integers with a common scale.
-        unit = float(np.abs(kept).max()) / 2**15 or 1.0
-        multipliers = np.rint(kept / unit).astype(np.int64)
+            spectral = self._project_spectrum(primal + dual + gradient)
+            self.iterate = OVER_RELAXATION * spectral - (OVER_RELAXATION - 1) * primal - dual
+            primal = _project_entries(self.iterate)
+            dual = primal - self.iterate
+
+        # With two parts, Y >= 0 follows from the other constraints, so only the diagonal counts.
+        stored = dual.diagonal() if parts == 2 else dual[np.triu_indices(order)]
+        unit = float(np.abs(stored).max()) / MAX_STORED_MULTIPLIER or 1.0
+        multipliers = np.rint(stored / unit).astype(np.int64)
         return Window(layers=len(self.counts) + 1, multipliers=multipliers, scale=unit * penalty)
 
-    def _nearest_in_fantope(self, matrix: FloatArray) -> FloatArray:
-        """Project a matrix onto the Fantope, by projecting its eigenvalues."""
+    def _project_spectrum(self, matrix: FloatArray) -> FloatArray:
+        """Project a matrix onto the spectral set, by projecting its eigenvalues."""
         # Unlike NumPy's, these routines compute in single precision.
         from scipy.linalg import eigh, qr
 
-        parts = self.level.parts
+        # Deflation makes the layers' indicator vectors the lowest eigenvectors, so they drop out.
         matrix = deflated(matrix, self.counts.shape[1])
-        if self.basis is None:
+        if self.tracked_vectors is None:
             values, vectors = eigh(matrix, driver="evd", check_finite=False)
         else:
             # Rayleigh-Ritz on one block Krylov step from the previous eigenvectors.
-            krylov = np.hstack([self.basis, matrix @ self.basis])
-            space = qr(krylov, mode="economic", check_finite=False)[0]
-            values, vectors = eigh(space.T @ matrix @ space, driver="evd", check_finite=False)
-            vectors = space @ vectors
-        values = _project_capped_simplex(values, len(matrix) / parts, parts - 1).astype("float32")
+            krylov = np.hstack([self.tracked_vectors, matrix @ self.tracked_vectors])
+            basis, _ = qr(krylov, mode="economic", check_finite=False)
+            values, vectors = eigh(basis.T @ matrix @ basis, driver="evd", check_finite=False)
+            vectors = basis @ vectors
+
+        order = len(matrix)
+        parts = self.level.parts
+        values = _project_capped_simplex(values, order / parts, parts - 1).astype("float32")
         is_used = values > 0
-        tracked = int(is_used.sum()) + SPARE_VECTORS
-        tracks = has_low_rank(self.level) and 4 * tracked <= len(matrix)
-        self.basis = vectors[:, -tracked:].copy() if tracks else None
-        used = vectors[:, is_used]
-        return np.asarray((used * values[is_used]) @ used.T + 1 / parts)
+
+        # Tracking pays only while it needs at most a quarter of all eigenvectors.
+        tracked_count = int(is_used.sum()) + SPARE_VECTORS
+        self.tracked_vectors = None
+        if has_low_rank(self.level) and 4 * tracked_count <= order:
+            self.tracked_vectors = vectors[:, -tracked_count:].copy()
+
+        used_vectors = vectors[:, is_used]
+        return np.asarray((used_vectors * values[is_used]) @ used_vectors.T + 1 / parts)
 
 
-def _project_entries(point: FloatArray) -> FloatArray:
+def _project_entries(matrix: FloatArray) -> FloatArray:
     """Return the projection onto Y >= 0 and diag Y = 1."""
-    primal: FloatArray = np.maximum(point, 0)
-    np.fill_diagonal(primal, 1)
-    return primal
+    projected: FloatArray = np.maximum(matrix, 0)
+    np.fill_diagonal(projected, 1)
+    return projected
 
 
 def _project_capped_simplex(values: FloatArray, cap: float, count: int) -> FloatArray:
-    """Project onto the capped simplex: values from 0 to `cap` that sum to `count` x `cap`."""
-    shifts = np.sort(np.append(values, values - cap))[::-1]
-    sums = np.clip(values - shifts[:, None], 0, cap).sum(axis=1)
-    return np.asarray(np.clip(values - float(np.interp(count * cap, sums, shifts)), 0, cap))
+    """Return the nearest vector with entries from 0 to `cap` that sum to `count` x `cap`."""
+    # The result is clip(values - shift, 0, cap). Its sum is piecewise linear in the shift, so
+    # interpolating between the breakpoints finds the shift exactly.
+    breakpoints = np.sort(np.append(values, values - cap))[::-1]
+    sums = np.clip(values - breakpoints[:, None], 0, cap).sum(axis=1)
+    shift = float(np.interp(count * cap, sums, breakpoints))
+    return np.asarray(np.clip(values - shift, 0, cap))
