@@ -159,8 +159,8 @@ def _choose_slots(
 ) -> tuple[IntArray, IntArray, IntArray]:
     """Return, for n `layers`, the donor's slot, the taker's slot, and the moves that this takes.
 
-    The moves are 1 if the two slots are the same, 2 if they differ, and 0 if there are none. All
-    arguments up to `can_host` are [n, G c], by slot. `may_receive` is [L, G, E].
+    The moves are 1 if the two slots are the same, 2 if they differ, and 0 if no slots qualify.
+    The arguments up to `can_host` are [n, G c], by slot, and `may_receive` is [L, G, E].
     """
     # If possible, the taker goes directly into the freed slot.
     cost = donor_load + tie_break

@@ -45,8 +45,8 @@ def solve(view: View, run: Run) -> Answer:
     node_sizes = np.bincount(view.node)
     for node, gpus in enumerate(node_sizes):
         # Select the node's m experts [L, m] and the tokens [L - 1, m, m] between them.
-        _, experts = np.nonzero(node_of == node)
-        experts = experts.reshape(view.layers, -1)
+        _, flat_experts = np.nonzero(node_of == node)
+        experts = flat_experts.reshape(view.layers, -1)
         node_counts = counts[layer[:-1, None], experts[:-1, :, None], experts[1:, None]]
 
         node_run = ilp_run.part(GPU_TIME_SHARE / (view.nodes - node))

@@ -26,7 +26,7 @@ from planner.solvers.expert_placement.common.pins import GroupAssignmentError
 NO_GROUP_ASSIGNMENT = "No plan was found that keeps both `pin` and `limits.groups_on_nodes`."
 LOOSE = "The bound assumes a new placement for every step, so it may be out of reach."
 NOTICEABLE_GAP = 1e-4
-"""Relative gap above which a plan is not called optimal, and `step_load` gets the note `LOOSE`."""
+"""Relative gap above which an answer for `step_load` gets the note `LOOSE`."""
 
 
 def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:

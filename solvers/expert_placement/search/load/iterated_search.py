@@ -119,7 +119,7 @@ def _perturb(
 ) -> IntArray:
     """Return a random, feasible variation of `placed` [n, G, c], which may be overwritten.
 
-    Some redundant slots go to other experts. Then the replicas are packed anew if `repack` is set
+    Some redundant slots go to other experts. Then the replicas are packed again if `repack` is set
     and there are redundant slots. Otherwise a few of them are swapped.
     """
     row_count, experts = batch.weights.shape

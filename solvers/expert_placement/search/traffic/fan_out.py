@@ -101,7 +101,7 @@ def tabu_search(
         if np.isinf(change[first, second]) or run.stopping():
             break
 
-        # Make the swap, and count anew the tokens that choose either expert.
+        # Make the swap, and recount the tokens that choose either expert.
         previous = current.copy()
         current[first], current[second] = current[second], current[first]
         affected = tokens[is_chosen[first] | is_chosen[second]]

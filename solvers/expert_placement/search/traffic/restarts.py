@@ -231,8 +231,8 @@ def _hierarchical_start(
     gpu_of = np.empty_like(node_of)
     for node in range(view.nodes):
         # Select the node's m experts [layers, m] and the tokens [layers - 1, m, m] between them.
-        _, experts = np.nonzero(node_of == node)
-        experts = experts.reshape(view.layers, -1)
+        _, flat_experts = np.nonzero(node_of == node)
+        experts = flat_experts.reshape(view.layers, -1)
         counts = chain.counts[layer[:-1, None], experts[:-1, :, None], experts[1:, None]]
 
         gpu_in_node = LayerChain.uniform(counts, gpus_per_node).anneal(sweeps, rng, run)
