@@ -1,4 +1,8 @@
-"""The array form of a problem's plans: what a problem declares for `planner.evaluator`."""
+"""The array form of a problem's plans: what a problem declares for `planner.evaluator`.
+
+Users who write their own search need to evaluate many plans quickly. An `ArrayForm` encodes each
+plan of one instance as a numpy array of a fixed shape, and scores a whole stack of them at once.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Mapping, Sequence
@@ -31,7 +35,7 @@ class ArrayForm(ABC):
     axes: Mapping[str, Sequence[Hashable]]
     """Name and labels of each axis of one plan, in the user's names and order."""
     work_size: int
-    """Numbers in the largest temporary array per plan, which sets the size of a chunk."""
+    """Entries per plan in the largest temporary array; it limits the plans scored at once."""
     limits: tuple[float, float] = (0, float("inf"))
     """The range outside which an entry describes no plan, not even an infeasible one."""
     is_integer: bool = False

@@ -1,4 +1,8 @@
-"""Number columns inside plans and certificates: read-only numpy arrays that JSON shows as lists."""
+"""Number columns inside plans and certificates: read-only numpy arrays that JSON shows as lists.
+
+Annotate a pydantic field with `Integers`, `Floats`, `IntegerTable` or `FloatTable`. It then accepts
+a list or an array, checks its shape and type, and stores a read-only copy.
+"""
 
 from typing import Annotated, Any
 
@@ -42,19 +46,25 @@ class Column:
         self.axes = axes
 
     def _read(self, value: object) -> NDArray[Any]:
+        """Validate a value, and return it as a read-only array."""
         try:
             array = np.asarray(value)
             if array.size == 0:
                 array = array.astype(self.kind).reshape((0,) * self.axes)
         except ValueError:
             raise field_error("array-shape", "the rows have different lengths", _FIX) from None
+
         if array.ndim != self.axes:
             raise field_error(
                 "array-shape", f"the array has {array.ndim} dimensions, not {self.axes}", _FIX
             )
-        if array.dtype.kind not in ("iu" if self.kind is np.int64 else "iuf"):
+
+        # In numpy's codes, `i` and `u` are signed and unsigned integers, and `f` are floats.
+        accepted_kinds = "iu" if self.kind is np.int64 else "iuf"
+        if array.dtype.kind not in accepted_kinds:
             wanted = "integers" if self.kind is np.int64 else "numbers"
             raise field_error("array-type", f"all entries of this array must be {wanted}", _FIX)
+
         array = array.astype(self.kind)
         if self.kind is np.float64 and not np.isfinite(array).all():
             raise field_error("array-not-finite", "an entry is NaN or infinite", _FIX)

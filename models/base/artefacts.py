@@ -33,11 +33,16 @@ class Certificate(_Artefact):
 
 
 def _same(one: object, other: object) -> bool:
+    """Compare two values recursively; pydantic's own `==` fails on numpy arrays."""
     if isinstance(one, np.ndarray) or isinstance(other, np.ndarray):
         return np.array_equal(np.asarray(one), np.asarray(other))
+
     if isinstance(one, Record):
-        pairs = ((getattr(one, name), getattr(other, name)) for name in type(one).model_fields)
-        return type(one) is type(other) and all(_same(*pair) for pair in pairs)
+        if type(one) is not type(other):
+            return False
+        fields = type(one).model_fields
+        return all(_same(getattr(one, name), getattr(other, name)) for name in fields)
+
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(_same(one[key], other[key]) for key in one)
     if isinstance(one, tuple | list) and isinstance(other, tuple | list):

@@ -2,6 +2,8 @@
 
 Both versions have the same fields, whose class defaults are those of version 1. The loader sets the
 new values, so evaluators, methods and `verify` never ask for the version.
+
+An instance is a tree of frozen pydantic models (records), and a path names one field in that tree.
 """
 
 import re
@@ -19,10 +21,10 @@ class Default:
     """A field whose default differs between versions 1 and 2."""
 
     path: str
-    """As `--set` takes it, such as `workload.collective.algorithm`."""
+    """The path of the field, as `--set` takes it, such as `workload.collective.algorithm`."""
     value: Callable[[Any], Any]
-    """The typed value of version 2 for an instance. It runs before `cross_check`, and after the
-    earlier entries of the table."""
+    """Returns the default of version 2 for an instance. That instance has the earlier entries of
+    `_defaults` applied, but has not passed `cross_check` yet."""
     meaning: str
     """What that value describes, as a noun phrase: `NCCL's ring`."""
     matters: Callable[[Any], bool] = lambda _: True
@@ -34,11 +36,11 @@ class Default:
         return self.path.rpartition(".")[2]
 
     def record(self, instance: BaseModel) -> BaseModel | None:
-        """Return the part of an instance that has the field; `None` if it has no such part."""
-        found: Any = instance
+        """Return the record that contains the field; `None` if the instance has no such record."""
+        parent: Any = instance
         for step in steps_of(self.path)[:-1]:
-            found = found[int(step)] if step.isdigit() else getattr(found, step, None)
-        return found if hasattr(found, self.field) else None
+            parent = parent[int(step)] if step.isdigit() else getattr(parent, step, None)
+        return parent if hasattr(parent, self.field) else None
 
     def is_unset(self, instance: BaseModel) -> bool:
         """Return whether an instance has the field, and was given no value for it."""
@@ -55,7 +57,7 @@ class Default:
         return changed
 
     def stored(self, instance: Any) -> Any:
-        """Return the present value of the field as a file has it; `None` without the field."""
+        """Return the field's current value in JSON form; `None` if the instance lacks the field."""
         record = self.record(instance)
         if record is None:
             return None
@@ -68,11 +70,16 @@ def steps_of(path: str) -> list[str]:
     return re.findall(r"[\w*]+", path)
 
 
-def _with_value(part: Any, steps: Sequence[str], value: Any) -> Any:
+def _with_value(parent: Any, steps: Sequence[str], value: Any) -> Any:
+    """Return a copy of a record or tuple, with `value` at the path that `steps` lead along."""
     if not steps:
         return value
-    step, *inner = steps
+
+    step, *inner_steps = steps
     if step.isdigit():
-        at = int(step)
-        return (*part[:at], _with_value(part[at], inner, value), *part[at + 1 :])
-    return part.model_copy(update={step: _with_value(getattr(part, step), inner, value)})
+        index = int(step)
+        entry = _with_value(parent[index], inner_steps, value)
+        return (*parent[:index], entry, *parent[index + 1 :])
+
+    field_value = _with_value(getattr(parent, step), inner_steps, value)
+    return parent.model_copy(update={step: field_value})

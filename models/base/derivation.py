@@ -20,9 +20,9 @@ class Derivation:
     """What the loader knows of derived fields, so that answers can name the user's own."""
 
     sources: Mapping[str, str] = field(default_factory=dict)
-    """As `Expansion.sources`."""
+    """For each derived path, the field that users edit: `{"clusters[0]": "cluster.pools[1]"}`."""
     efficiencies: Mapping[str, float] = field(default_factory=dict)
-    """As `Expansion.efficiencies`."""
+    """For lists such as `topology.links`, their payload rates as a share of the written rates."""
     row_files: tuple[RowFile, ...] = ()
     synonyms: Mapping[tuple[str | int, ...], str] = field(default_factory=dict)
     """The user's key for a field of a list's entries: `capacity` for `(topology, links, rate)`."""

@@ -1,4 +1,7 @@
-"""What can go wrong, classified by who can fix it.
+"""The exceptions of the planner, classified by who can fix them, and the records of input errors.
+
+A check of an instance yields an `Issue`. The loader adds the file and line to make it a `Finding`,
+and raises all findings together in one `InputError`.
 
 Expected outcomes (infeasible, stopped by a limit) are results, never exceptions.
 """
@@ -6,6 +9,8 @@ Expected outcomes (infeasible, stopped by a limit) are results, never exceptions
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
+
+_MAX_LISTED_PLACES = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,34 +44,40 @@ class Finding:
 
     def __str__(self) -> str:
         """Return one line: where, code, a message and a suggested fix."""
-        at = [str(part) for part in (self.file, self.line, self.column) if part is not None]
-        where = ":".join(at) + ": " if at else ""
+        location = [str(item) for item in (self.file, self.line, self.column) if item is not None]
+        where = ":".join(location) + ": " if location else ""
         path = f"{self.path}: " if self.path else ""
         return f"{where}[{self.code}] {path}{self.message}. {self.fix}"
 
 
 def grouped(findings: Iterable[Finding]) -> list[str]:
-    """Return a line per finding; equal ones in several entries of a list share the first's line."""
+    """Return one line per finding; the same error in several entries of a list gets one line."""
     groups: dict[tuple[object, ...], list[Finding]] = {}
     for finding in findings:
-        any_entry = re.sub(r"\[\d+\]", "[*]", finding.path)
-        key: tuple[object, ...] = (finding.file, finding.code, any_entry)
+        path_without_indices = re.sub(r"\[\d+\]", "[*]", finding.path)
+        key: tuple[object, ...] = (finding.file, finding.code, path_without_indices)
         # A column without a unit is one error, although each message quotes its own number.
         if finding.code != "quantity-unit-missing":
             key += (finding.message, finding.fix)
         groups.setdefault(key, []).append(finding)
+
     return [f"{first}{_repeats(others)}" for first, *others in groups.values()]
 
 
 def _repeats(others: list[Finding]) -> str:
-    """Return the sentence that says where else an error occurs; nothing if it does not."""
+    """Return a sentence that lists the further occurrences of an error; empty if there are none."""
     if not others:
         return ""
-    where = (each.path if each.line is None else f"line {each.line}" for each in others)
-    places = list(dict.fromkeys(filter(None, where)))
-    listed = ", ".join(places[:3]) + (", ..." if places[3:] else "")
+
+    places = (other.path if other.line is None else f"line {other.line}" for other in others)
+    distinct_places = list(dict.fromkeys(filter(None, places)))
+    listed = ", ".join(distinct_places[:_MAX_LISTED_PLACES])
+    if len(distinct_places) > _MAX_LISTED_PLACES:
+        listed += ", ..."
+
     times = "once more" if len(others) == 1 else f"{len(others)} more times"
-    return f" The same error occurs {times}{f' ({listed})' if listed else ''}."
+    where = f" ({listed})" if listed else ""
+    return f" The same error occurs {times}{where}."
 
 
 class PicklableError(Exception):
@@ -115,20 +126,21 @@ def refuse(code: str, message: str, fix: str, path: str = "") -> InputError:
 
 def repeated(loc: tuple[str | int, ...], names: Iterable[str]) -> Iterator[Issue]:
     """Yield an error for each entry of the list at `loc` whose `name` an earlier one has."""
-    first: dict[str, int] = {}
-    for at, name in enumerate(names):
-        if first.setdefault(name, at) != at:
+    seen: set[str] = set()
+    for index, name in enumerate(names):
+        if name in seen:
             message = f"`{name}` is the name of two of the {loc[-1]}"
             fix = "Give each a unique name."
-            yield Issue(code="name-repeated", loc=(*loc, at, "name"), message=message, fix=fix)
+            yield Issue(code="name-repeated", loc=(*loc, index, "name"), message=message, fix=fix)
+        seen.add(name)
 
 
 class StoppedError(Exception):
-    """Leaves a search whose run is over. Whoever started the search catches it."""
+    """Aborts a search at the time limit or on an interrupt; the search's caller catches it."""
 
 
 class SpentError(Exception):
-    """Leaves a search that has used up its steps. Whoever gave it the steps catches it.
+    """Aborts a search that has used up its step budget; the code that set the budget catches it.
 
     Unlike after `StoppedError`, the method goes on, and the outcome does not depend on a clock.
     """

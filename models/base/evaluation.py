@@ -1,10 +1,16 @@
-"""What an evaluator and a certificate check answer, in the same words for every problem."""
+"""The results of evaluating a plan and of checking a certificate, common to all problems.
+
+A problem's evaluator returns an `Evaluation`: a plan's objectives, metrics and violations.
+Its certificate check returns a `CheckedBound`: the bound on all plans that a certificate, such as a
+set of dual variables, proves. Neither needs a solver.
+"""
 
 from collections.abc import Mapping
 from typing import Literal
 
 from planner.models.base.record import Record
 
+# The violation codes that several problems share, each with its meaning and an example.
 VIOLATIONS = {
     "unknown-step": ("The plan names a step that the workload does not have.", "`step: 9`"),
     "plan-shape": ("The columns of a plan differ in length.", "10 flows, 9 spines"),
@@ -64,8 +70,8 @@ class PlanWarning(Record):
     """What is wrong or assumed, with its numbers, and what to do about it."""
 
     def __str__(self) -> str:
-        is_complete = f"`{self.field}" in self.message or f"{self.field}=" in self.message
-        return self.message if is_complete else f"{self.message} See `{self.field}`."
+        names_field = f"`{self.field}" in self.message or f"{self.field}=" in self.message
+        return self.message if names_field else f"{self.message} See `{self.field}`."
 
 
 class Evaluation(Record):

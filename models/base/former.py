@@ -1,6 +1,6 @@
 """Marks the fields that only restore the behaviour of an earlier release, or have no effect.
 
-They load as ever, but only the JSON Schemas and the page on upgrading list them.
+They load like other fields, but only the JSON Schemas and the page on upgrading list them.
 """
 
 from typing import Annotated, TypeVar
@@ -31,4 +31,6 @@ def switched_on(owner: Owner, section: str, *names: str) -> Owner:
     unset = [name for name in names if getattr(record, name) is None]
     if not unset:
         return owner
-    return owner.model_copy(update={section: record.model_copy(update=dict.fromkeys(unset, True))})
+
+    updated_record = record.model_copy(update=dict.fromkeys(unset, True))
+    return owner.model_copy(update={section: updated_record})

@@ -1,4 +1,4 @@
-"""Sums by group, for arrays of millions of entries."""
+"""Group-by operations on arrays of millions of entries: minima, sums, orders and ranks."""
 
 import numpy as np
 
@@ -7,9 +7,9 @@ from planner.models.base.arrays import FloatArray, IntArray
 
 def least_by(group: IntArray, amount: FloatArray, groups: int) -> FloatArray:
     """Return the smallest amount of each group; zero where a group is empty."""
-    least = np.full(groups, np.inf)
-    np.minimum.at(least, group, amount)
-    return np.where(np.isfinite(least), least, 0.0)
+    minima = np.full(groups, np.inf)
+    np.minimum.at(minima, group, amount)
+    return np.where(np.isfinite(minima), minima, 0.0)
 
 
 def sum_by(group: IntArray, amount: FloatArray, *shape: int) -> FloatArray:
@@ -22,10 +22,10 @@ def sum_by(group: IntArray, amount: FloatArray, *shape: int) -> FloatArray:
 
 
 def order_by(size: FloatArray, *ends: IntArray) -> IntArray:
-    """Return the stable order by the last of `ends`, then the one before, and at last by `size`.
+    """Return `np.lexsort((size, *ends))`: the last of `ends` is the main key, and `size` the least.
 
-    What `np.lexsort` returns, in a fraction of its time: numbers of leaves or nodes (not negative)
-    are short enough for radix sort.
+    `ends` are non-negative numbers of leaves or nodes. These usually fit into 16 bits, for which
+    numpy uses a radix sort, so this takes a fraction of the time of `np.lexsort`.
     """
     order = np.argsort(size, kind="stable")
     for end in ends:
@@ -39,9 +39,11 @@ def rank_by(key: IntArray) -> IntArray:
     """Return the number of earlier entries with the same key, for each entry."""
     if (key[1:] > key[:-1]).all():
         return np.zeros(len(key), dtype=np.int64)
+
+    # In sorted order, equal keys form a run, and an entry's rank is its offset in that run.
     order = np.argsort(key, kind="stable")
-    first = np.flatnonzero(np.diff(key[order], prepend=-1))
-    count = np.diff(first, append=len(key))
+    run_starts = np.flatnonzero(np.diff(key[order], prepend=-1))
+    run_lengths = np.diff(run_starts, append=len(key))
     rank = np.empty(len(key), dtype=np.int64)
-    rank[order] = np.arange(len(key)) - np.repeat(first, count)
+    rank[order] = np.arange(len(key)) - np.repeat(run_starts, run_lengths)
     return rank

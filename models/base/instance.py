@@ -1,4 +1,18 @@
-"""What every instance has: a problem, a version, a name, and one canonical JSON form."""
+"""`Instance`, the base class of every problem's input, with its canonical JSON form and digest.
+
+An instance is a frozen pydantic model. `data` returns its canonical form, and `fingerprint` is the
+SHA-256 by which instances are compared. Large arrays may be in *side-cars*: data files beside the
+instance, whose digests are part of the fingerprint.
+
+Most private methods are hooks, which a problem may override and which shared code calls:
+
+- On loading: `_with_defaults`, `corrected`, `cross_check`, `_notes_on_names` and `_unused`.
+- On solving: `_attempts` lists fallbacks for defaults that may leave no feasible plan. `_prepared`
+  fills in the fields that need a search, such as periods. A problem may also have two *variants*
+  of an instance, one for each kind of plan, which are solved in turn.
+- On evaluating a given plan: `_prepared_as` and `_preparations_for` restore the prepared fields.
+- On answering: `_question` restates the input.
+"""
 
 import functools
 import hashlib
@@ -18,10 +32,10 @@ from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import Sidecar
 
 SAME = {"same_as": "data"}
-"""In what the user wrote, stands for a bulky field whose value is found in the canonical data."""
+"""Replaces a large field in the stored copy of the user's input; its value is then in `data`."""
 
 _PLAIN = (str, int, float, bool, None, type(None), ...)
-"""Types that hold nothing, and the dots of `tuple[X, ...]`."""
+"""Type arguments that cannot contain a side-car, including the dots of `tuple[X, ...]`."""
 
 
 class Origin(Record):
@@ -85,7 +99,7 @@ class Instance(Record):
         """Return a copy; `update` is not validated, unlike the changes of `planner.replace`."""
         copy = super().model_copy(update=update, deep=deep)
         if update:
-            copy._written = None
+            copy._written = None  # The user's input no longer describes the copy.
         return copy
 
     @property
@@ -107,36 +121,43 @@ class Instance(Record):
     def _question(self) -> Iterator[tuple[str, str]]:
         """Yield a label and a text for each line that restates the question in an answer.
 
-        They name the system, the workload, and the defaults that decide the plan (`_marked`).
+        The lines name the system, the workload, and the defaults that decide the plan (`_marked`).
         """
         summary = getattr(self, "summary", None)
         yield "question", f"{self.name}: {summary()}" if callable(summary) else self.name
-        if isinstance(objective := getattr(self, "objective", None), str):
+
+        objective = getattr(self, "objective", None)
+        if isinstance(objective, str):
             yield "objective", self._marked(objective.replace("_", " "), "objective")
 
     def _unused(self) -> Iterator[tuple[str, str]]:
-        """Yield the fields that the model of this instance ignores, each with the reason.
+        """Yield the path of each field that has no effect in this instance, with the reason.
 
-        A path is that of the user's file, with `[*]` for every entry of a list; a reason is a
-        clause without a full stop. Those that the user wrote get a warning, and decide no study.
+        A path is that of the user's file, with `[*]` for every entry of a list. A reason is a
+        clause without a full stop. If the user wrote such a field, there is a warning, and a study
+        does not base its decision on it.
         """
         yield from ()
 
     def _is_written(self, path: str) -> bool:
         """Return whether the user gave a field; `[*]` in its path stands for any entry."""
-        written, steps = self._written, steps_of(path)
+        steps = steps_of(path)
+
+        # Without a full copy of the user's input, pydantic's record of the set fields is used.
+        written = self._written
         is_abridged = not written or written.get(steps[0]) == SAME
         values: list[Any] = [self if is_abridged else written]
+
+        # `values` has everything that the path matches so far.
         for step in steps:
             if step == "*" or step.isdigit():
-                entries = (enumerate(each) for each in values if isinstance(each, list | tuple))
-                values = [x for each in entries for at, x in each if step in ("*", str(at))]
+                values = _list_entries(values, step)
             else:
-                values = [_given(each, step) for each in values]
-        return any(each is not None for each in values)
+                values = [_given(value, step) for value in values]
+        return any(value is not None for value in values)
 
     def _marked(self, text: str, *paths: str) -> str:
-        """Return the words for a value, with `(default)` if the user gave none of its fields."""
+        """Return `text`, followed by `(default)` if the user gave none of the fields at `paths`."""
         return text if any(map(self._is_written, paths)) else f"{text} (default)"
 
     def _own_defaults(self) -> tuple[Default, ...]:
@@ -145,8 +166,11 @@ class Instance(Record):
 
     def _with_defaults(self) -> Self:
         """Return the instance with the defaults of its version; the loader calls this."""
+        if self.schema_version <= 1:
+            return self
+
         instance = self
-        for default in self._own_defaults() if self.schema_version > 1 else ():
+        for default in self._own_defaults():
             instance = default.applied(instance)
         return instance
 
@@ -162,17 +186,20 @@ class Instance(Record):
         return self
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
-        """Yield the section and name of fields that change no plan, and that older studies lack."""
+        """Yield the section and name of each field that is left out of a study case's digest.
+
+        These fields change no plan, and older studies lack them.
+        """
         yield "topology", "protocol"
 
     def _attempts(self) -> list[Self]:
-        """Return the instance under ever weaker defaults; the first one with a plan is solved."""
+        """Return the instance with ever weaker defaults, to solve in turn until one has a plan."""
         return [self]
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
-        """Return the instance with the fields that take a search and that a result must store.
+        """Return the instance with values for the fields that need a search; a result stores them.
 
-        The search ends early when `is_over` returns true; by default it never does.
+        The search ends early when `is_over` returns true. The default, `bool()`, is always false.
         """
         return self
 
@@ -184,12 +211,12 @@ class Instance(Record):
         return prepared
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
-        """Return the instance with those fields as in a result's data, on which its plan rests."""
+        """Return the instance with the prepared fields copied from a result's `stored` data."""
         return self
 
     @property
     def _shares_bounds_with_variants(self) -> bool:
-        """Whether a bound without a scope also holds for the other variants of the instance."""
+        """Whether a bound on all plans of this variant also holds for the other variant."""
         return True
 
     @property
@@ -198,11 +225,11 @@ class Instance(Record):
         return False
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
-        """Yield the instance with such fields as a bare plan may rest on, the likeliest first."""
+        """Yield the prepared instances that a plan without a result may assume, likeliest first."""
         yield self
 
     def __eq__(self, other: object) -> bool:
-        """Return whether two instances say the same, whatever has been computed from them."""
+        """Return whether two instances have the same fingerprint; cached values do not count."""
         return isinstance(other, Instance) and self.fingerprint == other.fingerprint
 
     def __hash__(self) -> int:
@@ -218,13 +245,19 @@ class Instance(Record):
         """Return the canonical JSON values; defaults are left out, quantities keep a unit."""
         context = {"normalised": self.is_normalised}
         data = self.model_dump(mode="json", by_alias=True, exclude_defaults=True, context=context)
-        # Left out, a value of version 1 would be read back as the default of version 2.
-        for default in self._own_defaults() if self.schema_version > 1 else ():
-            if (value := default.stored(self)) is not None:
-                part: Any = data
-                for step in steps_of(default.path)[:-1]:
-                    part = part[int(step)] if step.isdigit() else part.setdefault(step, {})
-                part[default.field] = value
+        if self.schema_version <= 1:
+            return data
+
+        # The class defaults are those of version 1. If such a value were left out, it would be read
+        # back as the default of version 2, so these fields are always written.
+        for default in self._own_defaults():
+            value = default.stored(self)
+            if value is None:
+                continue
+            parent: Any = data
+            for step in steps_of(default.path)[:-1]:
+                parent = parent[int(step)] if step.isdigit() else parent.setdefault(step, {})
+            parent[default.field] = value
         return data
 
     def expanded_data(self) -> dict[str, Any]:
@@ -232,7 +265,7 @@ class Instance(Record):
         return self.model_copy(update=self._named_figures()).data()
 
     def _named_figures(self) -> dict[str, Any]:
-        """Return the fields that depend on a shipped table, with its figures in place of names."""
+        """Return the fields that name catalog entries, such as GPUs, with the values instead."""
         return {}
 
     def sidecars(self) -> tuple[Sidecar, ...]:
@@ -241,7 +274,7 @@ class Instance(Record):
 
     def sidecar_digests(self) -> dict[str, str]:
         """Return the SHA-256 of each data file, by its name in the instance."""
-        return {car.file: car.content.sha256 for car in self.sidecars()}
+        return {sidecar.file: sidecar.content.sha256 for sidecar in self.sidecars()}
 
     def sha256(self) -> str:
         """Return the digest of `expanded_data` together with those of the data files."""
@@ -261,13 +294,24 @@ def digest(value: object) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
-def _given(part: object, name: str) -> Any:
-    if isinstance(part, BaseModel):
-        return getattr(part, name) if name in part.model_fields_set else None
-    return part.get(name) if isinstance(part, Mapping) else None
+def _given(parent: object, name: str) -> Any:
+    """Return a field of a record or mapping if the user set it, and else `None`."""
+    if isinstance(parent, BaseModel):
+        return getattr(parent, name) if name in parent.model_fields_set else None
+    return parent.get(name) if isinstance(parent, Mapping) else None
+
+
+def _list_entries(values: list[Any], step: str) -> list[Any]:
+    """Return the entry at index `step`, or all entries for `*`, of each list among `values`."""
+    entries: list[Any] = []
+    for value in values:
+        if isinstance(value, list | tuple):
+            entries += [entry for index, entry in enumerate(value) if step in ("*", str(index))]
+    return entries
 
 
 def _sidecars(value: object) -> Iterator[Sidecar]:
+    """Yield every side-car inside a value, at any depth."""
     if isinstance(value, Sidecar):
         yield value
     elif isinstance(value, BaseModel):
@@ -285,29 +329,30 @@ def _sidecars(value: object) -> Iterator[Sidecar]:
 def _fields_with_sidecars(model: type[BaseModel]) -> tuple[str, ...]:
     """Return the fields of a model whose type can hold a side-car.
 
-    Lists of a million flows are never walked.
+    The search skips all other fields, which may be lists of a million flows.
     """
     fields = model.model_fields.items()
     return tuple(name for name, field in fields if _can_hold(field.annotation, frozenset()))
 
 
-def _can_hold(kind: Any, outer: frozenset[type[BaseModel]]) -> bool:
-    """Return whether a value of an annotated type can hold a side-car; of others it may.
+def _can_hold(annotation: Any, enclosing: frozenset[type[BaseModel]]) -> bool:
+    """Return whether a value of this type can contain a side-car; true for an unknown type.
 
-    `outer` are the models that the question is asked of already.
+    `enclosing` has the models that are being examined already, which ends recursive types.
     """
-    origin, arguments = get_origin(kind), get_args(kind)
-    if origin is Literal or kind in _PLAIN or origin is np.ndarray:
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
+    if origin is Literal or annotation in _PLAIN or origin is np.ndarray:
         return False
     if origin is Annotated:
-        return _can_hold(arguments[0], outer)
-    if arguments:
-        return any(_can_hold(argument, outer) for argument in arguments)
-    if not (isinstance(kind, type) and issubclass(kind, BaseModel)):
+        return _can_hold(arguments[0], enclosing)
+    if arguments:  # A union or a container.
+        return any(_can_hold(argument, enclosing) for argument in arguments)
+
+    is_model = isinstance(annotation, type) and issubclass(annotation, BaseModel)
+    if not is_model or issubclass(annotation, Sidecar):
         return True
-    if issubclass(kind, Sidecar):
-        return True
-    if kind in outer:
+    if annotation in enclosing:
         return False
-    fields = kind.model_fields.values()
-    return any(_can_hold(field.annotation, outer | {kind}) for field in fields)
+    fields = annotation.model_fields.values()
+    return any(_can_hold(field.annotation, enclosing | {annotation}) for field in fields)

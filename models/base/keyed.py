@@ -14,5 +14,6 @@ class Keyed(dict[Any, Any]):
 
 def keyed(members: Any) -> Any:
     """Return nested dicts as `Keyed`, and anything else, such as a PuLP expression, unchanged."""
-    is_plain = type(members) is dict
-    return Keyed({key: keyed(each) for key, each in members.items()}) if is_plain else members
+    if type(members) is not dict:  # A PuLP expression is a subclass of `dict`.
+        return members
+    return Keyed({key: keyed(member) for key, member in members.items()})

@@ -19,7 +19,7 @@ class LimitField:
     """The dimension of a field that is written with a unit."""
     is_count: bool = False
     in_force: Callable[[Any], float | None] | None = None
-    """From an instance to its own limit, where a keyword or a default may stand for a number."""
+    """Returns an instance's current limit, if a keyword or a default may stand for the number."""
     value_for: Callable[[Any, float], float | None] | None = None
     """From an instance and a limit on the metric to the field's value, where the two may differ;
     `None` if the field does not limit the metric in that instance."""
@@ -32,8 +32,9 @@ class LimitField:
         if self.is_count:
             value = math.floor(value)
 
-        own = (self.in_force or attrgetter(self.path))(instance)
+        read_limit = self.in_force or attrgetter(self.path)
+        current = read_limit(instance)
         sign = 1 if self.side == "at_most" else -1
-        if own is not None and sign * own <= sign * value:
+        if current is not None and sign * current <= sign * value:
             return None
         return f"{value!r} {self.unit.unit}" if self.unit else value

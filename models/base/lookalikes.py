@@ -1,4 +1,4 @@
-"""Names that split a group of rows in two, although probably one name was meant."""
+"""Detects names that differ only in case or punctuation, and were probably meant to be one."""
 
 import re
 import unicodedata
@@ -19,12 +19,19 @@ def lookalike_notes(names: Iterable[str], kind: str) -> list[str]:
     first_spelling: dict[str, str] = {}
     pairs = []
     for name in dict.fromkeys(names):
-        folded = _INVISIBLE.sub("", unicodedata.normalize("NFKC", name)).casefold()
-        first = first_spelling.setdefault(_NEEDLESS_JOINER.sub("", _JOINER.sub("_", folded)), name)
+        first = first_spelling.setdefault(_normal_form(name), name)
         if first != name:
             pairs.append(f"`{first}` and `{name}`")
     if not pairs:
         return []
+
     more = f" ({len(pairs) - _SHOWN} more pairs)" if pairs[_SHOWN:] else ""
     listed = ", ".join(pairs[:_SHOWN]) + more
     return [f"{listed} are read as different {kind}. If they are the same, spell them alike."]
+
+
+def _normal_form(name: str) -> str:
+    """Return a name in lower case, without invisible characters and joiners such as `-` or `_`."""
+    folded = _INVISIBLE.sub("", unicodedata.normalize("NFKC", name)).casefold()
+    with_underscores = _JOINER.sub("_", folded)
+    return _NEEDLESS_JOINER.sub("", with_underscores)

@@ -1,4 +1,8 @@
-"""What a metric or an objective is: its unit, its meaning, and whose figures a list holds."""
+"""The description of a metric or an objective: its unit, its meaning, and how it is displayed.
+
+Each problem declares one `Measure` per metric. Tables, plots and studies (sweeps over many cases)
+read them to label, format and rank the values.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,9 +24,9 @@ class Measure:
     unit: Unit = "1"
     """Unit of the value; `1` for counts, shares and names."""
     unit_on: Callable[[Any], Unit] | None = None
-    """From an instance to the unit there, where that is not always `unit`."""
+    """Returns the unit for an instance, if the unit depends on the instance."""
     label: str | None = None
-    """What people read where the name of the metric does not say it."""
+    """The text to display, if the metric's own name is not clear enough."""
     names: Callable[[Any], Sequence[str]] | None = None
     """Maps an instance to the labels of a list-valued metric; an integer metric is an index into
     them."""
@@ -39,17 +43,17 @@ class Measure:
     extends: str | None = None
     """A main metric that this one adds to. That is shown alone if both are equal."""
     breaks_ties: bool = False
-    """Whether methods optimise it among optimal plans, so that not every such plan will do."""
+    """Whether methods optimise it as a second objective, among plans that tie in the first."""
     caveat: Callable[[Mapping[str, Any]], str] | None = None
-    """From the metrics of a plan that has this one to a clause that studies put beside the figure,
-    such as `3 of 7 demands rejected`; empty if there is nothing to say."""
+    """Given all metrics of a plan, returns a clause that studies put beside its value, such as
+    `3 of 7 demands rejected`; empty if there is nothing to say."""
     limit_field: LimitField | None = None
     """The field through which a study passes a limit on this metric to the solver."""
     follows: tuple[str, ...] = ()
     """The objectives whose best plan also has the best value of this metric."""
 
     def unit_in(self, instance: Any | None) -> Unit:
-        """Return the unit on an instance; on an unknown one none is claimed that may be wrong."""
+        """Return the unit for an instance; `1` if it depends on the instance and that is `None`."""
         if self.unit_on is None:
             return self.unit
         return "1" if instance is None else self.unit_on(instance)

@@ -1,7 +1,10 @@
-"""Numbers as people write them: `1_000`, `1,000,000`, `90 %`, `7B`.
+"""Parses numbers as people write them: `1_000`, `1,000,000`, `90 %`, `7B`.
 
-A point stands before decimals. Where a comma could do the same (`0,5`), or points could stand
-between thousands (`1.000.000`), the text is refused with what it could mean.
+The decimal mark is a point. A text in which a comma could be the decimal mark (`0,5`), or points
+could separate thousands (`1.000.000`), is rejected with a message that gives its possible readings.
+
+`number_text` normalises the digits. `Written` is the pydantic annotation that applies it to a
+field, and that also reads a suffix such as `%` or `million`.
 """
 
 import math
@@ -28,17 +31,27 @@ INPUT_ERRORS = {
     ),
 }
 
-_PYTHON = re.compile(r"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,5})?")
-_PARTS = re.compile(r"([+-]?)(\d[\d.,_' ]*|\.\d+)((?:[eE][+-]?\d{1,5})?)")
-_BASED = re.compile(r"0[xX][0-9a-fA-F]{1,40}|0o[0-7]{1,40}")
-_GROUPS = re.compile(r"\d{1,3}(?:([_' ,])\d{3})(?:\1\d{3})*(?:\.\d*)?")
-_POINTS = re.compile(r"\d{1,3}(?:\.\d{3}){2,}")
-_COMMA = re.compile(r"(?:\d+|\d{1,3}(?:[.' ]\d{3})+),\d*")
-_THOUSANDS = re.compile(r"[1-9]\d{0,2},\d{3}")
-_TYPED = str.maketrans({"\u2212": "-", "\u2019": "'", "\u00a0": " ", "\u202f": " ", "\u2009": " "})
-"""What word processors and web pages put for a minus, an apostrophe and a blank."""
+_PYTHON_FLOAT = re.compile(r"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,5})?")
+"""A number that needs no change: `-1.5e3`."""
+_SIGN_DIGITS_EXPONENT = re.compile(r"([+-]?)(\d[\d.,_' ]*|\.\d+)((?:[eE][+-]?\d{1,5})?)")
+"""Splits a number into its sign, its digits with any separators, and its exponent."""
+_HEX_OR_OCTAL = re.compile(r"0[xX][0-9a-fA-F]{1,40}|0o[0-7]{1,40}")
+_UNDERSCORED = re.compile(r"\d+(?:_\d+)*(?:\.\d*(?:_\d+)*)?")
+"""Digits with underscores, as in Python: `10_00.5`."""
+_GROUPED_THOUSANDS = re.compile(r"\d{1,3}(?:([_' ,])\d{3})(?:\1\d{3})*(?:\.\d*)?")
+"""Groups of three digits with the same separator throughout: `1,000,000.5`, `1 000`."""
+_POINT_THOUSANDS = re.compile(r"\d{1,3}(?:\.\d{3}){2,}")
+"""Two or more points between groups of three digits: `1.000.000`."""
+_DECIMAL_COMMA = re.compile(r"(?:\d+|\d{1,3}(?:[.' ]\d{3})+),\d*")
+"""A single comma that may be a decimal mark: `0,5`, `1.000,5`."""
+_COMMA_THOUSANDS = re.compile(r"[1-9]\d{0,2},\d{3}")
+"""A single comma that may just as well separate thousands: `1,500`."""
+_TO_ASCII = str.maketrans(
+    {"\u2212": "-", "\u2019": "'", "\u00a0": " ", "\u202f": " ", "\u2009": " "}
+)
+"""Replaces the typographic minus, apostrophe and spaces of word processors and web pages."""
 
-_TAIL = re.compile(r"(.*?)(\s*(?:%|percent|[a-z]{1,8}))", re.IGNORECASE | re.DOTALL)
+_NUMBER_AND_SUFFIX = re.compile(r"(.*?)(\s*(?:%|percent|[a-z]{1,8}))", re.IGNORECASE | re.DOTALL)
 _SHARES = {"%": -2, "percent": -2}
 _COUNTS = {
     **dict.fromkeys(("k", "thousand"), 3),
@@ -46,104 +59,145 @@ _COUNTS = {
     **dict.fromkeys(("b", "bn", "g", "billion"), 9),
     **dict.fromkeys(("t", "tn", "trillion"), 12),
 }
-"""Powers of ten by the word behind a number."""
+"""The power of ten that each suffix stands for, as in `_SHARES`."""
+_MAX_NUMBER_LENGTH = 400
+"""Characters above which a text is not converted; the largest float has 309 digits."""
 
 
 def number_text(
     text: str, unit: str = "", most: float = math.inf, *, whole: bool = False
 ) -> str | None:
-    """Return a number as `float` reads it, or `None` where the text is none.
+    """Return a number without its separators, ready for `float`; `None` if the text is no number.
 
-    Raises an error (`number-ambiguous`) for a text that has two readings, or follows the rule of a
-    language in which points mean thousands. It spells out both, `unit` behind them, and offers
-    those that people can mean and the field takes: up to `most`, and `whole` if that is asked.
+    An ambiguous text raises the error `number-ambiguous`. The other arguments affect only that
+    error's message.
+
+    Parameters
+    ----------
+    unit
+        The unit or suffix that follows the number, which the message repeats.
+    most, whole
+        The field's largest value, and whether it takes only integers. The message suggests only
+        readings that the field would accept.
     """
-    text = text.translate(_TYPED).strip()
-    if _PYTHON.fullmatch(text):
+    text = text.translate(_TO_ASCII).strip()
+    if _PYTHON_FLOAT.fullmatch(text):
         return text
-    if _BASED.fullmatch(text):
+    if _HEX_OR_OCTAL.fullmatch(text):
         return str(int(text, 0))
-    match = _PARTS.fullmatch(text)
+
+    match = _SIGN_DIGITS_EXPONENT.fullmatch(text)
     if match is None:
         return None
-    sign, digits, power = match.groups()
+    sign, digits, exponent = match.groups()
+
     if "," in digits or digits.count(".") > 1:
-        _check_separators(sign, digits, f"{power}{unit}", most, whole=whole)
-    if re.fullmatch(r"\d+(?:_\d+)*(?:\.\d*(?:_\d+)*)?", digits) or _GROUPS.fullmatch(digits):
-        return sign + re.sub(r"[_' ,]", "", digits) + power
+        _check_separators(sign, digits, f"{exponent}{unit}", most, whole=whole)
+    if _UNDERSCORED.fullmatch(digits) or _GROUPED_THOUSANDS.fullmatch(digits):
+        return sign + re.sub(r"[_' ,]", "", digits) + exponent
     return None
 
 
-def _check_separators(sign: str, digits: str, rest: str, most: float, *, whole: bool) -> None:
-    """Raise an error where commas or points of `digits` leave more than one meaning."""
-    if _POINTS.fullmatch(digits):
-        start, _, decimals = digits.partition(".")
-        grouped, decimal = digits.replace(".", ""), f"{start}.{decimals.replace('.', '')}"
-        readings = {grouped: "points are thousands separators", decimal: "the first is decimal"}
-        meant = [grouped]
-    elif _COMMA.fullmatch(digits):
-        start, _, decimals = digits.partition(",")
-        start = re.sub(r"[.' ]", "", start)
-        meant = [f"{start}.{decimals or 0}"]
-        readings = {meant[0]: "the comma is decimal"}
-        if digits == f"{start},{decimals}":
-            grouped = (start + decimals).lstrip("0") or "0"
-            readings[grouped] = "it is a thousands separator"
-            meant += [grouped] if _THOUSANDS.fullmatch(digits) else []
+def _check_separators(sign: str, digits: str, suffix: str, maximum: float, *, whole: bool) -> None:
+    """Raise `number-ambiguous` if the commas or points in `digits` can be read in several ways."""
+    # `readings` maps each possible value to the rule that gives it. `likely` are those to suggest.
+    if _POINT_THOUSANDS.fullmatch(digits):
+        integer_part, _, decimals = digits.partition(".")
+        as_integer = digits.replace(".", "")
+        as_decimal = f"{integer_part}.{decimals.replace('.', '')}"
+        readings = {
+            as_integer: "points are thousands separators",
+            as_decimal: "the first is decimal",
+        }
+        likely = [as_integer]
+    elif _DECIMAL_COMMA.fullmatch(digits):
+        before_comma, _, decimals = digits.partition(",")
+        integer_part = re.sub(r"[.' ]", "", before_comma)
+        as_decimal = f"{integer_part}.{decimals or 0}"
+        readings = {as_decimal: "the comma is decimal"}
+        likely = [as_decimal]
+
+        # The comma can separate thousands only if no other separator does.
+        if integer_part == before_comma:
+            as_integer = (integer_part + decimals).lstrip("0") or "0"
+            readings[as_integer] = "it is a thousands separator"
+            if _COMMA_THOUSANDS.fullmatch(digits):
+                likely.append(as_integer)
     else:
         return
-    shown = [f"`{sign}{reading}{rest}` if {rule}" for reading, rule in readings.items()]
-    message = f"`{sign}{digits}{rest}` is {' and '.join(shown)}"
-    usable = [
-        f"`{sign}{reading}{rest}`"
-        for reading in meant
-        if float(reading) <= most and (float(reading).is_integer() or not whole)
-    ]
+
+    explanations = [f"`{sign}{reading}{suffix}` if {rule}" for reading, rule in readings.items()]
+    message = f"`{sign}{digits}{suffix}` is {' and '.join(explanations)}"
+
+    suggestions = []
+    for reading in likely:
+        value = float(reading)
+        if value <= maximum and (value.is_integer() or not whole):
+            suggestions.append(f"`{sign}{reading}{suffix}`")
+
     fix = "Use a decimal point and no thousands separators."
-    if usable:
-        fix = f"Write {' or '.join(usable)}: use a decimal point and no thousands separators."
+    if suggestions:
+        fix = f"Write {' or '.join(suggestions)}: use a decimal point and no thousands separators."
     raise field_error("number-ambiguous", message, fix)
 
 
 class Written:
-    """Marks a field as a number that people may write in their own ways.
+    """A pydantic annotation for a numeric field that also accepts texts such as `1_000` or `7B`.
 
-    Reads texts such as `1_000`, and those with one of the `words` behind the number. Whole fields
-    take `1e6` and `4.0`. A truth value is no number.
+    Booleans are rejected.
+
+    Parameters
+    ----------
+    words
+        The suffixes that may follow the number, each with its power of ten.
+    whole
+        Whether the field is an integer. It then also accepts `1e6` and `4.0`.
     """
 
     def __init__(self, words: Mapping[str, int] = MappingProxyType({}), *, whole: bool = False):
-        self._words, self._whole = words, whole
+        self._words = words
+        self._whole = whole
 
     def _read(self, value: object) -> object:
+        """Convert a value to a number where possible; pydantic validates the result."""
         kind = type(value)
         if kind is str:
             value = self._number(value)  # type: ignore[arg-type]
         elif kind is bool:
             raise PydanticKnownError("int_type" if self._whole else "float_type")
+
         if self._whole and type(value) is float and value.is_integer():
             return int(value)
+
+        # A share from 2 to 100 is probably a percentage without its sign.
         if self._words is _SHARES and isinstance(value, int | float) and 2 <= value <= 100:
             fix = f"Write `{value / 100:.12g}` or `{value:.12g} %`."
             raise field_error("out-of-range", f"`{value:.12g}` is above 1", fix)
         return value
 
     def _number(self, text: str) -> object:
-        """Return the number that a text writes, or the text."""
-        head, tail, power = text, "", 0
-        if self._words and (match := _TAIL.fullmatch(text.strip())) is not None:
-            head, tail = match.groups()
-            power = self._words.get(tail.strip().lower(), 0)
-        most = 10.0**-power if self._words is _SHARES else math.inf
-        found = None
-        if power or not tail:
-            found = number_text(head, tail, most, whole=self._whole)
-        if found is None or len(found) > 400:
+        """Return the number that a text stands for, or the text itself if it is no number."""
+        digits = text
+        suffix = ""
+        power = 0
+        match = _NUMBER_AND_SUFFIX.fullmatch(text.strip()) if self._words else None
+        if match is not None:
+            digits, suffix = match.groups()
+            power = self._words.get(suffix.strip().lower(), 0)
+        if suffix and not power:  # The suffix is unknown.
             return text
+
+        # A share is at most 1, or 100 per cent.
+        maximum = 10.0**-power if self._words is _SHARES else math.inf
+        number = number_text(digits, suffix, maximum, whole=self._whole)
+        if number is None or len(number) > _MAX_NUMBER_LENGTH:
+            return text
+
+        # Shifting the exponent in the text avoids the rounding error of a multiplication.
         if power:
-            mantissa, _, exponent = found.lower().partition("e")
-            found = f"{mantissa}e{int(exponent or 0) + power}"
-        return int(found) if found.lstrip("+-").isdigit() else float(found)
+            mantissa, _, exponent = number.lower().partition("e")
+            number = f"{mantissa}e{int(exponent or 0) + power}"
+        return int(number) if number.lstrip("+-").isdigit() else float(number)
 
     def __get_pydantic_core_schema__(
         self, source: object, handler: GetCoreSchemaHandler

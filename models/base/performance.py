@@ -1,4 +1,9 @@
-"""A plan's performance as data: the figure that its field compares, against current practice."""
+"""The records that compare a plan's performance with baselines; they are stored in a result.
+
+A *figure* is the metric by which practitioners compare plans, such as bus bandwidth or tokens per
+second. It may differ from the objective that the solver optimises. A `Practice` is a baseline, such
+as ECMP, with its value in that metric. `Performance` holds the plan's figures and all baselines.
+"""
 
 from typing import Literal
 

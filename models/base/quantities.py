@@ -3,6 +3,10 @@
 Values are stored as floats in one base unit per dimension (byte, byte per second, second, metre),
 each correctly rounded from the decimal text. An instance with `units: normalised` writes bare
 numbers for sizes and rates instead.
+
+`parse` splits a text into number and unit, looks up the unit's exact factor in `units`, and
+multiplies the two. `Quantity` is the pydantic annotation that applies it to a field, and the
+aliases at the end of this file, such as `Rate` and `Size`, are the types that instances use.
 """
 
 import functools
@@ -71,10 +75,12 @@ INPUT_ERRORS = {
     ),
 }
 
-_PLAIN = re.compile(
+_SIMPLE_QUANTITY = re.compile(
     r"\s*([+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,3})?)\s*((?:[^\W\d_]|/)\S{0,29})?\s*"
 )
-_OTHER = re.compile(r"(.*?\d\.?)(\s*(?:(?:1/|/|[^\W\d_])\D{0,39})?)")
+"""A plain float, and optionally a unit without spaces: `2.5 GB/s`. `[^\\W\\d_]` is any letter."""
+_FREE_FORM_QUANTITY = re.compile(r"(.*?\d\.?)(\s*(?:(?:1/|/|[^\W\d_])\D{0,39})?)")
+"""Splits any other text into number and unit: `1 000 GB per second`, `5 1/s`."""
 _PER = re.compile(r"\s*(?:/|\bper\b)\s*")
 _EXACT = Context(prec=1_100, traps=[])
 """Enough digits for the product of any number and any unit."""
@@ -89,17 +95,20 @@ class Dimension:
 
     name: str
     unit: str
+    """The base unit, in which values are stored."""
     examples: tuple[str, ...]
+    """Quantities to quote in error messages, each as a number, a space and a unit."""
     meaning: Callable[[str], units.Meaning]
-    """Returns what a unit stands for."""
+    """Maps a unit to its factor, to its two readings if it is ambiguous, or to `None`."""
     normalisable: bool = False
+    """Whether its values are bare numbers in an instance with `units: normalised`."""
 
 
 _RATES = ("400 Gbit/s", "25 GB/s")
 RATE = Dimension("rate", "B/s", _RATES, units.rate, normalisable=True)
-"""Of memory, of links between GPUs, of anything."""
+"""Any data rate, such as that of memory or of links between GPUs."""
 LINK_RATE = Dimension("rate", "B/s", _RATES, units.link_rate, normalisable=True)
-"""Of links and cards of a network, where `400G` is 400 Gbit/s."""
+"""The rate of a network link or NIC, where `400G` is 400 Gbit/s."""
 SIZE = Dimension("size", "B", ("16 MB", "16 MiB", "1 Gbit"), units.size, normalisable=True)
 MEMORY = replace(SIZE)
 """A size that is shown in GiB, as `nvidia-smi` and training logs show that of a GPU's memory."""
@@ -129,106 +138,153 @@ def parse(text: object, dimension: Dimension, *, normalised: bool = False) -> fl
 
 @functools.lru_cache(maxsize=1_024)
 def _read(text: str, dimension: Dimension, normalised: bool) -> float:
-    """Return what `parse` does of a text; tables hold the same few again and again."""
-    match = _PLAIN.fullmatch(text)
-    value, unit = match.groups() if match is not None else _take_apart(text, dimension, normalised)
-    if unit is None or (normalised and dimension.normalisable):
-        number = _bare(value, unit, dimension, normalised=normalised)
+    """Parse a text; cached, because tables repeat the same few quantities."""
+    unit: str | None
+    match = _SIMPLE_QUANTITY.fullmatch(text)
+    if match is not None:
+        value, unit = match.groups()
     else:
-        factor = _factor(unit, dimension)
-        if factor is None:
-            raise _bad_unit(value, unit, dimension)
-        if factor == 1:
-            number = float(value)
-        elif isinstance(factor, Fraction):
-            number = float(Fraction(value) * factor)
-        else:
-            number = float(_EXACT.multiply(Decimal(value), factor))
+        value, unit = _split_free_form(text, dimension, normalised)
+
+    if unit is None or (normalised and dimension.normalisable):
+        number = _bare_number(value, unit, dimension, normalised=normalised)
+    else:
+        number = _in_base_unit(value, unit, dimension)
+
     if number and not SMALLEST <= abs(number) <= LARGEST:
-        raise _beyond(number, value, dimension)
+        raise _range_error(number, value, dimension)
     return number
+
+
+def _in_base_unit(value: str, unit: str, dimension: Dimension) -> float:
+    """Multiply a decimal text by its unit's factor exactly, and round only the product."""
+    factor = _factor(unit, dimension)
+    if factor is None:
+        raise _unit_error(value, unit, dimension)
+
+    if factor == 1:
+        return float(value)
+    if isinstance(factor, Fraction):
+        return float(Fraction(value) * factor)
+    return float(_EXACT.multiply(Decimal(value), factor))
 
 
 def unit_in(heading: str, dimension: Dimension) -> str | None:
     """Return the unit in a heading such as `Traffic (MB)`; a single letter needs brackets."""
-    words = re.findall(r"[^\s_()\[\],:-]{2,}|(?<=[(\[])\w(?=[)\]])", heading[:200])
-    return next((word for word in reversed(words) if dimension.meaning(word) is not None), None)
+    # A candidate is a word of two or more characters, or one character in brackets. The last wins.
+    words: list[str] = re.findall(r"[^\s_()\[\],:-]{2,}|(?<=[(\[])\w(?=[)\]])", heading[:200])
+    for word in reversed(words):
+        if dimension.meaning(word) is not None:
+            return word
+    return None
 
 
 def dimension_of(text: str) -> Dimension | None:
-    """Return what a text with a unit measures; `None` where it is no quantity."""
-    match = _PLAIN.fullmatch(text)
-    unit = match[2] if match is not None else None
-    known = (SIZE, RATE, DURATION, LENGTH, FREQUENCY)
-    return next((each for each in known if unit and _factor(unit, each) is not None), None)
+    """Return the dimension of a text such as `5 ms`; `None` if it has no known unit."""
+    match = _SIMPLE_QUANTITY.fullmatch(text)
+    if match is None:
+        return None
+    _, unit = match.groups()
+    if not unit:
+        return None
+
+    for dimension in (SIZE, RATE, DURATION, LENGTH, FREQUENCY):
+        if _factor(unit, dimension) is not None:
+            return dimension
+    return None
 
 
 def factor_of(unit: str, dimension: Dimension) -> float:
     """Return how many `dimension.unit` one `unit` is; raises the errors of `parse`."""
     factor = _factor(unit, dimension)
     if factor is None:
-        raise _bad_unit("", unit, dimension)
+        raise _unit_error("", unit, dimension)
     return float(factor)
 
 
-def _take_apart(text: str, dimension: Dimension, normalised: bool) -> tuple[str, str | None]:
-    """Return number and unit of a text such as `1 000 GB per second`."""
-    match = _OTHER.fullmatch(text.strip()) if len(text) <= 1_000 else None
-    unit = (_PER.sub("/", match[2]).strip() or None) if match is not None else None
-    is_bare = normalised and dimension.normalisable
-    is_usable = unit is None if is_bare else bool(unit and _factor(unit, dimension))
-    # Readings of the number are offered only where the unit lets them pass.
-    value = match and number_text(match[1], match[2], math.inf if is_usable else -math.inf)
-    if match is None or value is None:
-        message = f"`{text[:60]}` is not a {dimension.name}"
-        raise field_error("quantity-syntax", message, _hint(dimension))
-    return value, unit
+def _split_free_form(text: str, dimension: Dimension, normalised: bool) -> tuple[str, str | None]:
+    """Return the number and the unit, if any, of a text such as `1 000 GB per second`."""
+    match = _FREE_FORM_QUANTITY.fullmatch(text.strip()) if len(text) <= 1_000 else None
+    if match is not None:
+        written_number, written_unit = match.groups()
+        unit = _PER.sub("/", written_unit).strip() or None
+
+        if normalised and dimension.normalisable:
+            is_unit_valid = unit is None
+        else:
+            is_unit_valid = bool(unit and _factor(unit, dimension))
+
+        # The error for an ambiguous number suggests its readings, but none if the unit is wrong.
+        largest_suggestion = math.inf if is_unit_valid else -math.inf
+        value = number_text(written_number, written_unit, largest_suggestion)
+        if value is not None:
+            return value, unit
+
+    message = f"`{text[:60]}` is not a {dimension.name}"
+    raise field_error("quantity-syntax", message, _hint(dimension))
 
 
 @functools.lru_cache(maxsize=1_024)
 def _factor(unit: str, dimension: Dimension) -> Decimal | Fraction | None:
-    """Return how many base units one `unit` is, as a decimal where that is exact."""
+    """Return how many base units one `unit` is; `None` if the unit is unknown or ambiguous.
+
+    The factor is a `Decimal` if that is exact, and otherwise a `Fraction`, such as 1/60.
+    """
     meaning = dimension.meaning(unit)
     if not isinstance(meaning, Fraction):
         return None
+
     decimal = _EXACT.divide(Decimal(meaning.numerator), Decimal(meaning.denominator))
     return decimal if Fraction(decimal) == meaning else meaning
 
 
-def _bare(value: str, unit: str | None, dimension: Dimension, *, normalised: bool) -> float:
-    """Return a number without a unit, where it may stand without one."""
+def _bare_number(value: str, unit: str | None, dimension: Dimension, *, normalised: bool) -> float:
+    """Return a number that needs no unit: zero, or a size or rate of a normalised instance.
+
+    Raises an error for any other number, and if there is a unit.
+    """
     if unit is not None:
         message = f"`{value} {unit}` has a unit, but this instance says `units: normalised`"
         fix = "Write the bare number, or remove `units: normalised` and give every value its unit."
         raise field_error("quantity-unit-unexpected", message, fix)
+
     number = float(value)
-    if number and not (normalised and dimension.normalisable):
-        unit = dimension.examples[0].split()[1] if dimension.normalisable else dimension.unit
-        if dimension is SIZE and number >= 1e6:
-            unit = dimension.unit  # So large a number counts bytes.
-        message = f"the {dimension.name} {value[:60]} has no unit"
-        fix = f"Add the unit, for example `{value[:60]} {unit}`."
-        raise field_error("quantity-unit-missing", message, fix)
-    return number
+    if number == 0 or (normalised and dimension.normalisable):
+        return number
+
+    suggested_unit = _example_unit(dimension) if dimension.normalisable else dimension.unit
+    if dimension is SIZE and number >= 1e6:
+        suggested_unit = dimension.unit  # So large a number probably counts bytes.
+    message = f"the {dimension.name} {value[:60]} has no unit"
+    fix = f"Add the unit, for example `{value[:60]} {suggested_unit}`."
+    raise field_error("quantity-unit-missing", message, fix)
 
 
-def _bad_unit(value: str, unit: str, dimension: Dimension) -> PydanticCustomError:
-    """Return the error for an unknown or ambiguous unit; a unit alone has no `value`."""
+def _example_unit(dimension: Dimension) -> str:
+    """Return the unit of a dimension's first example, such as `MB` of `16 MB`."""
+    return dimension.examples[0].split()[1]
+
+
+def _unit_error(value: str, unit: str, dimension: Dimension) -> PydanticCustomError:
+    """Return the error for an unknown or ambiguous unit; `value` is empty if there is no number."""
     meaning = dimension.meaning(unit)
     if isinstance(meaning, tuple):
+        # Without a number, the space before the unit is removed.
         given, one, other = (f"`{value} {name}`".replace("` ", "`") for name in (unit, *meaning))
         message = f"{given} can mean {one} or {other}"
         return field_error("quantity-unit-unknown", message, f"Write {one} or {other}.")
+
     fix = _hint(dimension)
     if not value:
-        fix = f"Write `{dimension.examples[0].split()[1]}`, for example."
+        fix = f"Write `{_example_unit(dimension)}`, for example."
     if units.measures_something(unit):
         message = f"`{unit}` does not measure a {dimension.name}"
         return field_error("quantity-dimension", message, fix)
     return field_error("quantity-unit-unknown", f"`{unit}` is not a unit", fix)
 
 
-def _beyond(number: float, value: str, dimension: Dimension) -> PydanticCustomError:
+def _range_error(number: float, value: str, dimension: Dimension) -> PydanticCustomError:
+    """Return the error for a quantity outside `SMALLEST` to `LARGEST`; `value` is its text."""
     if math.isinf(number):
         message = f"`{value[:60]}` is too large for a number"
         return field_error("quantity-not-finite", message, _hint(dimension))
@@ -238,6 +294,7 @@ def _beyond(number: float, value: str, dimension: Dimension) -> PydanticCustomEr
 
 
 def _hint(dimension: Dimension) -> str:
+    """Return the suggested fix that shows how to write a quantity of this dimension."""
     example = " or ".join(f"`{text}`" for text in dimension.examples[:2])
     return f"Write the {dimension.name} as in {example}."
 
@@ -253,10 +310,12 @@ class Quantity:
         return parse(value, self.dimension, normalised=normalised)
 
     def _write(self, value: float | str | tuple[Any, ...], info: SerializationInfo) -> str | float:
+        """Serialise a value with its base unit, or as a bare number in a normalised instance."""
         if isinstance(value, tuple):  # The field also allows a list; pydantic tries that next.
             raise PydanticSerializationUnexpectedValue("a list is not one quantity")
         if isinstance(value, str):
-            return value  # a word that the field allows beside quantities, say `unlimited`
+            return value  # A keyword that the field also allows, such as `unlimited`.
+
         normalised = isinstance(info.context, dict) and bool(info.context.get("normalised"))
         bare = normalised and self.dimension.normalisable
         return value if bare else f"{value!r} {self.dimension.unit}"
@@ -283,18 +342,19 @@ class Quantity:
 
 
 class PerSecond(float):
-    """Bytes per second, in a field that takes a size too."""
+    """A float that is marked as bytes per second, in a field that may also hold a size in bytes."""
 
     __slots__ = ()
 
 
 class SizeOrRate(Quantity):
-    """Marks a float field as a size, or as a rate by its unit; the value is then a `PerSecond`."""
+    """Marks a float field that takes a size or a rate. A rate is stored as a `PerSecond`."""
 
     def __init__(self) -> None:
         super().__init__(SIZE)
 
     def _read_either(self, value: object, handler: Any, info: ValidationInfo) -> float:
+        """Parse a rate or a size; `handler` applies the field's own constraints to the number."""
         is_normalised = (info.context or {}).get("normalised")
         if isinstance(value, str) and not is_normalised and dimension_of(value) is RATE:
             return PerSecond(handler(parse(value, RATE)))
@@ -317,7 +377,7 @@ class SizeOrRate(Quantity):
 Rate = Annotated[float, Field(gt=0), Quantity(RATE)]
 """Bytes per second, above zero."""
 LinkRate = Annotated[float, Field(gt=0), Quantity(LINK_RATE)]
-"""Bytes per second of a link or card of a network, above zero."""
+"""Bytes per second of a network link or NIC, above zero."""
 Size = Annotated[float, Field(gt=0), Quantity(SIZE)]
 """Bytes, above zero."""
 AnySize = Annotated[float, Field(ge=0), Quantity(SIZE)]

@@ -9,16 +9,18 @@ def rate_column(content: SidecarContent, unit: str | None) -> str | None:
 
     `unit` is the one beside the file. `Gbit` is a size, except in a column called `rate`.
     """
+    # Look for the column of amounts: by a size, else by the name `rate`, else by a rate's unit.
     headings = list(content.arrays)
-    named_rates = [each for each in headings if each.lower().startswith("rate")]
-    sizes = [each for each in headings if each not in named_rates and _names_size(each)]
-    amounts = sizes or named_rates or [each for each in headings if unit_in(each, RATE)]
-    if len(amounts) != 1:
+    named_rates = [name for name in headings if name.lower().startswith("rate")]
+    sizes = [name for name in headings if name not in named_rates and _names_size(name)]
+    candidates = sizes or named_rates or [name for name in headings if unit_in(name, RATE)]
+    if len(candidates) != 1:
         return None
-    [heading] = amounts
+    [heading] = candidates
     if heading in named_rates:
         return heading
 
+    # In a column of text, the first cell with a unit decides.
     cells = content.arrays[heading]
     if cells.dtype.kind == "U":
         with_unit = next((str(cell) for cell in cells.flat if cell[-1:].isalpha()), None)

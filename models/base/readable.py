@@ -1,4 +1,4 @@
-"""Quantities for people's eyes: three digits and the prefix that suits their size."""
+"""Formats quantities for display, with three significant digits and a unit that suits them."""
 
 import math
 
@@ -50,42 +50,63 @@ def readable(value: float, dimension: Dimension, digits: int = 3) -> str:
         `RATE` shows bytes per second, as is usual of memory and links between GPUs, `LINK_RATE`
         bits per second, as is usual of networks.
     digits
-        Significant digits. Zeros at the end stand only where the value was rounded.
+        Significant digits. Trailing zeros are shown only if the value was rounded.
     """
     factor, unit = natural_unit(value, dimension, digits)
-    if 10**digits <= abs(round(value / factor)) <= 1024:  # `1020 MiB`, not `1.02e+03 MiB`.
-        return f"{float(f'{value / factor:.{digits}g}'):.0f} {unit}"
-    shown = f"{value / factor:.{digits}g}"
-    if not math.isclose(float(shown), value / factor, rel_tol=1e-12):
-        shown = f"{value / factor:#.{digits}g}".rstrip(".")
+    scaled = value / factor
+    shown = f"{scaled:.{digits}g}"
+
+    # Binary units reach 1024, which needs four digits: `1020 MiB`, not `1.02e+03 MiB`.
+    if 10**digits <= abs(round(scaled)) <= 1024:
+        return f"{float(shown):.0f} {unit}"
+
+    was_rounded = not math.isclose(float(shown), scaled, rel_tol=1e-12)
+    if was_rounded:
+        shown = f"{scaled:#.{digits}g}".rstrip(".")  # `#` keeps the trailing zeros.
     return f"{shown} {unit}"
 
 
 def natural_unit(value: float, dimension: Dimension, digits: int = 3) -> tuple[float, str]:
-    """Return the unit that suits a quantity: how many base units it is, and its name."""
+    """Return the largest unit in which the rounded value is at least one, as (factor, name)."""
     scale = _SCALES[dimension]
     for factor, unit in scale:
         # Minutes, hours and days are clearer from two on: 90 s, not 1.5 min.
-        least = 2.0 if unit in ("min", "h", "d") else 1.0
-        if abs(float(f"{value / factor:.{digits}g}")) >= least:
+        minimum = 2.0 if unit in ("min", "h", "d") else 1.0
+        rounded = float(f"{value / factor:.{digits}g}")
+        if abs(rounded) >= minimum:
             return factor, unit
-    return scale[-1] if value else next(pair for pair in scale if pair[0] <= 1)
+
+    # A tiny value gets the smallest unit, and zero the largest one that is at most the base unit.
+    if value:
+        return scale[-1]
+    return next((factor, unit) for factor, unit in scale if factor <= 1)
 
 
 class Aside(str):
-    """A text that `explain`, reports and the page show, and that a short answer leaves out."""
+    """Marks a text as a detail, which `explain`, reports and the web page show.
+
+    Short answers leave it out.
+    """
 
     __slots__ = ()
 
 
 def counted(number: int, one: str, many: str | None = None) -> str:
     """Return a number with its noun: `1 leaf`, `1,024 leaves`; without `many` an s is added."""
-    return f"{number:,} {one if number == 1 else many or f'{one}s'}"
+    plural = many or f"{one}s"
+    return f"{number:,} {one if number == 1 else plural}"
 
 
 def limit(value: float, dimension: Dimension, *, upper: bool) -> str:
-    """Return a limit in six digits, rounded so that who takes it at its word stays within it."""
+    """Format a limit with six digits, so that a user who copies the text stays within the limit.
+
+    An `upper` limit is rounded down and a lower limit up, unless six digits are exact.
+    """
     for text in (readable(value, dimension, 6), f"{value:.6g} {dimension.unit}"):
         if parse(text, dimension) == value:
             return text
-    return readable(value * (1 - 5e-6 if upper else 1 + 5e-6), dimension, 6)
+
+    # Rounding to six digits changes a value by at most this share.
+    margin = 5e-6
+    safe_value = value * (1 - margin if upper else 1 + margin)
+    return readable(safe_value, dimension, 6)

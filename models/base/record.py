@@ -1,4 +1,8 @@
-"""The base class of everything a user writes or a plan stores."""
+"""`Record`, the frozen pydantic base class of all inputs and plans, and the common field types.
+
+Records build their validators on first use, so that commands start quickly. The annotated types at
+the end, such as `Name`, `Count` and `Share`, give fields of the same kind the same limits.
+"""
 
 import functools
 from collections.abc import Mapping
@@ -37,12 +41,17 @@ class Record(BaseModel):
     @classmethod
     def model_rebuild(cls, **options: Any) -> bool | None:
         """Build the validators of nested records first, so that every parent reuses them."""
-        pending = [info.annotation for info in cls.model_fields.values()]
-        # Records that refer to each other have incomplete fields until they are built.
+        pending: list[Any] = [info.annotation for info in cls.model_fields.values()]
+
+        # Walk the field types, including those inside unions and containers. Records that refer to
+        # each other have incomplete fields until they are built, and skip the walk.
         while pending and cls.__pydantic_fields_complete__ and not cls.__pydantic_complete__:
-            pending += get_args(kind := pending.pop())
-            if isinstance(kind, type) and issubclass(kind, Record) and kind is not cls:
-                kind.model_rebuild(raise_errors=False)
+            annotation = pending.pop()
+            pending += get_args(annotation)
+            is_record = isinstance(annotation, type) and issubclass(annotation, Record)
+            if is_record and annotation is not cls:
+                annotation.model_rebuild(raise_errors=False)
+
         return super().model_rebuild(**options)
 
     def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
@@ -57,19 +66,24 @@ class Record(BaseModel):
 
 @functools.cache
 def _cached_properties(model: type) -> set[str]:
-    members = (member for base in model.__mro__ for member in vars(base).items())
-    return {name for name, value in members if isinstance(value, functools.cached_property)}
+    """Return the names of a class's cached properties, including inherited ones."""
+    names = set()
+    for base in model.__mro__:
+        for name, member in vars(base).items():
+            if isinstance(member, functools.cached_property):
+                names.add(name)
+    return names
 
 
-def _spelled(name: object) -> object:
-    """Return an integer as the name that it spells: nodes are often numbered."""
+def _integer_as_text(name: object) -> object:
+    """Convert an integer of up to 200 digits to a name, since nodes are often numbered."""
     return str(name) if type(name) is int and abs(name) < 10**200 else name
 
 
 Name = Annotated[
     str,
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=r"^[^\s,;]+$"),
-    BeforeValidator(_spelled),
+    BeforeValidator(_integer_as_text),
 ]
 """The name of a host, link or flow, without blanks, commas and semicolons (CSV, command line)."""
 
@@ -81,7 +95,10 @@ def node_name(node: object) -> str:
 
 def is_coordinates(node: object) -> bool:
     """Return whether a value is a node such as `(1, 2)` or `("leaf", 0)`, not a list of names."""
-    return isinstance(node, tuple | list) and set(map(type, node)) - {str} == {int}
+    if not isinstance(node, tuple | list):
+        return False
+    entry_types = set(map(type, node))
+    return entry_types in ({int}, {int, str})
 
 
 NODE_PATTERN = r"^[^\s,;]+( [^\s,;]+)*$"
@@ -89,7 +106,7 @@ NodeName = Annotated[
     str,
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=NODE_PATTERN),
     BeforeValidator(lambda node: node_name(node) if is_coordinates(node) else node),
-    BeforeValidator(_spelled),
+    BeforeValidator(_integer_as_text),
 ]
 """The name of a node of a network, which may have single spaces between its words."""
 

@@ -1,4 +1,4 @@
-"""What every certificate check says of a claim that does not hold."""
+"""The violations that a certificate check reports when it rejects a certificate."""
 
 import math
 from collections.abc import Iterator
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.rounding import COMBINATORIAL
 
+# The codes that all problems share, each with its meaning and an example.
 CLAIMS = {
     "certificate-kind": (
         "The certificate does not apply to this instance.",

@@ -1,4 +1,4 @@
-"""Comparisons and roundings whose error is always on the safe side."""
+"""Tolerances, and outward rounding that keeps a bound valid despite floating-point error."""
 
 import math
 
@@ -13,7 +13,7 @@ CONTINUOUS = 1e-6
 
 
 TINY, HUGE = 1e-150, 1e150
-"""Numbers of a certificate between these, or zero, keep all their digits in any product."""
+"""The range of a certificate's non-zero numbers: no product of two underflows or overflows."""
 
 
 def agrees(claimed: float, recomputed: float, tolerance: float = COMBINATORIAL) -> bool:
@@ -24,7 +24,7 @@ def agrees(claimed: float, recomputed: float, tolerance: float = COMBINATORIAL) 
 def keeps_digits(numbers: FloatArray) -> bool:
     """Return whether every number is zero or of a size from `TINY` to `HUGE`.
 
-    Relative rounding errors say nothing about products of smaller ones, which have fewer digits.
+    Products of smaller numbers may be subnormal, and then a relative error bound does not hold.
     """
     size = np.abs(numbers)
     return bool(((size == 0) | ((size >= TINY) & (size <= HUGE))).all())
@@ -38,14 +38,14 @@ def lower(value: float, operations: int = 1) -> float:
     the smallest float for each where results are too small to have all their digits. A sum that
     cannot be below zero is not rounded below it.
     """
-    least = value - _error(value, operations)
-    return least if value < 0 else max(least, 0.0)
+    rounded_down = value - _error(value, operations)
+    return rounded_down if value < 0 else max(rounded_down, 0.0)
 
 
 def upper(value: float, operations: int = 1) -> float:
     """Return a float that is at least the exact value; see `lower`.
 
-    Zero stays zero: it is a sum of nothing, or of products with zero where `keeps_digits`.
+    Zero stays zero: if the inputs pass `keeps_digits`, it cannot be the result of an underflow.
     """
     return value + _error(value, operations) if value else value
 

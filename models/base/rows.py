@@ -1,10 +1,18 @@
-"""Records that are listed in the instance, or are the rows of a table beside it."""
+"""Reads a list of records column by column, whether it is in the instance or in a table file.
+
+A field such as a list of layers may be written out in the instance, or may name a *side-car*: a CSV
+or `.npz` file beside it, with one column per field of the record. `Rows` gives both forms the same
+interface. For a file, it finds each field's column by its heading, determines the column's unit,
+and validates the cells as pydantic would validate that field.
+"""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
+from numpy.typing import NDArray
 from pydantic import TypeAdapter, ValidationError, ValidationInfo, WrapValidator
+from pydantic.fields import FieldInfo
 from pydantic_core import PydanticCustomError
 
 from planner.models.base.errors import Issue, PicklableError
@@ -20,11 +28,12 @@ from planner.models.base.quantities import (
 from planner.models.base.record import Record
 from planner.models.base.sidecar import Sidecar
 
-_NAME_UNIT = "End the column name with its unit, such as `_ms` or `_kB`."
-_WITH_UNIT = re.compile(r"\d\s*[A-Za-z]+$")
+_UNIT_IN_HEADING_FIX = "End the column name with its unit, such as `_ms` or `_kB`."
+_ENDS_IN_UNIT = re.compile(r"\d\s*[A-Za-z]+$")
 
 
 def _file_or_rows(value: object, handler: Any, info: ValidationInfo) -> Any:
+    """Validate a file name or a mapping as a side-car, and anything else as a list of rows."""
     if isinstance(value, str | dict):
         named = {"file": value} if isinstance(value, str) else value
         return Sidecar.model_validate(named, context=info.context)
@@ -44,11 +53,27 @@ class RowError(PicklableError):
 
 
 class Rows:
-    """The values of `record`s by field, in base units; raises `RowError`.
+    """A list of records as columns; the constructor raises `RowError` for an invalid table.
 
-    A table has a column per field. Units stand in its cells or end its headings (`device_ms`,
-    `Output (kB)`); that of sizes may be the `unit` of the side-car, else it is `size_unit` where
-    no cell names one. `headings` gives the column of fields that the caller has looked up.
+    In a table, a unit may follow each cell or end the heading, as in `device_ms` or `Output (kB)`.
+
+    Parameters
+    ----------
+    source
+        The records themselves, or the side-car that has them as a table.
+    record
+        The class of one row.
+    field
+        The field of the instance that holds `source`, for error messages.
+    size_unit
+        The unit of a column of sizes if neither its heading, the side-car nor any cell names one.
+    headings
+        The heading to look for, for each field whose column is not named after the field.
+
+    Attributes
+    ----------
+    columns
+        For each field of `record`, its value in every row, in base units.
     """
 
     def __init__(
@@ -60,19 +85,25 @@ class Rows:
         headings: Mapping[str, str] | None = None,
     ) -> None:
         self._headings = headings or {}
-        self._source, self._field = source, field
+        self._source = source
+        self._field = field
+
         if isinstance(source, Sidecar):
-            self.columns = dict(self._read(source, record, size_unit))
+            self.columns = self._read_table(source, record, size_unit)
         else:
             names = record.model_fields
             self.columns = {name: [getattr(row, name) for row in source] for name in names}
+
         if not all(self.columns.values()):
             raise self.error("out-of-range", None, "there are no rows", "Give at least one.")
+
+        # Spreadsheets often end in a row of totals, which must not be read as a record.
         if isinstance(source, Sidecar):
-            first = next(iter(self.columns.values()))
-            if str(first[-1]).lower() == "total":
-                message = f"`{first[-1]}` looks like a sum"
-                raise self.error("sidecar-table", len(first) - 1, message, "Drop or rename it.")
+            first_column = next(iter(self.columns.values()))
+            last_row = len(first_column) - 1
+            if str(first_column[last_row]).lower() == "total":
+                message = f"`{first_column[last_row]}` looks like a sum"
+                raise self.error("sidecar-table", last_row, message, "Drop or rename it.")
 
     def error(self, code: str, row: int | None, message: str, fix: str) -> RowError:
         """Return the error that names a row by its place in the list or its line in the file."""
@@ -84,91 +115,160 @@ class Rows:
             loc += (row,)
         return RowError(Issue(code=code, loc=loc, message=message, fix=fix))
 
-    def _read(
-        self, car: Sidecar, record: type[Record], size_unit: str | None
-    ) -> Iterator[tuple[str, list[Any]]]:
-        arrays, length = car.content.arrays, 0
+    def _read_table(
+        self, sidecar: Sidecar, record: type[Record], size_unit: str | None
+    ) -> dict[str, list[Any]]:
+        """Return the values of each field of `record`, read from its column of the side-car."""
+        columns = {}
+        num_rows = 0  # The first column that is read sets this.
         for name, field in record.model_fields.items():
-            measures = next((m.dimension for m in field.metadata if isinstance(m, Quantity)), None)
-            found = list(find_headings(car, self._headings.get(name, name), measures))
-            if not found and not field.is_required():
-                yield name, [field.default] * length
+            dimension = _dimension_of(field)
+            matches = list(find_headings(sidecar, self._headings.get(name, name), dimension))
+            if not matches and not field.is_required():
+                columns[name] = [field.default] * num_rows
                 continue
-            if len(found) != 1:
-                message = f"{len(found) or 'no'} columns match `{name}`"
-                fix = f"Give one; the table has {', '.join(list(arrays)[:12])}."
+            if len(matches) != 1:
+                message = f"{len(matches) or 'no'} columns match `{name}`"
+                fix = f"Give one; the table has {', '.join(list(sidecar.content.arrays)[:12])}."
                 raise self.error("sidecar-array", None, message, fix)
-            heading, unit = found[0]
-            if measures and unit and not _factor(unit, measures):
-                message = f"`{heading}` does not end in an unambiguous unit of a {measures.name}"
-                raise self.error("sidecar-array", None, message, _NAME_UNIT)
-            cells = arrays[heading]
-            is_numeric = cells.dtype.kind in "iuf"
-            if measures is SIZE and not unit:
-                has_units = not is_numeric and any(_WITH_UNIT.search(str(c)) for c in cells.flat)
-                unit = car.unit or (None if has_units else size_unit)
-            length = length or cells.size
-            if cells.shape != (length,):
-                message = f"`{heading}` is not a column of {length} entries"
+
+            [(heading, unit)] = matches
+            if dimension and unit and not _factor(unit, dimension):
+                message = f"`{heading}` does not end in an unambiguous unit of a {dimension.name}"
+                raise self.error("sidecar-array", None, message, _UNIT_IN_HEADING_FIX)
+
+            cells = sidecar.content.arrays[heading]
+            if dimension is SIZE and not unit:
+                default_unit = None if _has_units(cells) else size_unit
+                unit = sidecar.unit or default_unit
+
+            num_rows = num_rows or cells.size
+            if cells.shape != (num_rows,):
+                message = f"`{heading}` is not a column of {num_rows} entries"
                 raise self.error("sidecar-shape", None, message, "Give one entry per row.")
-            if measures and is_numeric and (factor := _factor(unit, measures)):
+
+            columns[name] = self._read_column(sidecar, heading, field, unit)
+        return columns
+
+    def _read_column(
+        self, sidecar: Sidecar, heading: str, field: FieldInfo, unit: str | None
+    ) -> list[Any]:
+        """Return a column's values in base units; `unit` applies to cells that name none."""
+        cells = sidecar.content.arrays[heading]
+        dimension = _dimension_of(field)
+
+        # Fast path: positive quantities within the range need no validation cell by cell.
+        if dimension and _is_numeric(cells):
+            factor = _factor(unit, dimension)
+            if factor:
                 values = cells.astype(float) * factor
                 if ((values >= SMALLEST) & (values <= LARGEST)).all():
-                    yield name, values.tolist()
-                    continue
-            written = car.content.written if is_numeric and field.annotation is not float else None
-            entries = list(written(heading)) if written else cells.tolist()
-            yield name, self._validated(entries, field, heading, unit)
+                    return list(values.tolist())
+
+        # A column of names may have been parsed as numbers, which would turn `1.10` into `1.1`.
+        read_as_text = sidecar.content.written
+        if read_as_text and _is_numeric(cells) and field.annotation is not float:
+            return self._validated(list(read_as_text(heading)), field, heading, unit)
+        return self._validated(cells.tolist(), field, heading, unit)
 
     def _validated(self, cells: list[Any], field: Any, heading: str, unit: str | None) -> list[Any]:
-        """Return cells as their field reads them; an empty one that it refuses is left out."""
-        read = TypeAdapter[Any](Annotated[field.annotation, None, *field.metadata]).validate_python
-        values = dict.fromkeys(cells)
-        for cell in values:
-            text = cell if field.annotation is float else str(cell)
+        """Validate the cells as values of a field, each distinct cell once.
+
+        If an optional field rejects an empty cell, that cell gets the field's default.
+        """
+        # `Annotated` needs at least one annotation, and `None` has no effect.
+        adapter = TypeAdapter[Any](Annotated[field.annotation, None, *field.metadata])
+
+        value_of = dict.fromkeys(cells)
+        for cell in value_of:
+            if unit and str(cell)[-1:].isdigit():
+                field_input = f"{cell} {unit}"
+            elif field.annotation is float:
+                field_input = cell
+            else:
+                field_input = str(cell)
+
             try:
-                values[cell] = read(f"{cell} {unit}" if unit and str(cell)[-1:].isdigit() else text)
+                value_of[cell] = adapter.validate_python(field_input)
             except ValidationError as error:
-                values[cell] = field.default
                 if cell == "" and not field.is_required() and isinstance(self._source, Sidecar):
+                    value_of[cell] = field.default
                     self._source.content.defaulted.add(heading)
-                    continue
-                first = error.errors()[0]
-                context = first.get("ctx", {})
-                why = context.get("message", first["msg"])
-                fix = context.get("fix", "Correct the cell.")
-                if first["type"] == "quantity-unit-missing":
-                    fix = _NAME_UNIT
-                elif first["type"] == "string_pattern_mismatch":
-                    why = "a name must not contain spaces, commas or semicolons"
-                what = "empty" if cell == "" else f"`{cell}`: {why[0].lower()}{why[1:]}"
-                message = f"`{heading}` is {what}"
-                raise self.error("sidecar-table", cells.index(cell), message, fix) from None
-        return [values[cell] for cell in cells]
+                else:
+                    message, fix = _describe_cell_error(error, heading, cell)
+                    raise self.error("sidecar-table", cells.index(cell), message, fix) from None
+        return [value_of[cell] for cell in cells]
+
+
+def _describe_cell_error(error: ValidationError, heading: str, cell: Any) -> tuple[str, str]:
+    """Return the message and the suggested fix for a cell that pydantic has rejected."""
+    details = error.errors()[0]
+    context = details.get("ctx", {})
+    reason = context.get("message", details["msg"])
+    fix = context.get("fix", "Correct the cell.")
+    if details["type"] == "quantity-unit-missing":
+        fix = _UNIT_IN_HEADING_FIX
+    elif details["type"] == "string_pattern_mismatch":
+        reason = "a name must not contain spaces, commas or semicolons"
+
+    problem = "empty" if cell == "" else f"`{cell}`: {reason[0].lower()}{reason[1:]}"
+    return f"`{heading}` is {problem}", fix
 
 
 def find_headings(
-    car: Sidecar, name: str, measures: Dimension | None
+    sidecar: Sidecar, name: str, dimension: Dimension | None
 ) -> Iterator[tuple[str, str | None]]:
-    """Yield the headings that stand for a field, each with the unit that it names."""
-    if measures is None:
-        if name in car.content.arrays:
+    """Yield the headings that match the field `name`, each with the unit that it names, if any.
+
+    A field without a `dimension` matches only its exact name. For a quantity such as `device_time`,
+    `device_ms`, `Device time (ms)` and `deviceMs` all match.
+    """
+    if dimension is None:
+        if name in sidecar.content.arrays:
             yield name, None
         return
+
+    # The unit follows `in` or a separator, or begins with a capital as in `deviceMs`.
     stem = name.removesuffix("_time")
-    # The unit follows a sign, or begins with a capital as in `deviceMs`.
     before_unit = r"(?:[-_ ]in[-_ ]|[-_ /(\[]+|(?-i:(?<=[a-z])(?=[A-Z])))"
     pattern = rf"{stem}(?:[-_ ]?(?:time|latency|size))?(?:{before_unit}(\w+)[)\]]?)?"
-    matches = [re.fullmatch(pattern, heading, re.IGNORECASE) for heading in car.content.arrays]
-    found = [(match[0], match[1]) for match in matches if match]
-    if measures is DURATION:  # Headings get capitalised, and none means megaseconds.
-        found = [(heading, unit and unit.lower()) for heading, unit in found]
-    # `output_shape` beside `output_kB` is another column; alone, its unit is refused by name.
-    with_unit = [each for each in found if _factor(each[1], measures)]
-    yield from with_unit or [each for each in found if not each[1]] or found
+
+    matches: list[tuple[str, str | None]] = []
+    for heading in sidecar.content.arrays:
+        match = re.fullmatch(pattern, heading, re.IGNORECASE)
+        if match is None:
+            continue
+        unit = match[1]
+        if unit and dimension is DURATION:  # Headings get capitalised, and none means megaseconds.
+            unit = unit.lower()
+        matches.append((heading, unit))
+
+    # `output_shape` beside `output_kB` is another column. A heading with an invalid unit is yielded
+    # only if no other matches, so that the caller's error can name it.
+    with_valid_unit = [(heading, unit) for heading, unit in matches if _factor(unit, dimension)]
+    without_unit = [(heading, unit) for heading, unit in matches if not unit]
+    yield from with_valid_unit or without_unit or matches
+
+
+def _dimension_of(field: FieldInfo) -> Dimension | None:
+    """Return the dimension of a field that is a quantity, and `None` for any other field."""
+    for annotation in field.metadata:
+        if isinstance(annotation, Quantity):
+            return annotation.dimension
+    return None
+
+
+def _is_numeric(cells: NDArray[Any]) -> bool:
+    return cells.dtype.kind in "iuf"
+
+
+def _has_units(cells: NDArray[Any]) -> bool:
+    """Return whether any cell is a number followed by a unit."""
+    return not _is_numeric(cells) and any(_ENDS_IN_UNIT.search(str(cell)) for cell in cells.flat)
 
 
 def _factor(unit: str | None, dimension: Dimension) -> float | None:
+    """Return how many base units one `unit` is; `None` if it is missing, unknown or ambiguous."""
     try:
         return factor_of(unit, dimension) if unit else None
     except PydanticCustomError:

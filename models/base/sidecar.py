@@ -1,7 +1,8 @@
-"""Large arrays that live in a file beside the instance.
+"""Side-cars: CSV, `.npy` or `.npz` files beside an instance, which hold its large arrays.
 
-The field only names the file. Whoever validates the instance passes a reader in the validation
-context (`sidecars`); reading files, digests and size limits are the loader's work.
+A `Sidecar` field only names the file. The loader passes a `SidecarReader` in pydantic's validation
+context, under the key `sidecars`. That reader opens the file, enforces size limits, and returns the
+arrays and the digest as a `SidecarContent`. The other functions here word error messages.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -50,9 +51,11 @@ class AmbiguousPoints:
     """Numbers such as `6.100`, in a table where nothing shows whether that is 6100 or 6.1."""
 
     first: str
+    """The first such number, as it is written."""
     line: int
-    """Line of the first."""
+    """The line of the file in which it stands."""
     count: int
+    """How many such numbers the table has."""
 
     @property
     def message(self) -> str:
@@ -66,10 +69,12 @@ class AmbiguousPoints:
 
     def may_affect(self, values: NDArray[Any]) -> bool:
         """Return whether some of these numbers may be among values taken from the table."""
-        return bool(((values == float(self.first)) | (values != values.round())).any())
+        is_first = values == float(self.first)
+        is_fractional = values != values.round()
+        return bool((is_first | is_fractional).any())
 
     def note(self, file: str) -> str:
-        """Return what to tell where the points are read as decimal points."""
+        """Return the note that tells the user that the points were read as decimal points."""
         return (
             f"Line {self.line} of `{file}`: {self.message}; a point is a decimal point by default."
         )
@@ -99,7 +104,7 @@ class SidecarContent:
         return f"line {self.lines[row]}" if self.lines else f"row {row} (counted from 0)"
 
     def title(self, name: str) -> str:
-        """Return the text that may hold an array's unit: its name, or the corner of a matrix."""
+        """Return the text that may name an array's unit: its heading, or a matrix's corner cell."""
         has_corner = name == "matrix" and "corner" in self.arrays
         return str(self.arrays["corner"][0]) if has_corner else name
 
@@ -107,18 +112,21 @@ class SidecarContent:
         """Return an entry of a flattened array and where it stands, for messages."""
         array = self.arrays[name]
         text = str(array.reshape(-1)[position])[:60]
+        shown = f"`{text}`" if text else "nothing"
+
+        # Each row has array.size / len(array) entries.
         row = position * len(array) // array.size if array.ndim else 0
-        return f"{f'`{text}`' if text else 'nothing'} in {self.place(row)}"
+        return f"{shown} in {self.place(row)}"
 
 
 def no_number(content: SidecarContent, name: str) -> str:
-    """Return which entry keeps a column from holding numbers, for the message that refuses it."""
+    """Return a clause for an error message that names a column's first non-numeric entry."""
     column = content.arrays[name]
-    for row, value in enumerate(column.reshape(-1)):
+    for position, value in enumerate(column.reshape(-1)):
         try:
             float(value)
         except (TypeError, ValueError):
-            return f"it holds {content.entry(name, row)}"
+            return f"it holds {content.entry(name, position)}"
     return f"it contains values of type `{column.dtype}`"
 
 
@@ -154,6 +162,7 @@ class Sidecar(Record):
 
     @model_validator(mode="after")
     def _read(self, info: ValidationInfo) -> Self:
+        """Read the file with the reader from the validation context."""
         reader = (info.context or {}).get("sidecars")
         if reader is None:
             message = f"`{self.file}` cannot be read here: the instance has no folder"
@@ -161,6 +170,7 @@ class Sidecar(Record):
             raise field_error("sidecar-folder", message, fix)
         if is_document(self.file):
             raise no_arrays(self.file)
+
         self._content = reader(self.file)
         return self
 

@@ -1,4 +1,8 @@
-"""A plan as a table in the user's names: what the hook `table(instance, plan)` returns."""
+"""A plan as a table with the user's names, as a problem's hook `table(instance, plan)` returns it.
+
+A plan may have millions of rows, of which an answer shows only the first. So a `Table` stores a
+function that builds any chosen rows on demand.
+"""
 
 import functools
 from collections.abc import Callable, Sequence
@@ -28,38 +32,42 @@ class Column:
 
 @dataclass(frozen=True, eq=False)
 class Table:
-    """Rows that are made when they are asked for: a plan may have millions."""
+    """A table whose rows are built on demand."""
 
     entity: str
     """What a row is, in the plural: `activities`, `parts`."""
     length: int
     """Number of rows."""
     make: Callable[[IntArray], Sequence[Column]]
-    """From the numbers of some rows, in rising order, to the columns of these rows."""
+    """Given row indices in increasing order, returns the columns with only those rows."""
     unlisted: str = ""
-    """What the figures of the plan count beside the rows, as a sentence without its full stop."""
+    """A sentence, without its full stop, on what the plan's metrics count but no row shows."""
 
     @classmethod
     def of(cls, entity: str, columns: Sequence[Column]) -> "Table":
-        """Return the table of columns that are already whole, and equally long."""
-        length = len(columns[0].values)
-        return cls(entity, length, lambda at: [replace(c, values=c.values[at]) for c in columns])
+        """Return a table of columns that are already built, and are equally long."""
+
+        def select_rows(rows: IntArray) -> list[Column]:
+            return [replace(column, values=column.values[rows]) for column in columns]
+
+        return cls(entity, len(columns[0].values), select_rows)
 
     def __len__(self) -> int:
         return self.length
 
     @functools.cached_property
     def columns(self) -> tuple[Column, ...]:
-        """The columns, every row in them."""
+        """The columns with all their rows."""
         return tuple(self.make(np.arange(self.length, dtype=np.int64)))
 
     def head(self, rows: int) -> "Table":
-        """Return the table of the first rows, which costs no more than these."""
+        """Return a table of the first rows; the other rows are never built."""
         return Table(self.entity, min(rows, self.length), self.make, self.unlisted)
 
 
 def pick(names: Sequence[str], places: IntArray) -> NDArray[Any]:
-    """Return the name at each place, `None` below 0; each distinct name is looked up once."""
-    found, inverse = np.unique(places, return_inverse=True)
-    texts = [None if place < 0 else names[place] for place in found.tolist()]
+    """Return `names[i]` for each index i in `places`, and `None` for a negative index."""
+    # Each distinct index is looked up once, and `inverse` expands the results again.
+    distinct, inverse = np.unique(places, return_inverse=True)
+    texts = [None if index < 0 else names[index] for index in distinct.tolist()]
     return np.array(texts, dtype=object)[inverse]

@@ -1,4 +1,8 @@
-"""A schedule as bars in lanes: what Gantt charts and traces are made of."""
+"""A schedule as bars in lanes, from which Gantt charts and traces are drawn.
+
+A bar is one activity. Its lane is the resource that it occupies, such as a pipeline stage, and its
+group sets its colour.
+"""
 
 import heapq
 from collections.abc import Callable, Mapping, Sequence
@@ -17,9 +21,9 @@ class Timeline:
     """n bars: bar i keeps `lanes[lane[i]]` busy in [start[i], end[i]) with `groups[group[i]]`."""
 
     lanes: Sequence[str]
-    """From the top of the chart down."""
+    """The names of the lanes, from the top of the chart down."""
     groups: Sequence[str]
-    """What bars of one colour have in common."""
+    """The names of the groups."""
     lane: IntArray
     group: IntArray
     start: NDArray[Any]
@@ -29,11 +33,11 @@ class Timeline:
     group_kind: str | None = None
     """What a group is: `demand`; `None` where groups only colour the chart."""
     unit: Unit = "s"
-    """Of starts and ends."""
+    """The unit of `start` and `end`."""
     seconds: float = 1.0
-    """Length of that unit in a trace."""
+    """The seconds that one such unit lasts in a trace."""
     dates: tuple[int, Callable[[IntArray], NDArray[Any]]] | None = None
-    """Where there is a calendar: the units of a day, and from times to their dates."""
+    """With a calendar: the time units per day, and a function that converts times to dates."""
     labels: Sequence[str] | None = None
     """(n,): a short name of each bar, written into it where it fits."""
     details: Mapping[str, NDArray[Any]] = field(default_factory=dict)
@@ -52,11 +56,21 @@ class Timeline:
 
 
 def packed(start: NDArray[Any], end: NDArray[Any], lane: IntArray) -> IntArray:
-    """Return a row (n,) within its lane for each bar: the fewest in which no two overlap."""
-    row = np.zeros(len(start), np.int64)
-    free_from: dict[int, list[tuple[float, int]]] = {}
+    """Assign each bar to a row within its lane, so that no two bars in a row overlap.
+
+    This is greedy interval partitioning, which uses the fewest rows: in order of start, each bar
+    takes the row that became free first, or else a new row. All arrays have one entry per bar.
+    """
+    row_of_bar = np.zeros(len(start), np.int64)
+    heaps: dict[int, list[tuple[float, int]]] = {}  # Per lane: (end of a row's last bar, row).
     for bar in np.lexsort((end, start)).tolist():
-        rows = free_from.setdefault(int(lane[bar]), [])
-        row[bar] = heapq.heappop(rows)[1] if rows and rows[0][0] <= start[bar] else len(rows)
-        heapq.heappush(rows, (float(end[bar]), int(row[bar])))
-    return row
+        heap = heaps.setdefault(int(lane[bar]), [])
+        row = len(heap)
+        if heap:
+            earliest_end, _ = heap[0]
+            if earliest_end <= start[bar]:
+                _, row = heapq.heappop(heap)
+
+        row_of_bar[bar] = row
+        heapq.heappush(heap, (float(end[bar]), row))
+    return row_of_bar
