@@ -1,4 +1,9 @@
-"""Checks an LP or MILP solution for primal feasibility and duality gap, and unscales it."""
+"""Checks an LP or MILP solution for primal feasibility and duality gap, and unscales it.
+
+A backend (HiGHS or CBC) solves a scaled copy of the program; see `scaling`. Its output is an
+untrusted `Claim`. `appraise` checks the values against the constraints, recomputes the objective
+and an LP's bound, and derives the status from the gap between them. All programs are minimisations.
+"""
 
 import logging
 from dataclasses import dataclass, replace
@@ -43,50 +48,91 @@ def appraise(
     gap: float,
     blank: Outcome,
 ) -> Outcome:
-    """Return the template outcome `blank` with the checked status, solution and bound.
+    """Check a backend's claim, and return the outcome in the units of the original program.
 
-    Infeasible values are dropped, and an LP is optimal only if its dual variables prove it. Raises
-    `BackendError` if the bound excludes the backend's own solution.
+    Infeasible values are dropped, and an LP is optimal only if its dual variables prove it.
+
+    Parameters
+    ----------
+    claim
+        The backend's output for `scaled`.
+    program, scaling, scaled
+        The original program, its scale factors, and the scaled program that the backend solved.
+    gap
+        The relative gap at which the backend was allowed to stop.
+    blank
+        An outcome with only the backend's name, version and log, which the result keeps.
+
+    Raises
+    ------
+    BackendError
+        The bound exceeds the objective of the backend's own solution by more than rounding error.
     """
     values = checked_values(claim.values, scaled)
-    bound = claim.bound
-    if not program.is_mixed_integer:
-        bound = None if claim.prices is None else dual_bound(scaled, claim.prices, values)
-    bound = None if bound is None else scaling.objective_out(bound)
+    bound = _unscaled_bound(claim, values, scaling, scaled)
     if values is None:
         return replace(blank, status=Status.UNKNOWN, stopped_by=claim.stopped_by, bound=bound)
-    original = scaling.values_out(values)
-    objective = program.objective(original)
+
+    original_values = scaling.values_out(values)
+    objective = program.objective(original_values)
     noise = scaling.objective_out(_NOISE)
+
+    # A lower bound can exceed the objective of a feasible solution only by rounding error.
     if bound is not None and bound > objective:
         if not is_closed(objective, bound, FEASIBLE, noise):
             message = f"the bound {bound} excludes the backend's own solution of {objective}"
             raise BackendError(f"{blank.backend} contradicts itself: {message}")
         bound = objective
+
     status, gap_stop = grade(claim.status, objective, bound, gap=gap, noise=noise)
+    stopped_by = None
+    if status is not Status.OPTIMAL:
+        stopped_by = claim.stopped_by or gap_stop
+
     duals = None
+    reduced_costs = None
     if not program.is_mixed_integer and claim.prices is not None:
         duals = scaling.duals_out(claim.prices)
+        reduced_costs = program.cost - program.matrix.T @ duals
+
     return replace(
         blank,
         status=status,
-        stopped_by=None if status is Status.OPTIMAL else claim.stopped_by or gap_stop,
+        stopped_by=stopped_by,
         objective=objective,
         bound=bound,
-        values=original,
+        values=original_values,
         duals=duals,
-        reduced_costs=None if duals is None else program.cost - program.matrix.T @ duals,
+        reduced_costs=reduced_costs,
     )
 
 
+def _unscaled_bound(
+    claim: Claim, values: FloatArray | None, scaling: Scaling, scaled: Linear
+) -> float | None:
+    """Return the backend's bound for a MILP, and the bound from the dual variables for an LP."""
+    if scaled.is_mixed_integer:
+        bound = claim.bound
+    elif claim.prices is not None:
+        bound = dual_bound(scaled, claim.prices, values)
+    else:
+        bound = None
+    return None if bound is None else scaling.objective_out(bound)
+
+
 def checked_values(values: FloatArray | None, scaled: Linear) -> FloatArray | None:
-    """Return the values if they are feasible, with integer variables rounded if possible."""
+    """Return the values if they are feasible, and `None` otherwise.
+
+    Integer variables are rounded, unless the rounded values would violate a constraint.
+    """
     if values is None:
         return None
+
     rounded = values.copy()
     rounded[scaled.integral] = np.rint(rounded[scaled.integral])
     for candidate in (rounded, values):
         if violation(scaled, candidate) <= FEASIBLE:
-            return candidate + 0.0  # no negative zeros
+            return candidate + 0.0  # Adding zero turns -0.0 into 0.0.
+
     log.debug("dropped values that break a limit by %g", violation(scaled, values))
     return None

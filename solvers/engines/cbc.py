@@ -33,21 +33,28 @@ from planner.solvers.engines.versions import cbc_executable as executable
 from planner.solvers.engines.versions import require
 
 _POLL_SECONDS = 0.02
+
+# The grace period is the time that CBC gets to write its solution after SIGINT. These tuning values
+# keep it shorter than that of the worker process around CBC; see `isolation._grace`.
 _INTERRUPT_GRACE = 0.8
+"""Seconds of grace after a user's interrupt."""
 _BASE_GRACE = 0.25
+"""Seconds of grace at the time limit."""
 _GRACE_SHARE = 0.05
+"""Share of the time limit that is added to `_BASE_GRACE`, up to `_MAX_EXTRA_GRACE` seconds."""
 _MAX_EXTRA_GRACE = 5.0
+
 _MAGNIFICATION = 512.0
 """CBC logs its bound with three decimals, so the objective is scaled up by this."""
 
 
-def solve_cbc(programme: Linear, *, run: Run, hint: FloatArray | None = None) -> Outcome:
+def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> Outcome:
     """Minimise a program with the CBC bundled with PuLP, within the limits of `run`.
 
     Parameters
     ----------
     hint
-        A start for mixed-integer programs; NaN where nothing is known.
+        A MIP start: one value per variable, and NaN for the variables that CBC is to choose.
 
     Raises
     ------
@@ -55,32 +62,39 @@ def solve_cbc(programme: Linear, *, run: Run, hint: FloatArray | None = None) ->
         There is no CBC, it failed, or it wrote nothing that can be read.
     """
     require("cbc")
+    # Every result is a copy of this outcome, with the fields that are known by then.
     blank = Outcome(status=Status.UNKNOWN, backend="cbc", version="unknown")
     reason = run.stopping()
     if reason is not None:
         return replace(blank, stopped_by=reason)
-    record("ILP" if programme.is_mixed_integer else "LP", "cbc", "PuLP")
-    factors = scaling_for(programme)
+    record("ILP" if program.is_mixed_integer else "LP", "cbc", "PuLP")
+
+    factors = scaling_for(program)
     scaling = replace(factors, cost=factors.cost * _MAGNIFICATION)
-    scaled = scaling.apply(programme)
+    scaled = scaling.apply(program)
+
     tail = LogTail("cbc")
     with tempfile.TemporaryDirectory(prefix="planner-cbc-") as name:
         folder = Path(name)
         files.write_mps(scaled, folder / "model.mps")
         if hint is not None:
             files.write_start(scaling.values_in(hint), folder / "start.txt")
-        code = _run_process(_command(scaled, run, folder), folder, run)
+
+        exit_code = _run_process(_command(scaled, run, folder), folder, run)
+
         log = (folder / "log.txt").read_text(encoding="utf-8", errors="replace")
         for line in log.splitlines():
             tail.write_line(line)
         blank = replace(blank, version=files.read_version(log), log=tail.text)
+
         # Our SIGINT kills a CBC that has not installed its handler yet.
-        if code is None or (code == -signal.SIGINT and run.stopping()):
+        if exit_code is None or (exit_code == -signal.SIGINT and run.stopping()):
             return replace(blank, stopped_by=run.stopping())
-        if code != 0:
-            raise BackendError(f"CBC failed with exit code {code}:\n{tail.text}")
+        if exit_code != 0:
+            raise BackendError(f"CBC failed with exit code {exit_code}:\n{tail.text}")
         solution = files.read_solution(folder, scaled, tail.text)
-    return _read_outcome(solution, log, programme, scaling, scaled, run=run, blank=blank)
+
+    return _read_outcome(solution, log, program, scaling, scaled, run=run, blank=blank)
 
 
 def _read_outcome(
@@ -93,22 +107,29 @@ def _read_outcome(
     run: Run,
     blank: Outcome,
 ) -> Outcome:
+    """Check CBC's solution of `scaled`, and return the outcome for the original `program`."""
     status, stopped_by = verdict("cbc", solution.status, blank.log)
     if status is Status.UNBOUNDED:
         # HiGHS decides feasibility: CBC may branch on unbounded variables for ever.
         return settle_unbounded(blank, solve_linear(without_costs(program), run=run))
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
+
     bound = files.read_bound(log)
     if bound is not None:
-        bound += scaled.offset
+        bound += scaled.offset  # The MPS file omits the objective's constant.
     elif status is Status.OPTIMAL:
         # Without a gap left, CBC shows no bound beside its objective.
         bound = scaled.objective(solution.values)
+
+    if stopped_by is None and status is Status.UNKNOWN:
+        stopped_by = run.stopping()
+
+    lacks_integer_solution = solution.is_relaxed and program.is_mixed_integer
     claim = Claim(
         status=status,
-        stopped_by=stopped_by or (run.stopping() if status is Status.UNKNOWN else None),
-        values=None if solution.is_relaxed and program.is_mixed_integer else solution.values,
+        stopped_by=stopped_by,
+        values=None if lacks_integer_solution else solution.values,
         prices=solution.prices,
         bound=bound,
     )
@@ -116,20 +137,25 @@ def _read_outcome(
 
 
 def _command(scaled: Linear, run: Run, folder: Path) -> list[str]:
+    """Return CBC's command line; its file names are relative to `folder`."""
     command = [executable(), "model.mps"]
     if (folder / "start.txt").exists():
         command += ["-mips", "start.txt"]
+
     remaining = run.remaining()
     if remaining is not None:
         command += ["-sec", f"{remaining:.3f}"]
-    # The gap CBC sees leaves the offset out, so that it could stop too soon.
+
+    # CBC computes its gap without the objective's constant, so with one it could stop too soon.
     ratio = gap_of_objective(run.budget.gap) if scaled.offset == 0 else 0.0
     command += ["-timeMode", "elapsed", "-ratio", repr(ratio)]
+
     # The preprocessing of CBC 2.10 loses solutions (tests/engines holds a case).
     command += ["-preprocess", "off"]
     command += ["-randomCbcSeed", str(1 + run.seed % (2**31 - 1))]
     if (run.budget.workers or 1) > 1:
         command += ["-threads", str(run.budget.workers)]
+
     command += ["-solve", "-solution", "solution.txt"]
     return [*command, "-saveSolution", "solution.bin"]
 
@@ -151,6 +177,7 @@ def _run_process(command: list[str], folder: Path, run: Run) -> int | None:
                     return process.wait(timeout=_POLL_SECONDS)
                 except subprocess.TimeoutExpired:
                     pass
+
                 if run.stopping() is None:
                     continue
                 if interrupted_at is None:
@@ -165,7 +192,7 @@ def _run_process(command: list[str], folder: Path, run: Run) -> int | None:
 
 
 def _grace(run: Run) -> float:
-    """Return how many seconds CBC has to end its search; less than the worker process has."""
+    """Return the seconds between the SIGINT and the kill."""
     if run.stopping() == "interrupt":
         return _INTERRUPT_GRACE
     return _BASE_GRACE + min(_GRACE_SHARE * (run.budget.time_limit or 0.0), _MAX_EXTRA_GRACE)

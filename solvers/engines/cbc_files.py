@@ -1,10 +1,14 @@
-"""CBC's file formats: writes MPS models and MIP starts, and parses solutions and logs."""
+"""CBC's file formats: writes MPS models and MIP starts, and parses solutions and logs.
+
+CBC runs as a separate program (see `cbc`), so all data pass through files. Numbers are written with
+17 digits and read from CBC's binary solution file, so that no precision is lost.
+"""
 
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
 import numpy as np
 
@@ -16,10 +20,23 @@ _NO_SOLUTION = " (no integer solution - continuous used)"
 _NUMBER = r"([-+]?[\d.]+(?:e[-+]?\d+)?)"
 _HEADER_BYTES = 2 * 4  # Row and column counts of a binary solution file.
 _MARK = "    MARK      'MARKER'                 '{}'\n"
-_BOUND_PATTERNS = (
-    # The search tree shows eight digits, the summary three decimals.
-    (re.compile(rf"^Cbc0005I .*best possible {_NUMBER}", re.MULTILINE), 1e-7, 0.0),
-    (re.compile(rf"^Lower bound:\s+{_NUMBER}", re.MULTILINE), 0.0, 1e-3),
+"""The MPS line that opens (`INTORG`) or closes (`INTEND`) a block of integer columns."""
+_INFINITE_BOUND = 1e40
+"""A logged bound of at least this magnitude stands for infinity."""
+
+
+class _BoundLine(NamedTuple):
+    """A log line that shows the dual bound, and the largest rounding error of the number shown."""
+
+    pattern: re.Pattern[str]
+    relative_error: float
+    absolute_error: float
+
+
+_BOUND_LINES = (
+    # The search tree shows eight digits, and the summary three decimals.
+    _BoundLine(re.compile(rf"^Cbc0005I .*best possible {_NUMBER}", re.MULTILINE), 1e-7, 0.0),
+    _BoundLine(re.compile(rf"^Lower bound:\s+{_NUMBER}", re.MULTILINE), 0.0, 1e-3),
 )
 
 
@@ -31,7 +48,7 @@ class Solution:
     values: FloatArray
     prices: FloatArray
     is_relaxed: bool
-    """Whether the values are those of the relaxation, for want of a solution."""
+    """Whether the values are those of the LP relaxation, as CBC found no integer solution."""
 
 
 def write_mps(program: Linear, path: Path) -> None:
@@ -52,57 +69,78 @@ def write_sections(
 ) -> None:
     """Write an MPS file from `ROWS` on, with these names of columns and rows."""
     low, high = program.row_lower, program.row_upper
-    equal = low == high
-    ranged = np.isfinite(low) & np.isfinite(high) & ~equal
-    kinds = np.select([equal, np.isfinite(low), np.isfinite(high)], ["E", "G", "L"], "N")
+
+    # MPS row types: E is an equation, G is >=, L is <=, and N is a free row. A row with two
+    # different finite sides is a G row, with the distance to its upper side under RANGES.
+    is_equation = low == high
+    is_ranged = np.isfinite(low) & np.isfinite(high) & ~is_equation
+    row_types = np.select([is_equation, np.isfinite(low), np.isfinite(high)], ["E", "G", "L"], "N")
     rhs = np.where(np.isfinite(low), low, high)
+
     file.write("ROWS\n N  OBJ\n")
-    file.writelines(f" {kind}  {rows[row]}\n" for row, kind in enumerate(kinds))
+    file.writelines(f" {row_type}  {rows[row]}\n" for row, row_type in enumerate(row_types))
+
     file.write("COLUMNS\n")
     _write_columns(program, file, columns, rows)
+
     file.write("RHS\n")
     for row in np.flatnonzero(np.isfinite(rhs) & (rhs != 0)).tolist():
         file.write(_line("RHS", rows[row], rhs[row]))
-    if ranged.any():
+
+    if is_ranged.any():
         file.write("RANGES\n")
-    for row in np.flatnonzero(ranged).tolist():
+    for row in np.flatnonzero(is_ranged).tolist():
         file.write(_line("RNG", rows[row], high[row] - low[row]))
+
     file.write("BOUNDS\n")
     _write_bounds(program, file, columns)
     file.write("ENDATA\n")
 
 
-def _line(name: str, other: str, value: float, kind: str = "  ") -> str:
-    return f" {kind} {name:<8}  {other:<8}  {value:.17g}\n"
+def _line(first_name: str, second_name: str, value: float, bound_type: str = "  ") -> str:
+    """Return an MPS data line, such as a column, a row and their coefficient."""
+    return f" {bound_type} {first_name:<8}  {second_name:<8}  {value:.17g}\n"
 
 
 def _write_columns(
     program: Linear, file: IO[str], columns: Sequence[str], rows: Sequence[str]
 ) -> None:
+    """Write each column's cost and coefficients, with markers around the integer columns."""
     matrix = program.matrix
     in_integer_block = False
     for column, integral in enumerate(program.integral):
         if integral != in_integer_block:
             file.write(_MARK.format("INTORG" if integral else "INTEND"))
             in_integer_block = bool(integral)
+
         file.write(_line(columns[column], "OBJ", program.cost[column]))
         entries = slice(matrix.indptr[column], matrix.indptr[column + 1])
         for row, coefficient in zip(matrix.indices[entries], matrix.data[entries], strict=True):
             file.write(_line(columns[column], rows[row], coefficient))
+
     if in_integer_block:
         file.write(_MARK.format("INTEND"))
 
 
 def _write_bounds(program: Linear, file: IO[str], columns: Sequence[str]) -> None:
     # Every bound is written, because readers differ in their defaults for integer variables.
+    """Write the bounds: LO and UP if finite, MI and PL if infinite, and FR if both are infinite."""
+    # Every bound is written, because readers differ in their defaults for integer variables.
     for column, (low, high) in enumerate(zip(program.col_lower, program.col_upper, strict=True)):
         name = columns[column]
         if np.isinf(low) and np.isinf(high):
             file.write(f" FR BND       {name}\n")
             continue
-        is_low, is_high = np.isfinite(low), np.isfinite(high)
-        file.write(_line("BND", name, low, "LO") if is_low else f" MI BND       {name}\n")
-        file.write(_line("BND", name, high, "UP") if is_high else f" PL BND       {name}\n")
+
+        if np.isfinite(low):
+            file.write(_line("BND", name, low, "LO"))
+        else:
+            file.write(f" MI BND       {name}\n")
+
+        if np.isfinite(high):
+            file.write(_line("BND", name, high, "UP"))
+        else:
+            file.write(f" PL BND       {name}\n")
 
 
 def write_start(hint: FloatArray, path: Path) -> None:
@@ -116,38 +154,50 @@ def read_solution(folder: Path, program: Linear, log: str) -> Solution:
 
     Raises `BackendError` with `log` if CBC did not write them.
     """
-    text, binary = folder / "solution.txt", folder / "solution.bin"
+    text_file = folder / "solution.txt"
+    binary_file = folder / "solution.bin"
+
+    # CBC drops free rows, so its solution has entries only for the others.
     is_constraint = np.isfinite(program.row_lower) | np.isfinite(program.row_upper)
-    rows, columns = int(is_constraint.sum()), program.matrix.shape[1]
-    size = _HEADER_BYTES + 8 * (1 + 2 * rows + 2 * columns)
-    if not text.exists() or not binary.exists() or binary.stat().st_size != size:
+    num_rows = int(is_constraint.sum())
+    num_columns = program.matrix.shape[1]
+
+    # After the header come doubles: objective, row activities, row duals, column values and
+    # reduced costs.
+    duals_start = 1 + num_rows
+    values_start = duals_start + num_rows
+    expected_bytes = _HEADER_BYTES + 8 * (values_start + 2 * num_columns)
+    has_files = text_file.exists() and binary_file.exists()
+    if not has_files or binary_file.stat().st_size != expected_bytes:
         raise BackendError(f"CBC wrote no solution:\n{log}")
-    with text.open(encoding="ascii") as file:
+
+    with text_file.open(encoding="ascii") as file:
         status = file.readline().partition(" - objective value")[0]
-    # After the header: objective, row activities, row duals, column values, reduced costs.
-    numbers = np.fromfile(binary, np.float64, offset=_HEADER_BYTES)
-    prices = np.zeros(len(is_constraint))
-    prices[is_constraint] = numbers[1 + rows : 1 + 2 * rows]
-    values = numbers[1 + 2 * rows :][:columns]
+
+    numbers = np.fromfile(binary_file, np.float64, offset=_HEADER_BYTES)
+    duals = np.zeros(len(is_constraint))
+    duals[is_constraint] = numbers[duals_start:values_start]
     return Solution(
         status=status.removesuffix(_NO_SOLUTION).strip(),
-        values=values,
-        prices=prices,
+        values=numbers[values_start : values_start + num_columns],
+        prices=duals,
         is_relaxed=_NO_SOLUTION.strip() in status,
     )
 
 
 def read_bound(log: str) -> float | None:
-    """Return the bound of the search from the log, rounded outward by the digits not shown."""
-    for pattern, relative, absolute in _BOUND_PATTERNS:
-        found = pattern.findall(log)
-        bound = float(found[-1]) if found else None
-        if bound is not None and abs(bound) < 1e40:
-            return bound - relative * abs(bound) - absolute
+    """Return the last lower bound in the log, less its rounding error; `None` if there is none."""
+    for line in _BOUND_LINES:
+        logged_bounds = line.pattern.findall(log)
+        if not logged_bounds:
+            continue
+        bound = float(logged_bounds[-1])
+        if abs(bound) < _INFINITE_BOUND:
+            return bound - line.relative_error * abs(bound) - line.absolute_error
     return None
 
 
 def read_version(log: str) -> str:
     """Return the version that CBC names in its log."""
-    found = re.search(r"^Version:\s*(\S+)", log, re.MULTILINE)
-    return found[1] if found else "unknown"
+    match = re.search(r"^Version:\s*(\S+)", log, re.MULTILINE)
+    return match[1] if match else "unknown"

@@ -1,4 +1,10 @@
-"""Solves CP-SAT models within the limits of a run, and streams incumbents and bounds."""
+"""Solves CP-SAT models within the limits of a run, and streams incumbents and bounds.
+
+A `Run` gives the time limit, gap, seed and number of workers, and says when to stop. `solve_cpsat`
+turns these into CP-SAT's parameters, watches for a stop request from a second thread, and converts
+the response into an `Outcome`. CP-SAT needs an integer objective, so callers multiply theirs by a
+`scale`. A `native` value is in these integer units, and all results are divided by the scale again.
+"""
 
 import signal
 import threading
@@ -30,9 +36,11 @@ from planner.solvers.engines.versions import require
 
 _POLL_SECONDS = 0.02
 _NEAR_LIMIT = 0.9
+"""Share of a time limit from which a stop is attributed to that limit; a tuning value."""
 _EARLY_SECONDS = 0.05
+"""Further seconds by which a stop may precede the wall-clock limit; a tuning value."""
 _DEFAULT_WORKERS = 8
-"""With few workers CP-SAT may never prove an assignment, however many cores there are."""
+"""Independent of the cores: with few workers, CP-SAT may never prove an assignment optimal."""
 
 
 def solve_cpsat(
@@ -67,6 +75,7 @@ def solve_cpsat(
     ValueError
         The objective has fractional coefficients.
     """
+    # Every result is a copy of this outcome, with the fields that are known by then.
     blank = Outcome(
         status=Status.UNKNOWN,
         backend="cpsat",
@@ -77,6 +86,7 @@ def solve_cpsat(
         return blank
     if model.proto.has_floating_point_objective():
         raise ValueError("CP-SAT needs a whole-number objective; scale and round its coefficients")
+
     record("constraint program", "cpsat", "OR-Tools")
     relay = _CallbackRelay(_ScaledObjective(model, scale), on_solution, on_bound)
     return _solve(model, relay, run, options or {}, blank)
@@ -85,6 +95,7 @@ def solve_cpsat(
 def _solve(
     model: Any, relay: "_CallbackRelay", run: Run, options: Mapping[str, Any], blank: Outcome
 ) -> Outcome:
+    """Run CP-SAT, and return `blank` with the status, solution, bound and log filled in."""
     cp_model = load_cp_model()
 
     tail = LogTail("cpsat")
@@ -92,13 +103,16 @@ def _solve(
     solver.log_callback = tail.write_line
     solver.best_bound_callback = relay.bound
     _set_parameters(solver.parameters, run, options)
+
     with _stop_watcher(run, solver.stop_search):
         code = solver.solve(model, _callback(relay))
-    detail = model.validate() if code == cp_model.MODEL_INVALID else tail.text
-    status, _ = verdict("cpsat", code.name, detail)
+
+    error_detail = model.validate() if code == cp_model.MODEL_INVALID else tail.text
+    status, _ = verdict("cpsat", code.name, error_detail)
     blank = replace(blank, log=tail.text)
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
+
     reason = _stopped_by(solver.response_proto, solver.parameters, run)
     return _outcome(solver.response_proto, status, relay, replace(blank, stopped_by=reason), run)
 
@@ -110,22 +124,23 @@ class _ScaledObjective:
         # Looking at an objective that is not there would create an empty one.
         self.exists = model.proto.has_objective()
         self._scale = scale
-        self._sign = -1 if self.exists and model.proto.objective.scaling_factor < 0 else 1
+        self._is_maximised = self.exists and model.proto.objective.scaling_factor < 0
 
     def value(self, native: float) -> float:
+        """Return an objective value in real units."""
         return native / self._scale
 
     def bound(self, native: float) -> float:
-        """Return the bound, rounded outward where the division is not exact."""
+        """Return a bound in real units, weakened if the division has rounded it the wrong way."""
         value = native / self._scale
-        error = Fraction(value) * Fraction(self._scale) - Fraction(native)
-        if self._sign * error <= 0:
-            return value
-        return lower(value) if self._sign == 1 else upper(value)
+        rounding_error = Fraction(value) * Fraction(self._scale) - Fraction(native)
+        if self._is_maximised:
+            return upper(value) if rounding_error < 0 else value
+        return lower(value) if rounding_error > 0 else value
 
 
 class _CallbackRelay:
-    """Passes solutions and bounds on, one call at a time."""
+    """Passes CP-SAT's solutions and bounds to the caller in real units, one call at a time."""
 
     def __init__(
         self, objective: _ScaledObjective, on_solution: OnSolution | None, on_bound: OnBound | None
@@ -151,6 +166,7 @@ class _CallbackRelay:
 
 
 def _callback(relay: _CallbackRelay) -> Any:
+    """Return CP-SAT's solution callback. Its class is local, as OR-Tools is imported lazily."""
     cp_model = load_cp_model()
 
     class Callback(cp_model.CpSolverSolutionCallback):  # type: ignore[misc, name-defined]
@@ -161,6 +177,7 @@ def _callback(relay: _CallbackRelay) -> Any:
 
 
 def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> None:
+    """Set CP-SAT's parameters from the limits of the run; `options` override them."""
     workers = run.budget.workers or _DEFAULT_WORKERS
     remaining = run.remaining()
     settings: dict[str, Any] = {
@@ -173,10 +190,11 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
         "catch_sigint_signal": _gets_ctrl_c(),
     }
     if workers == 1:
-        # A single worker proves assignments only with the full relaxation.
+        # A single worker proves an assignment optimal only with the full LP relaxation.
         settings["linearization_level"] = 2
     if remaining is not None:
         settings["max_time_in_seconds"] = remaining
+
     for name, value in {**settings, **options}.items():
         try:
             if isinstance(value, list):
@@ -188,43 +206,53 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
 
 
 def _gets_ctrl_c() -> bool:
-    """Return whether CP-SAT is to handle Ctrl-C, which a worker leaves to its parent."""
+    """Return whether CP-SAT should catch Ctrl-C; not in a worker process, which ignores SIGINT."""
     # CP-SAT leaves Ctrl-C without a handler, and only the main thread can put one back.
     is_main = threading.current_thread() is threading.main_thread()
     return is_main and signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
 
 
 def _outcome(
-    response: Any, status: Status, relay: _CallbackRelay, ended: Outcome, run: Run
+    response: Any, status: Status, relay: _CallbackRelay, blank: Outcome, run: Run
 ) -> Outcome:
-    """Add the solution and the bound to `ended`, which holds the stop reason."""
+    """Add the solution and the bound to `blank`, which has the reason for an early stop."""
     if status is Status.UNKNOWN:
         # Without a solution the response says 0, whether or not that is a bound.
-        return replace(ended, bound=relay.best_bound)
+        return replace(blank, bound=relay.best_bound)
+
     values = _values(response)
     if not relay.objective.exists:
-        return replace(ended, status=Status.OPTIMAL, stopped_by=None, values=values)
+        return replace(blank, status=Status.OPTIMAL, stopped_by=None, values=values)
+
     objective = relay.objective.value(response.objective_value)
     bound = relay.objective.bound(response.best_objective_bound)
     graded, stopped_by = grade(status, objective, bound, gap=run.budget.gap)
+
+    # CP-SAT reports OPTIMAL once it meets the requested gap, so FEASIBLE means an early stop.
     if graded is Status.FEASIBLE and status is Status.FEASIBLE:
-        stopped_by = ended.stopped_by
+        stopped_by = blank.stopped_by
     return replace(
-        ended, status=graded, stopped_by=stopped_by, objective=objective, bound=bound, values=values
+        blank, status=graded, stopped_by=stopped_by, objective=objective, bound=bound, values=values
     )
 
 
 def _stopped_by(response: Any, parameters: Any, run: Run) -> StopReason:
-    """Return why the search ended early: a request, a limit, or a Ctrl-C that it caught."""
+    """Infer why the search ended, assuming that it ended early; CP-SAT does not report this."""
     reason = run.stopping()
     if reason is not None:
         return reason
+
+    # CP-SAT may give up well before its limit if its steps are long.
     if not parameters.catch_sigint_signal:
-        return "time"  # It also gives up well before its limit if its steps are long.
-    # CP-SAT stops a little before its limit, which may be shorter than that of the run.
-    is_late = response.wall_time >= _NEAR_LIMIT * parameters.max_time_in_seconds - _EARLY_SECONDS
-    is_spent = response.deterministic_time >= _NEAR_LIMIT * parameters.max_deterministic_time
-    return "time" if is_late or is_spent else "interrupt"
+        return "time"
+
+    # CP-SAT stops a little before its own limits, which may be shorter than that of the run.
+    # Any earlier stop is taken for a Ctrl-C that CP-SAT caught.
+    wall_threshold = _NEAR_LIMIT * parameters.max_time_in_seconds - _EARLY_SECONDS
+    work_threshold = _NEAR_LIMIT * parameters.max_deterministic_time
+    if response.wall_time >= wall_threshold or response.deterministic_time >= work_threshold:
+        return "time"
+    return "interrupt"
 
 
 def _values(response: Any) -> FloatArray:

@@ -4,9 +4,14 @@ For min c'x with L <= Ax <= U and l <= x <= u, any vector y gives the bound
 
     min {y'r : L <= r <= U} + min {(c - A'y)'x : l <= x <= u}.
 
-See Neumaier and Shcherbina 2004, "Safe bounds in linear and mixed-integer linear programming";
-unlike there, rounding is not directed.
+Here y has one dual variable per row, and c - A'y are the reduced costs. Both minima are over boxes,
+so each entry goes to its lower or upper bound by the sign of its weight.
+
+See Neumaier and Shcherbina 2004, "Safe bounds in linear and mixed-integer linear programming". That
+paper also directs the rounding of each operation, which this module does not.
 """
+
+from typing import Any
 
 import numpy as np
 
@@ -28,16 +33,21 @@ def dual_bound(
     """
     wrong_sign = (prices > 0) & np.isneginf(program.row_lower)
     wrong_sign |= (prices < 0) & np.isposinf(program.row_upper)
-    prices = np.where(wrong_sign, 0.0, prices)
-    reduced = program.cost - program.matrix.T @ prices
-    terms = np.abs(program.cost) + abs(program.matrix).T @ np.abs(prices)
-    reduced[np.abs(reduced) <= _ROUNDING * terms] = 0.0
+    duals = np.where(wrong_sign, 0.0, prices)
+
+    reduced_costs = program.cost - program.matrix.T @ duals
+    magnitudes = np.abs(program.cost) + abs(program.matrix).T @ np.abs(duals)
+    reduced_costs[np.abs(reduced_costs) <= _ROUNDING * magnitudes] = 0.0
+
+    # A non-zero reduced cost on an infinite side of a variable would make the bound -inf.
     low, high = program.col_lower, program.col_upper
-    if (np.isinf(np.where(reduced > 0, low, high)) & (reduced != 0)).any():
+    minimiser = np.where(reduced_costs > 0, low, high)
+    if (np.isinf(minimiser) & (reduced_costs != 0)).any():
         low, high = implied_box(program, values)
-    bound = _box_minimum(prices, program.row_lower, program.row_upper) + _box_minimum(
-        reduced, low, high
-    )
+
+    row_term = _box_minimum(duals, program.row_lower, program.row_upper)
+    column_term = _box_minimum(reduced_costs, low, high)
+    bound = row_term + column_term
     return bound + program.offset if np.isfinite(bound) else None
 
 
@@ -53,43 +63,54 @@ def implied_box(program: Linear, values: FloatArray | None = None) -> tuple[Floa
         matrix = sparse.vstack([matrix, sparse.csc_array(program.cost[None, :])], format="csc")
         row_lower = np.append(row_lower, -np.inf)
         row_upper = np.append(row_upper, float(program.cost @ values))
-    low, high = program.col_lower.copy(), program.col_upper.copy()
+
+    low = program.col_lower.copy()
+    high = program.col_upper.copy()
     _tighten(matrix, row_upper, program, low, high)
     _tighten(-matrix, -row_lower, program, low, high)
     return low, high
 
 
 def _tighten(
-    matrix: object, rhs: FloatArray, program: Linear, low: FloatArray, high: FloatArray
+    matrix: Any, rhs: FloatArray, program: Linear, low: FloatArray, high: FloatArray
 ) -> None:
-    """Tighten `low` and `high` in place by the rows `matrix` x <= `rhs`."""
-    entries = matrix.tocoo()  # type: ignore[attr-defined]
-    row, column, coefficient = entries.row, entries.col, entries.data
-    keep = coefficient != 0
-    row, column, coefficient = row[keep], column[keep], coefficient[keep]
-    min_term = coefficient * np.where(
-        coefficient > 0, program.col_lower[column], program.col_upper[column]
-    )
+    """Tighten the variable bounds `low` and `high` in place by the rows `matrix` x <= `rhs`.
+
+    Row i implies a_ij x_j <= rhs_i - sum_{k != j} min(a_ik x_k), where each minimum is over the
+    bounds of x_k in `program`. That is an upper bound on x_j if a_ij > 0, and else a lower bound.
+    """
+    # These arrays have one entry per non-zero a_ij.
+    entries = matrix.tocoo()
+    is_nonzero = entries.data != 0
+    row = entries.row[is_nonzero]
+    column = entries.col[is_nonzero]
+    coefficient = entries.data[is_nonzero]
+
+    minimiser = np.where(coefficient > 0, program.col_lower[column], program.col_upper[column])
+    min_term = coefficient * minimiser
     is_infinite = np.isinf(min_term)
-    infinite_terms = np.bincount(row, is_infinite, len(rhs))
     finite_term = np.where(is_infinite, 0.0, min_term)
+
+    # Per row: the number of infinite terms, and the sum of the finite ones.
+    num_infinite = np.bincount(row, is_infinite, len(rhs))
     min_activity = np.bincount(row, finite_term, len(rhs))
+
     # A row bounds a variable only if the minimum activity of its other terms is finite.
-    usable = np.isfinite(rhs[row]) & (infinite_terms[row] == is_infinite)
-    row, column, coefficient, own_term = (
-        row[usable],
-        column[usable],
-        coefficient[usable],
-        finite_term[usable],
-    )
-    implied = (rhs[row] - (min_activity[row] - own_term)) / coefficient
-    positive = coefficient > 0
-    np.minimum.at(high, column[positive], implied[positive])
-    np.maximum.at(low, column[~positive], implied[~positive])
+    others_are_finite = num_infinite[row] == np.where(is_infinite, 1, 0)
+    usable = np.isfinite(rhs[row]) & others_are_finite
+    row = row[usable]
+    column = column[usable]
+    coefficient = coefficient[usable]
+
+    other_activity = min_activity[row] - finite_term[usable]
+    implied_bound = (rhs[row] - other_activity) / coefficient
+    is_upper = coefficient > 0
+    np.minimum.at(high, column[is_upper], implied_bound[is_upper])
+    np.maximum.at(low, column[~is_upper], implied_bound[~is_upper])
 
 
 def _box_minimum(weights: FloatArray, low: FloatArray, high: FloatArray) -> float:
     """Return the minimum of weights'z over low <= z <= high, which may be -inf."""
-    used = weights != 0
+    used = weights != 0  # Zero times an infinite bound would be NaN.
     weights = weights[used]
     return float((weights * np.where(weights > 0, low[used], high[used])).sum())

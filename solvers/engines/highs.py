@@ -1,4 +1,8 @@
-"""Solves LPs and MILPs in matrix form with HiGHS: scales, solves, and checks the solution."""
+"""Solves LPs and MILPs in matrix form with HiGHS: scales, solves, and checks the solution.
+
+`solve_linear` takes a `Linear` program, and `solve_lp` the same as separate arrays. Both obey the
+time limit, gap and stop requests of a `Run`, and return an `Outcome` in the program's own units.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -83,7 +87,7 @@ def solve_lp(
 
 
 def solve_linear(
-    programme: Linear,
+    program: Linear,
     *,
     run: Run,
     method: LpMethod = "choose",
@@ -103,7 +107,7 @@ def solve_linear(
         How linear programs are solved. `ipm` is many times faster on flows; without `crossover`
         its solution spreads over all optimal vertices and there is no basis.
     hint
-        A warm start for mixed-integer programs; NaN where nothing is known.
+        A MIP start: one value per variable, and NaN for the variables that HiGHS is to choose.
     basis
         A warm start for linear programs, from an earlier outcome.
     on_solution, on_bound
@@ -113,6 +117,7 @@ def solve_linear(
     library
         The modelling library that built the program, which the answer names.
     """
+    # Every result is a copy of this outcome, with the fields that are known by then.
     blank = Outcome(
         status=Status.UNKNOWN,
         backend="highs",
@@ -121,27 +126,33 @@ def solve_linear(
     )
     if blank.stopped_by is not None:
         return blank
-    if not len(programme.cost):
-        return _solve_empty(programme, blank)
-    record("ILP" if programme.is_mixed_integer else "LP", "highs", library)
+    if not len(program.cost):
+        return _solve_empty(program, blank)
+    record("ILP" if program.is_mixed_integer else "LP", "highs", library)
+
+    scaling = scaling_for(program)
+    scaled = scaling.apply(program)
+
     tail = LogTail("highs")
-    scaling = scaling_for(programme)
-    scaled = scaling.apply(programme)
     settings = {"solver": method, "run_crossover": "on" if crossover else "off", **(options or {})}
     highs = session.open_highs(run, tail, settings)
-    session.pass_programme(highs, scaled)
-    if hint is not None and programme.is_mixed_integer:
+    session.pass_program(highs, scaled)
+    if hint is not None and program.is_mixed_integer:
         session.pass_hint(highs, scaling.values_in(hint))
     if basis is not None:
         session.pass_basis(highs, basis)
-    session.listen(highs, programme, scaling, scaled, on_solution, on_bound)
+    session.listen(highs, program, scaling, scaled, on_solution, on_bound)
+
     code = session.run_highs(highs, run, tail)
     blank = replace(blank, log=tail.text)
-    if code is None:
+    if code is None:  # HiGHS failed while it was being stopped.
         return replace(blank, stopped_by=run.stopping() or "time")
-    outcome = _read_outcome(code, highs, programme, scaling, scaled, run=run, blank=blank)
+
+    outcome = _read_outcome(code, highs, program, scaling, scaled, run=run, blank=blank)
     is_vertex = crossover and outcome.duals is not None
-    return replace(outcome, basis=session.read_basis(highs)) if is_vertex else outcome
+    if is_vertex:
+        return replace(outcome, basis=session.read_basis(highs))
+    return outcome
 
 
 def _read_outcome(
@@ -157,18 +168,21 @@ def _read_outcome(
     """Return the checked outcome of a finished solve."""
     status, stopped_by = verdict("highs", code, blank.log)
     if stopped_by == "interrupt":
+        # Our callback also interrupts HiGHS at the time limit, so the run knows the real reason.
         stopped_by = run.stopping() or stopped_by
+
     if status is Status.UNBOUNDED:
         # HiGHS does not always tell unbounded from infeasible.
         return settle_unbounded(blank, solve_linear(without_costs(program), run=run))
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
+
     claim = session.read_claim(highs, status, stopped_by, scaled)
     return appraise(claim, program, scaling, scaled, gap=run.budget.gap, blank=blank)
 
 
 def _solve_empty(program: Linear, blank: Outcome) -> Outcome:
-    """Decide a program without columns, which HiGHS leaves open."""
+    """Solve a program without variables, in which every row has the value zero; HiGHS does not."""
     if (program.row_lower > 0).any() or (program.row_upper < 0).any():
         return replace(blank, status=Status.INFEASIBLE)
     value = program.offset

@@ -19,7 +19,7 @@ from planner.solvers.engines.outcome import Basis, OnBound, OnSolution, Status, 
 from planner.solvers.engines.scaling import Scaling
 from planner.solvers.engines.versions import is_trusted
 
-_LARGEST_SEED = 2**31
+_SEED_MODULUS = 2**31
 
 
 def open_highs(run: Run, tail: LogTail, options: Mapping[str, Any]) -> Any:
@@ -32,18 +32,21 @@ def open_highs(run: Run, tail: LogTail, options: Mapping[str, Any]) -> Any:
     highs = highspy.Highs()
     if not is_trusted("highspy", highs.version()):
         raise BackendError(f"the HiGHS {highs.version()} that was imported gives wrong optima")
+
     workers = run.budget.workers or 1
     remaining = run.remaining()
-    # The console comes first: HiGHS prints its refusals. It fires logging callbacks only where it
-    # also logs to a console or a file.
+
+    # The console is silenced first, because HiGHS prints the options that it rejects. It fires
+    # logging callbacks only if it also logs to a console or a file, hence the null file.
     set_options(highs, {"log_to_console": False, "log_file": os.devnull})
     highs.cbLogging += lambda event: tail.write(event.message)
+
     set_options(
         highs,
         {
             "threads": workers,
             "parallel": "on" if workers > 1 else "off",
-            "random_seed": run.seed % _LARGEST_SEED,
+            "random_seed": run.seed % _SEED_MODULUS,
             "time_limit": highspy.kHighsInf if remaining is None else remaining,
             "mip_rel_gap": gap_of_objective(run.budget.gap),
             # An absolute gap would depend on the unit of the objective.
@@ -67,7 +70,7 @@ def set_options(highs: Any, options: Mapping[str, Any]) -> None:
             raise BackendError(f"HiGHS rejects the option {name} = {value!r}")
 
 
-def pass_programme(highs: Any, program: Linear) -> None:
+def pass_program(highs: Any, program: Linear) -> None:
     """Load the model; raises `BackendError` if HiGHS refuses it."""
     import highspy
 
@@ -142,29 +145,33 @@ def listen(
     on_solution: OnSolution | None,
     on_bound: OnBound | None,
 ) -> None:
-    """Register callbacks for new incumbents and bounds, which are passed on unscaled."""
+    """Register callbacks for new incumbents and bounds of a MILP.
+
+    HiGHS solves `scaled`, which is `program` after `scaling`. The callbacks get values in the units
+    of `program`, and only solutions that pass the feasibility check.
+    """
 
     def bound_of(event: Any) -> float | None:
         bound = float(event.data_out.mip_dual_bound)
         return scaling.objective_out(bound) if np.isfinite(bound) else None
 
-    def solution(event: Any) -> None:
+    def relay_solution(event: Any) -> None:
         assert on_solution is not None
         checked = checked_values(np.array(event.data_out.mip_solution), scaled)
         if checked is not None:
             values = scaling.values_out(checked)
             on_solution(values, program.objective(values), bound_of(event))
 
-    def progress(event: Any) -> None:
+    def relay_bound(event: Any) -> None:
         assert on_bound is not None
         bound = bound_of(event)
         if bound is not None:
             on_bound(bound)
 
     if on_solution is not None:
-        highs.cbMipImprovingSolution += solution
+        highs.cbMipImprovingSolution += relay_solution
     if on_bound is not None:
-        highs.cbMipLogging += progress
+        highs.cbMipLogging += relay_bound
 
 
 def run_highs(highs: Any, run: Run, tail: LogTail) -> str | None:
@@ -181,12 +188,14 @@ def run_highs(highs: Any, run: Run, tail: LogTail) -> str | None:
     highs.cbSimplexInterrupt += poll
     highs.cbIpmInterrupt += poll
     highs.cbMipInterrupt += poll
-    # The thread pool belongs to this thread and refuses any other number of threads than its own.
+
+    # HiGHS keeps its thread pool between solves, and then rejects a different number of threads.
     highspy.Highs.resetGlobalScheduler(True)
     try:
         status = highs.run()
     finally:
         highspy.Highs.resetGlobalScheduler(True)
+
     if status == highspy.HighsStatus.kError:
         # An interrupt during the crossover of the interior-point method ends as an error.
         if run.stopping() is not None:

@@ -1,4 +1,8 @@
-"""LPs and MILPs in sparse matrix form, and the primal feasibility check of a solution."""
+"""LPs and MILPs in sparse matrix form, and the primal feasibility check of a solution.
+
+A program has m rows (constraints) and n columns (variables). An absent bound is infinite, and an
+equation is a row with equal bounds.
+"""
 
 from dataclasses import dataclass, replace
 from typing import Any
@@ -60,9 +64,10 @@ def make_linear(
     if not matrix.has_canonical_format:
         matrix = matrix.copy()
         matrix.sum_duplicates()
+
     rows, columns = matrix.shape
     integral = np.zeros(columns, bool) if integrality is None else np.asarray(integrality, bool)
-    bounds = [np.asarray(part, np.float64) for part in (row_lower, row_upper, col_lower, col_upper)]
+    bounds = [np.asarray(side, np.float64) for side in (row_lower, row_upper, col_lower, col_upper)]
     row_lower, row_upper, col_lower, col_upper = bounds
     program = Linear(
         cost=np.asarray(cost, np.float64),
@@ -74,12 +79,13 @@ def make_linear(
         integral=integral,
         offset=offset,
     )
-    sizes = [len(part) for part in (program.cost, *bounds, integral)]
+
+    sizes = [len(array) for array in (program.cost, *bounds, integral)]
     if sizes != [columns, rows, rows, columns, columns, columns]:
         raise ValueError(f"arrays of lengths {sizes} do not fit a matrix of {rows} x {columns}")
     if not np.isfinite(program.cost).all() or not np.isfinite(matrix.data).all():
         raise ValueError("a cost or a coefficient is not finite")
-    if any(np.isnan(part).any() for part in bounds):
+    if any(np.isnan(side).any() for side in bounds):
         raise ValueError("a limit of a row or a column is NaN")
     return program
 
@@ -92,27 +98,36 @@ def violation(program: Linear, values: FloatArray) -> float:
     """
     if not np.isfinite(values).all():
         return float("inf")
-    terms = program.matrix.copy()
-    terms.data = np.abs(terms.data * np.repeat(values, np.diff(terms.indptr)))
-    size = np.zeros(terms.shape[0])
-    np.maximum.at(size, terms.indices, terms.data)
-    rows = _bound_violation(
-        program.matrix @ values, program.row_lower, program.row_upper, np.maximum(size, 1.0)
+
+    # The largest |a_ij x_j| of each row i. In CSC form, `indices` has the row of each non-zero,
+    # and the differences of `indptr` count the non-zeros of each column.
+    matrix = program.matrix
+    terms = np.abs(matrix.data * np.repeat(values, np.diff(matrix.indptr)))
+    largest_term = np.zeros(matrix.shape[0])
+    np.maximum.at(largest_term, matrix.indices, terms)
+
+    row_violation = _bound_violation(
+        matrix @ values, program.row_lower, program.row_upper, np.maximum(largest_term, 1.0)
     )
-    columns = _bound_violation(values, program.col_lower, program.col_upper, np.ones(len(values)))
+    column_violation = _bound_violation(
+        values, program.col_lower, program.col_upper, np.ones(len(values))
+    )
     integers = values[program.integral]
-    return max(rows, columns, float(np.abs(integers - np.rint(integers)).max(initial=0.0)))
+    fractionality = float(np.abs(integers - np.rint(integers)).max(initial=0.0))
+    return max(row_violation, column_violation, fractionality)
 
 
 def _bound_violation(
     value: FloatArray, low: FloatArray, high: FloatArray, size: FloatArray
 ) -> float:
+    """Return the largest relative distance by which an entry of `value` is outside its bounds."""
     below = _relative(low - value, low, size)
     above = _relative(value - high, high, size)
     return float(max(below.max(initial=0.0), above.max(initial=0.0)))
 
 
 def _relative(excess: FloatArray, limit: FloatArray, size: FloatArray) -> FloatArray:
+    """Return excess / max(size, |limit|) for the entries whose limit is finite."""
     finite = np.isfinite(limit)
     scale = np.maximum(size[finite], np.abs(limit[finite]))
     return excess[finite] / scale

@@ -17,25 +17,29 @@ def name_variables(families: Mapping[str, Any], text: Callable[[Any], str] = str
     A family is one variable, or a dict of them by a key or a tuple of keys; `text` formats a key.
     Names that would be equal get the suffixes `_2`, `_3`, ...
     """
-    counts: dict[str, int] = {}
+    name_counts: dict[str, int] = {}
     for family, members in families.items():
         if not isinstance(members, Mapping):
             members.name = family
             continue
+
         for key, variable in members.items():
-            parts = key if isinstance(key, tuple) else (key,)
-            inside = ",".join(legal(text(part)) for part in parts)
-            name = f"{family}({inside}"[:_MAX_NAME_LENGTH] + ")"
-            counts[name] = counts.get(name, 0) + 1
-            variable.name = name if counts[name] == 1 else f"{name}_{counts[name]}"
+            indices = key if isinstance(key, tuple) else (key,)
+            subscript = ",".join(legal(text(index)) for index in indices)
+            name = f"{family}({subscript}"[:_MAX_NAME_LENGTH] + ")"
+            name_counts[name] = name_counts.get(name, 0) + 1
+            variable.name = name if name_counts[name] == 1 else f"{name}_{name_counts[name]}"
     return dict(families)
 
 
 @functools.lru_cache(maxsize=4096)
 def legal(text: str) -> str:
     """Return a text in ASCII letters, digits, `.` and `_`; a long one loses its middle."""
-    letters = unicodedata.normalize("NFKD", text)
-    unaccented = "".join(each for each in letters if not unicodedata.combining(each))
+    decomposed = unicodedata.normalize("NFKD", text)
+    unaccented = "".join(char for char in decomposed if not unicodedata.combining(char))
     cleaned = re.sub(r"[^A-Za-z0-9.]+", "_", unaccented)
+    if len(cleaned) <= _MAX_KEY_LENGTH:
+        return cleaned
+
     half = _MAX_KEY_LENGTH // 2 - 1
-    return cleaned if len(cleaned) <= _MAX_KEY_LENGTH else f"{cleaned[:half]}..{cleaned[-half:]}"
+    return f"{cleaned[:half]}..{cleaned[-half:]}"

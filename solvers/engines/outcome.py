@@ -98,22 +98,28 @@ def gap_of_objective(gap: float) -> float:
 def grade(
     status: Status, objective: float, bound: float | None, *, gap: float, noise: float = 0.0
 ) -> tuple[Status, StopReason | None]:
-    """Return the status of a solution, and the reason `gap` if only the requested gap is met.
+    """Return the status of a feasible solution, and `"gap"` if the requested gap ended the search.
 
-    An optimum that a backend claims is believed only where its own bound agrees; a solution whose
-    gap happens to be closed when a limit is reached is optimal.
+    The solution is optimal exactly if its bound closes the gap to `CLOSED`, whatever `status` the
+    backend claims. `gap` is the relative gap that was requested, and `noise` an absolute tolerance.
     """
-    if bound is not None and is_closed(objective, bound, CLOSED, noise):
+    if bound is None:
+        return Status.FEASIBLE, None
+    if is_closed(objective, bound, CLOSED, noise):
         return Status.OPTIMAL, None
-    within = bound is not None and is_closed(objective, bound, gap, noise)
-    return Status.FEASIBLE, "gap" if status is Status.OPTIMAL and within else None
+
+    # Backends claim optimality as soon as they meet the requested gap.
+    if status is Status.OPTIMAL and is_closed(objective, bound, gap, noise):
+        return Status.FEASIBLE, "gap"
+    return Status.FEASIBLE, None
 
 
-def settle_unbounded(claimed: Outcome, free: Outcome) -> Outcome:
-    """Decide between unbounded and infeasible; `free` is the outcome with a zero objective.
+def settle_unbounded(claimed: Outcome, feasibility: Outcome) -> Outcome:
+    """Decide whether a model that a backend `claimed` to be unbounded is so, or is infeasible.
 
     Backends call a model unbounded when its relaxation is, whether or not it has a solution.
+    `feasibility` is the outcome of the same model with a zero objective.
     """
-    if free.has_solution:
+    if feasibility.has_solution:
         return replace(claimed, status=Status.UNBOUNDED)
-    return replace(claimed, status=free.status, stopped_by=free.stopped_by)
+    return replace(claimed, status=feasibility.status, stopped_by=feasibility.stopped_by)

@@ -3,6 +3,9 @@
 Each of G groups picks one of O options, subject to K budgets. Relaxing the budgets with multipliers
 (`prices`) separates the groups. At the best multipliers, the Lagrangian bound equals that of the LP
 relaxation (Geoffrion 1974).
+
+`best_price` finds the multiplier of a single budget by bisection, and `best_prices` those of any
+number of budgets as the dual values of the LP. `Knapsack.bound` turns multipliers into the bound.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,12 +26,14 @@ class Relaxation:
     """The dual and the primal solution of the LP relaxation."""
 
     prices: FloatArray
-    """K; zeros where the run was stopped first."""
+    """The multiplier of each budget, shape (K,); all zero if the run was stopped first."""
     shares: FloatArray | None = None
-    """G x O, rows add up to one; at most K groups are mixed. `None` if stopped or infeasible."""
+    """The fraction of each option in each group, shape (G, O). Rows add up to one, and at most K
+    of them are fractional. `None` if the run was stopped or the LP is infeasible."""
     infeasible: bool = False
     """Whether the prices prove that nothing fits: `without_costs().bound(prices) > 0`."""
     backends: Mapping[str, str] = field(default_factory=dict)
+    """The version of the LP solver, by its name."""
 
 
 def best_price(knapsack: Knapsack) -> float:
@@ -36,7 +41,8 @@ def best_price(knapsack: Knapsack) -> float:
 
     It needs no solver. The multiplier is `HUGE` if no choice fits the budget.
     """
-    groups, uses = np.arange(len(knapsack.cost)), knapsack.uses.sum(axis=2)
+    groups = np.arange(len(knapsack.cost))
+    uses = knapsack.uses.sum(axis=2)  # (G, O)
 
     def fits(price: float) -> bool:
         chosen = (knapsack.cost + price * uses).argmin(axis=1)
@@ -46,57 +52,91 @@ def best_price(knapsack: Knapsack) -> float:
 
 
 def least_price(fits: Callable[[float], bool]) -> float:
-    """Return the threshold of a monotone `fits` in (`TINY`, `HUGE`], by geometric bisection."""
+    """Return the smallest price in (`TINY`, `HUGE`] that `fits`, by geometric bisection.
+
+    `fits` must be false below some price and true above it. If it is never true, return `HUGE`.
+    """
     low, high = TINY, HUGE
-    while low < (middle := (low * high) ** 0.5) < high:
-        low, high = (low, middle) if fits(middle) else (middle, high)
-    return high
+    while True:
+        middle = (low * high) ** 0.5
+        if not low < middle < high:  # The interval has shrunk to floating-point precision.
+            return high
+        if fits(middle):
+            high = middle
+        else:
+            low = middle
 
 
 def best_prices(knapsack: Knapsack, run: Run) -> Relaxation:
     """Return the dual values of the linear relaxation, from HiGHS, for any number of budgets."""
-    allowed, prices = np.isfinite(knapsack.cost), np.zeros(len(knapsack.budgets))
-    if not allowed.any(axis=1).all():
+    allowed = np.isfinite(knapsack.cost)  # (G, O)
+    prices = np.zeros(len(knapsack.budgets))
+    every_group_has_option = allowed.any(axis=1).all()
+    if not every_group_has_option:
         return Relaxation(prices, infeasible=True)
-    feasibility, shares = knapsack.without_costs(), None
-    outcome = _solve_relaxation(knapsack, run, max_excess=0.0)
+
+    feasibility = knapsack.without_costs()
+    shares = None
+    outcome = _solve_relaxation(knapsack, run, allow_excess=False)
     if outcome.status is Status.INFEASIBLE:
         # The duals of the phase-one LP, which minimises the excess, are a Farkas ray.
-        outcome = _solve_relaxation(feasibility, run, max_excess=np.inf)
+        outcome = _solve_relaxation(feasibility, run, allow_excess=True)
     elif outcome.values is not None:
         shares = np.zeros(allowed.shape)
-        shares[allowed] = outcome.values[:-1]
+        shares[allowed] = outcome.values[:-1]  # The last variable is the excess.
+
+    # The budget rows follow the G convexity rows. As <= rows, they have non-positive duals.
     if outcome.duals is not None:
-        prices = -outcome.duals[len(allowed) :]
+        num_groups = len(allowed)
+        prices = -outcome.duals[num_groups:]
         prices[prices < TINY] = 0.0
-    return Relaxation(prices, shares, feasibility.bound(prices) > 0, outcome.backends)
+
+    is_infeasible = feasibility.bound(prices) > 0
+    return Relaxation(prices, shares, is_infeasible, outcome.backends)
 
 
-def _solve_relaxation(knapsack: Knapsack, run: Run, *, max_excess: float) -> Outcome:
-    """Solve the LP: a fraction per allowed option and, last, the relative excess of all budgets.
+def _solve_relaxation(knapsack: Knapsack, run: Run, *, allow_excess: bool) -> Outcome:
+    """Solve the LP relaxation, with a fraction x_go per allowed option and a last variable e.
 
-    The G convexity rows come before the K budget rows.
+        min   sum_go cost_go x_go + e
+        s.t.  sum_o x_go = 1                              for each group g (convexity rows)
+              sum_go use_gok x_go - b_k e <= b_k          for each budget k
+              x, e >= 0
+
+    e is the relative excess over all budgets b, and is fixed at zero unless `allow_excess`.
     """
     from scipy import sparse
 
-    groups, _, width = knapsack.uses.shape
-    allowed, budgets = np.isfinite(knapsack.cost), knapsack.budgets
-    charged = np.arange(width) if knapsack.charged_to is None else knapsack.charged_to
-    charged = np.broadcast_to(charged, knapsack.uses.shape)[allowed]
-    count = len(charged)
-    rows = np.column_stack([np.nonzero(allowed)[0], groups + charged]).ravel()
-    entries = np.column_stack([np.ones(count), knapsack.uses[allowed]]).ravel()
-    columns = np.repeat(np.arange(count), width + 1)
-    options = sparse.csc_array((entries, (rows, columns)), shape=(groups + len(budgets), count))
-    options.eliminate_zeros()
-    excess_column = np.r_[np.zeros(groups), -np.where(budgets > 0, budgets, 1.0)]
+    num_groups, _, uses_per_option = knapsack.uses.shape
+    allowed = np.isfinite(knapsack.cost)
+    budgets = knapsack.budgets
+
+    # The budget of each use of each allowed option, shape (options, uses per option).
+    charged_to = np.arange(uses_per_option) if knapsack.charged_to is None else knapsack.charged_to
+    budget_of_use = np.broadcast_to(charged_to, knapsack.uses.shape)[allowed]
+    num_options = len(budget_of_use)
+
+    # An option's column has a one in its group's row, and each of its uses in a budget's row.
+    group_of_option, _ = np.nonzero(allowed)
+    rows = np.column_stack([group_of_option, num_groups + budget_of_use]).ravel()
+    entries = np.column_stack([np.ones(num_options), knapsack.uses[allowed]]).ravel()
+    columns = np.repeat(np.arange(num_options), uses_per_option + 1)
+    shape = (num_groups + len(budgets), num_options)
+    option_columns = sparse.csc_array((entries, (rows, columns)), shape=shape)
+    option_columns.eliminate_zeros()
+
+    # The excess over a budget of zero is absolute instead of relative.
+    excess_column = np.r_[np.zeros(num_groups), -np.where(budgets > 0, budgets, 1.0)]
+    excess_cost = 1.0 if allow_excess else 0.0
+    max_excess = np.inf if allow_excess else 0.0
+
     return solve_lp(
-        np.r_[knapsack.cost[allowed], float(max_excess > 0)],
-        sparse.hstack([options, sparse.csc_array(excess_column[:, None])]),
-        np.r_[np.ones(groups), np.full(len(budgets), -np.inf)],
-        np.r_[np.ones(groups), budgets],
-        np.zeros(count + 1),
-        np.r_[np.full(count, np.inf), max_excess],
+        cost=np.r_[knapsack.cost[allowed], excess_cost],
+        matrix=sparse.hstack([option_columns, sparse.csc_array(excess_column[:, None])]),
+        row_lower=np.r_[np.ones(num_groups), np.full(len(budgets), -np.inf)],
+        row_upper=np.r_[np.ones(num_groups), budgets],
+        col_lower=np.zeros(num_options + 1),
+        col_upper=np.r_[np.full(num_options, np.inf), max_excess],
         run=run,
         method="ipm",
     )

@@ -1,4 +1,8 @@
-"""Conversion between PuLP models and the sparse matrix form `Linear`."""
+"""Conversion between PuLP models and the sparse matrix form `Linear`.
+
+`Linear` is min cost x + offset, with lower and upper bounds on each row of `matrix` x and on each
+variable. An absent bound is infinite there, and `None` in PuLP.
+"""
 
 import math
 from collections.abc import Sequence
@@ -13,8 +17,8 @@ from planner.solvers.engines.linear import Linear, make_linear
 def to_linear(problem: Any) -> Linear:
     """Return a `pulp.LpProblem` as a minimisation over `problem.variables()`, in their order.
 
-    A maximisation is negated. Raises `ValueError` for what the arrays cannot hold: special ordered
-    sets, or two variables of one name.
+    A maximisation is negated. Raises `ValueError` for special ordered sets, and PuLP's own error if
+    two variables have the same name.
     """
     import pulp
     from scipy import sparse
@@ -24,36 +28,47 @@ def to_linear(problem: Any) -> Linear:
     variables = problem.variables()
     if len({variable.name for variable in variables}) < len(variables):
         problem.checkDuplicateVars()
-    position = {id(variable): index for index, variable in enumerate(variables)}
+
+    # Variables are keyed by `id`, because `==` on PuLP variables builds a constraint.
+    column_of = {id(variable): column for column, variable in enumerate(variables)}
+
     cost = np.zeros(len(variables))
     offset = 0.0
     sign = sense_of(problem)
     if problem.objective is not None:
         offset = sign * float(problem.objective.constant)
         for variable, coefficient in problem.objective.items():
-            cost[position[id(variable)]] = sign * coefficient
+            cost[column_of[id(variable)]] = sign * coefficient
+
+    # The constraints, one after the other, are the matrix in CSR form.
     constraints = problem.constraints()
-    data = [float(coefficient) for row in constraints for coefficient in row.values()]
-    column = [position[id(variable)] for row in constraints for variable in row]
-    start = np.cumsum([0, *(len(row) for row in constraints)])
-    shape = (len(constraints), len(variables))
-    limits = np.array([-float(row.constant) for row in constraints])
+    coefficients = [float(coefficient) for row in constraints for coefficient in row.values()]
+    columns = [column_of[id(variable)] for row in constraints for variable in row]
+    row_starts = np.cumsum([0, *(len(row) for row in constraints)])
+    matrix = sparse.csr_array(
+        (np.array(coefficients), np.array(columns, np.int64), row_starts),
+        shape=(len(constraints), len(variables)),
+    )
+
+    # PuLP stores a constraint as `terms + constant`, compared with zero.
+    rhs = np.array([-float(row.constant) for row in constraints])
     sense = np.array([row.sense for row in constraints])
+
+    col_lower = [-np.inf if var.lowBound is None else var.lowBound for var in variables]
+    col_upper = [np.inf if var.upBound is None else var.upBound for var in variables]
     return make_linear(
         cost,
-        sparse.csr_array((np.array(data), np.array(column, np.int64), start), shape=shape),
-        np.where(sense == pulp.LpConstraintLE, -np.inf, limits),
-        np.where(sense == pulp.LpConstraintGE, np.inf, limits),
-        np.array([-np.inf if v.lowBound is None else v.lowBound for v in variables], np.float64),
-        np.array([np.inf if v.upBound is None else v.upBound for v in variables], np.float64),
-        np.array([v.cat == pulp.LpInteger for v in variables], bool),
-        offset,
+        matrix,
+        row_lower=np.where(sense == pulp.LpConstraintLE, -np.inf, rhs),
+        row_upper=np.where(sense == pulp.LpConstraintGE, np.inf, rhs),
+        col_lower=np.array(col_lower, np.float64),
+        col_upper=np.array(col_upper, np.float64),
+        integrality=np.array([var.cat == pulp.LpInteger for var in variables], bool),
+        offset=offset,
     )
 
 
-def to_pulp(
-    programme: Linear, name: str, rows: Sequence[str] | None = None
-) -> tuple[Any, list[Any]]:
+def to_pulp(program: Linear, name: str, rows: Sequence[str] | None = None) -> tuple[Any, list[Any]]:
     """Return arrays as a `pulp.LpProblem`, and its variables in the order of the columns.
 
     `rows` names the constraints. `name_variables` gives the variables readable names.
@@ -61,15 +76,15 @@ def to_pulp(
     import pulp
 
     problem = pulp.LpProblem(name, pulp.LpMinimize)
-    limits = zip(programme.col_lower.tolist(), programme.col_upper.tolist(), strict=True)
+    column_bounds = zip(program.col_lower.tolist(), program.col_upper.tolist(), strict=True)
     variables = [
         problem.add_variable(
             f"column_{column}",
             low if math.isfinite(low) else None,
             high if math.isfinite(high) else None,
-            pulp.LpInteger if programme.integral[column] else pulp.LpContinuous,
+            pulp.LpInteger if program.integral[column] else pulp.LpContinuous,
         )
-        for column, (low, high) in enumerate(limits)
+        for column, (low, high) in enumerate(column_bounds)
     ]
 
     def expression(columns: Any, coefficients: FloatArray) -> Any:
@@ -78,24 +93,29 @@ def to_pulp(
             [(variables[column], coefficient) for column, coefficient in terms]
         )
 
-    matrix = programme.matrix.tocsr()
+    matrix = program.matrix.tocsr()
     matrix.eliminate_zeros()
+
     # A variable in no row is part of the problem only if the objective lists it.
     is_unused = np.bincount(matrix.indices, minlength=len(variables)) == 0
-    listed = np.flatnonzero((programme.cost != 0) | is_unused)
-    problem += expression(listed, programme.cost[listed]) + programme.offset
-    limits = zip(programme.row_lower.tolist(), programme.row_upper.tolist(), strict=True)
-    for row, (low, high) in enumerate(limits):
-        span = slice(matrix.indptr[row], matrix.indptr[row + 1])
-        total = expression(matrix.indices[span], matrix.data[span])
+    in_objective = np.flatnonzero((program.cost != 0) | is_unused)
+    problem += expression(in_objective, program.cost[in_objective]) + program.offset
+
+    # PuLP has no ranged constraints, so a row with two finite sides becomes two constraints.
+    row_bounds = zip(program.row_lower.tolist(), program.row_upper.tolist(), strict=True)
+    for row, (low, high) in enumerate(row_bounds):
+        entries = slice(matrix.indptr[row], matrix.indptr[row + 1])
+        activity = expression(matrix.indices[entries], matrix.data[entries])
         label = f"row_{row}" if rows is None else rows[row]
         if low == high:
-            problem += total == low, label
+            problem += activity == low, label
             continue
+
         if math.isfinite(high):
-            problem += total <= high, label
+            problem += activity <= high, label
         if math.isfinite(low):
-            problem += total >= low, f"{label}_lower" if math.isfinite(high) else label
+            lower_label = f"{label}_lower" if math.isfinite(high) else label
+            problem += activity >= low, lower_label
     return problem, variables
 
 
@@ -126,6 +146,6 @@ def hint_of(problem: Any, hint: dict[str, float]) -> FloatArray:
 def put_values(problem: Any, values: FloatArray | None) -> None:
     """Set `varValue` of every variable; `None` where there is no solution."""
     variables = problem.variables()
-    found = [None] * len(variables) if values is None else values.tolist()
-    for variable, value in zip(variables, found, strict=True):
+    new_values = [None] * len(variables) if values is None else values.tolist()
+    for variable, value in zip(variables, new_values, strict=True):
         variable.varValue = value

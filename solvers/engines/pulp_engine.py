@@ -1,8 +1,11 @@
 """Solves PuLP models with HiGHS or CBC, after converting them to matrix form.
 
-PuLP's own solver classes are not used: they call a solution found at a time limit, or none at all
-after an interrupt, `Optimal`; they do not notice options that HiGHS refuses; and they cannot end a
-CBC that ignores its limit.
+The matrix form is always a minimisation, so a maximisation is negated on the way in, and its
+objective, bound and dual values are negated on the way out.
+
+PuLP's own solver classes are not used. They report `Optimal` at a time limit, and even without a
+solution after an interrupt. They also miss options that HiGHS rejects, and cannot end a CBC that
+ignores its limit.
 """
 
 from collections.abc import Mapping
@@ -53,10 +56,12 @@ def solve_pulp(
     if backend not in BACKENDS:
         known = " or ".join(f"`{name}`" for name in BACKENDS)
         raise CapabilityError(f"PuLP problems cannot be solved by `{backend}`. Choose {known}.")
-    require("cbc")
+    require("cbc")  # This checks PuLP's version, which both backends depend on.
+
     program = to_linear(problem)
     sign = sense_of(problem)
     start = None if hint is None else hint_of(problem, dict(hint))
+
     if backend == "cbc":
         outcome = solve_cbc(program, run=run, hint=start)
     else:
@@ -68,6 +73,7 @@ def solve_pulp(
             on_bound=None if on_bound is None else lambda bound: on_bound(sign * bound),
             library="PuLP",
         )
+
     put_values(problem, outcome.values)
     return outcome if sign == 1 else _negated(outcome)
 
@@ -88,10 +94,11 @@ def _negated(outcome: Outcome) -> Outcome:
 
 
 def _solution_in_sense(on_solution: OnSolution | None, sign: int) -> OnSolution | None:
+    """Wrap a callback so that it gets the objective and bound in the problem's own sense."""
     if on_solution is None or sign == 1:
         return on_solution
 
-    def passed_on(values: FloatArray, objective: float, bound: float | None) -> None:
+    def on_negated_solution(values: FloatArray, objective: float, bound: float | None) -> None:
         on_solution(values, -objective, None if bound is None else -bound)
 
-    return passed_on
+    return on_negated_solution

@@ -16,6 +16,7 @@ from planner.models.base.arrays import FloatArray
 from planner.solvers.engines.linear import Linear
 
 _PASSES = 8
+"""Rounds of alternating row and column scaling; a tuning value."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -27,16 +28,20 @@ class Scaling:
     """
 
     row: FloatArray
+    """The factor by which each row of the matrix is multiplied."""
     column: FloatArray
+    """The factor by which each column of the matrix, and its cost, is multiplied."""
     size: float
     """Common divisor of right-hand sides and bounds; 1 for programs with integral columns."""
     cost: float
+    """The factor by which all costs are multiplied."""
 
     def apply(self, program: Linear) -> Linear:
         """Return the scaled program."""
         matrix = program.matrix.copy()
         column_factor = np.repeat(self.column, np.diff(matrix.indptr))
         matrix.data = matrix.data * column_factor * self.row[matrix.indices]
+
         return replace(
             program,
             cost=program.cost * self.column * self.cost,
@@ -70,25 +75,36 @@ def scaling_for(program: Linear) -> Scaling:
 
     Rows and columns are divided by the geometric mean of their smallest and largest entry, a few
     times in turn (Tomlin 1975, "On scaling linear programming problems"); integral columns keep
-    their unit. The largest cost becomes one to two, and so does the largest finite bound of a
+    their unit. The largest cost is then scaled into [1, 2), and so is the largest finite bound of a
     program without integral columns.
     """
+    # These arrays have one entry per non-zero of the CSC matrix.
     matrix = program.matrix
-    rows, columns = matrix.shape
-    entries = matrix.data != 0
-    logs = np.log2(np.abs(matrix.data[entries]))
-    row_of = matrix.indices[entries]
-    column_of = np.repeat(np.arange(columns), np.diff(matrix.indptr))[entries]
-    row, column = np.zeros(rows), np.zeros(columns)
+    num_rows, num_columns = matrix.shape
+    is_nonzero = matrix.data != 0
+    logs = np.log2(np.abs(matrix.data[is_nonzero]))
+    row_of = matrix.indices[is_nonzero]
+    column_of = np.repeat(np.arange(num_columns), np.diff(matrix.indptr))[is_nonzero]
+
+    # In logarithms, dividing by the geometric mean of the extremes is subtracting the midrange.
+    row_logs = np.zeros(num_rows)
+    column_logs = np.zeros(num_columns)
     for _ in range(_PASSES):
-        row = -_midrange(logs + column[column_of], row_of, rows)
-        column = -_midrange(logs + row[row_of], column_of, columns)
-        column[program.integral] = 0.0
-    row, column = np.exp2(np.rint(row)), np.exp2(np.rint(column))
-    bounds = [program.row_lower * row, program.row_upper * row]
-    bounds += [program.col_lower / column, program.col_upper / column]
-    size = 1.0 if program.is_mixed_integer else _power_of_two_below(np.concatenate(bounds))
-    return Scaling(row, column, size, 1.0 / _power_of_two_below(program.cost * column))
+        row_logs = -_midrange(logs + column_logs[column_of], row_of, num_rows)
+        column_logs = -_midrange(logs + row_logs[row_of], column_of, num_columns)
+        column_logs[program.integral] = 0.0
+    row_factors = np.exp2(np.rint(row_logs))
+    column_factors = np.exp2(np.rint(column_logs))
+
+    scaled_bounds = [
+        program.row_lower * row_factors,
+        program.row_upper * row_factors,
+        program.col_lower / column_factors,
+        program.col_upper / column_factors,
+    ]
+    size = 1.0 if program.is_mixed_integer else _power_of_two_below(np.concatenate(scaled_bounds))
+    cost_factor = 1.0 / _power_of_two_below(program.cost * column_factors)
+    return Scaling(row_factors, column_factors, size, cost_factor)
 
 
 def _midrange(logs: FloatArray, group: NDArray[Any], count: int) -> FloatArray:
@@ -97,7 +113,10 @@ def _midrange(logs: FloatArray, group: NDArray[Any], count: int) -> FloatArray:
     low = np.full(count, np.inf)
     np.maximum.at(high, group, logs)
     np.minimum.at(low, group, logs)
-    return np.where(high >= low, (high + np.where(np.isfinite(low), low, 0.0)) / 2, 0.0)
+
+    has_entries = high >= low
+    finite_low = np.where(np.isfinite(low), low, 0.0)  # Avoids inf - inf in an empty group.
+    return np.where(has_entries, (high + finite_low) / 2, 0.0)
 
 
 def _power_of_two_below(values: FloatArray) -> float:

@@ -8,12 +8,16 @@ def snapshot(library: str, model: Any) -> tuple[object, object]:
     if library == "cvxpy":  # Its expressions are immutable.
         objective = type(model.objective), model.objective.expr.id
         return objective, [row.id for row in model.constraints]
+
     if library == "cpsat":
         # Looking at an objective that is not there would create an empty one.
         proto = model.proto
         return proto.has_objective() and str(proto.objective), hash(str(proto))
+
     rows = [(row.sense, _terms(row)) for row in model.constraints()]
-    columns = [(each.lowBound, each.upBound, each.cat) for each in model.variables()]
+    columns = [
+        (variable.lowBound, variable.upBound, variable.cat) for variable in model.variables()
+    ]
     cost = None if model.objective is None else _terms(model.objective)
     return (model.sense, cost), (rows, columns, bool(model.sos1 or model.sos2))
 

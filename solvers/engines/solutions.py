@@ -1,4 +1,9 @@
-"""Reads the solution of a model that a user solved: from its variables, a solver or a mapping."""
+"""Reads the solution of a model that a user solved: from its variables, a solver or a mapping.
+
+There is one reader for each modelling library: PuLP, CVXPY and CP-SAT. It takes the model and the
+`solution` that the user passed to `Formulation.plan`, and returns one flat array of values. Missing
+or invalid values raise an `InputError` with the code `solution-invalid`.
+"""
 
 import math
 from collections.abc import Mapping
@@ -18,7 +23,8 @@ INPUT_ERRORS = {
 }
 
 ONE = "one"
-"""A fixed variable of some exported files; its value stands for 1 in all other variables."""
+"""The name of a fixed variable in some exported files. Its value is the factor by which the file
+has scaled all other variables."""
 TOLERANCE = 1e-4
 """Relative violation that is taken for rounding: solution files may have only six digits."""
 _SOLVE_FIRST = "Solve the model first, and check that the solver's status reports a solution."
@@ -26,33 +32,51 @@ _WRONG_VALUES = "Check the solver's status, and that the values belong to this m
 
 
 def pulp_values(problem: Any, solution: Any) -> FloatArray:
-    """Return the values of `problem.variables()`; those of a mapping are put into them."""
+    """Return the values of `problem.variables()`, after checking that they are feasible.
+
+    `solution` is `None` to read the variables as they are, or a mapping from their names to values,
+    which are first stored in the variables.
+    """
     variables = problem.variables()
     if solution is not None:
         given = _by_name(solution, [variable.name for variable in variables])
         if ONE in solution:
-            given /= _by_name(solution, [ONE])[0] or 1.0
+            [scale] = _by_name(solution, [ONE])
+            given /= scale or 1.0
         for variable, value in zip(variables, given.tolist(), strict=True):
             variable.varValue = value
+
     if any(variable.varValue is None for variable in variables):
         raise _invalid("the variables of the model have no values", _SOLVE_FIRST)
+
     # Solvers leave values in the variables of an infeasible model too.
+    _check_pulp_feasibility(problem, variables)
+    return np.array([variable.varValue for variable in variables], dtype=np.float64)
+
+
+def _check_pulp_feasibility(problem: Any, variables: list[Any]) -> None:
+    """Raise `InputError` if the current values violate integrality, a bound or a constraint."""
     for variable in variables:
         value = variable.varValue
         is_fractional = variable.isInteger() and abs(value - round(value)) > TOLERANCE
         low = -math.inf if variable.lowBound is None else variable.lowBound
         high = math.inf if variable.upBound is None else variable.upBound
-        if is_fractional or max(low - value, value - high) > TOLERANCE * max(1.0, abs(value)):
+        is_out_of_bounds = max(low - value, value - high) > TOLERANCE * max(1.0, abs(value))
+        if is_fractional or is_out_of_bounds:
             raise _invalid(f"`{variable.name}` cannot be {value:g}", _WRONG_VALUES)
+
     for row in problem.constraints():
-        terms = [abs(factor * variable.varValue) for variable, factor in row.items()]
+        terms = [abs(coefficient * variable.varValue) for variable, coefficient in row.items()]
         if not row.valid(TOLERANCE * max([1.0, *terms])):
             raise _invalid(f"the values violate `{row.name or str(row)[:200]}`", _WRONG_VALUES)
-    return np.array([variable.varValue for variable in variables], dtype=np.float64)
 
 
 def cvxpy_values(problem: Any, solution: Any) -> FloatArray:
-    """Return the values of `problem.variables()`, flattened; those of a mapping are put in."""
+    """Return the values of `problem.variables()`, flattened and concatenated.
+
+    `solution` is `None` to read the variables as they are, or a mapping from their names to values,
+    which are first projected onto each variable's domain and stored in it.
+    """
     variables = problem.variables()
     if solution is not None:
         _check_names(solution, [variable.name() for variable in variables])
@@ -63,26 +87,32 @@ def cvxpy_values(problem: Any, solution: Any) -> FloatArray:
             except (TypeError, ValueError):
                 message = f"`{variable.name()}` needs numbers of shape {variable.shape}"
                 raise _invalid(message, _WRONG_VALUES) from None
+
     if any(variable.value is None for variable in variables):
         raise _invalid("the variables of the model have no values", _SOLVE_FIRST)
     return np.concatenate([np.ravel(variable.value) for variable in variables])
 
 
 def cpsat_values(model: Any, solution: Any) -> FloatArray:
-    """Return the values of a CP-SAT model's variables, by their index."""
+    """Return the values of a CP-SAT model's variables, by their index.
+
+    `solution` is the `CpSolver` that solved the model, or a mapping from variable names to values.
+    """
     variables = model.proto.variables
     if isinstance(solution, Mapping):
         values = np.rint(_by_name(solution, [variable.name for variable in variables]))
         for variable, value in zip(variables, values.tolist(), strict=True):
-            domain = list(variable.domain)
+            domain = list(variable.domain)  # The ends of its intervals, in increasing order.
             if variable.name and not domain[0] <= value <= domain[-1]:
                 raise _invalid(f"`{variable.name}` cannot be {value:g}", _WRONG_VALUES)
         return values
+
     try:
         values = np.array(list(solution.response_proto.solution), dtype=np.float64)
     except (AttributeError, RuntimeError):
         fix = "Call `solver.solve(model)`, then `plan(solver)`."
         raise _invalid("a CP-SAT model needs the `CpSolver` that solved it", fix) from None
+
     if not len(values) and len(variables):
         raise _invalid("the solver found no solution", _SOLVE_FIRST)
     if len(values) != len(variables):
@@ -94,6 +124,7 @@ def cpsat_values(model: Any, solution: Any) -> FloatArray:
 def _by_name(solution: Any, names: list[str]) -> FloatArray:
     """Return a value per name. Solution files omit zeros, and may list the user's own variables."""
     _check_names(solution, names)
+
     values = np.zeros(len(names))
     for index, name in enumerate(names):
         try:
@@ -106,6 +137,7 @@ def _by_name(solution: Any, names: list[str]) -> FloatArray:
 
 
 def _check_names(solution: Any, names: list[str]) -> None:
+    """Raise `InputError` unless the solution is a mapping with at least one of the names."""
     if not isinstance(solution, Mapping):
         fix = "Call `plan()` after solving, or give a dict from variable names to values."
         raise _invalid(f"a `{type(solution).__name__}` is not a solution of this model", fix)

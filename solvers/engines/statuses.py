@@ -100,8 +100,8 @@ def verdict(backend: str, code: str, detail: str = "") -> Verdict:
     Raises `BackendError` for a code that is not in the table; `detail` (the end of a log, say) is
     added to its message.
     """
-    found = TABLE[backend].get(code)
-    if found is None:
-        more = f":\n{detail}" if detail else ""
-        raise BackendError(f"{backend} ended with the unexpected status `{code}`{more}")
-    return found
+    claimed = TABLE[backend].get(code)
+    if claimed is None:
+        suffix = f":\n{detail}" if detail else ""
+        raise BackendError(f"{backend} ended with the unexpected status `{code}`{suffix}")
+    return claimed

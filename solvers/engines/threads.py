@@ -29,7 +29,8 @@ def blas_threads(count: int | None) -> Iterator[None]:
         yield
     finally:
         with _lock:
-            _restorers.pop()()
+            restore_limits = _restorers.pop()
+            restore_limits()
 
 
 @functools.cache

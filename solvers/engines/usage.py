@@ -16,12 +16,17 @@ SOLVER_NAMES = {
 }
 
 _PROGRAMS: ContextVar[set[tuple[str, str]]] = ContextVar("programs")
+"""The pairs (kind of program, solver) of the innermost `recording` block."""
 
 
 def record(kind: str, backend: str, library: str | None = None) -> None:
     """Note that an engine starts to solve a program, which `library` has modelled."""
     solver = SOLVER_NAMES[backend]
-    _PROGRAMS.get(set()).add((kind, f"{library} and {solver}" if library else solver))
+    if library:
+        solver = f"{library} and {solver}"
+
+    # Outside a `recording` block, the entry goes into a set that is discarded.
+    _PROGRAMS.get(set()).add((kind, solver))
 
 
 @contextmanager

@@ -1,4 +1,8 @@
-"""Availability and version checks of the solver libraries; reading a version imports none."""
+"""Availability and version checks of the solver libraries.
+
+A backend is a solver, such as `highs`, and a distribution is an installed Python package that it
+needs, such as `highspy`. Versions come from the package metadata, which imports no solver.
+"""
 
 import functools
 import re
@@ -29,8 +33,8 @@ BACKENDS: dict[str, tuple[str, ...]] = {
 def installed() -> dict[str, str]:
     """Return the version of every solver library that is installed, by distribution."""
     names = sorted({name for needed in BACKENDS.values() for name in needed})
-    found = {name: _version(name) for name in names}
-    return {name: version for name, version in found.items() if version is not None}
+    versions = {name: _version(name) for name in names}
+    return {name: version for name, version in versions.items() if version is not None}
 
 
 def require(backend: str) -> dict[str, str]:
@@ -54,23 +58,23 @@ def cbc_executable() -> str:
     import pulp
 
     bundled = str(getattr(pulp.PULP_CBC_CMD, "pulp_cbc_path", ""))
-    found = bundled if _starts(bundled) else shutil.which("cbc")
-    if found is None:
+    path = bundled if _starts(bundled) else shutil.which("cbc")
+    if path is None:
         fix = "Use backend `highs`, or install CBC so that `cbc` is on the path."
         raise BackendError(f"PuLP includes no CBC that runs on this platform. {fix}")
-    return found
+    return path
 
 
 def is_trusted(distribution: str, version: str) -> bool:
     """Return whether the pins of a distribution allow a version."""
-    found = _numbers(version)
+    release = _numbers(version)
     for clause in PINS.get(distribution, "").split(","):
-        limit = _numbers(clause.lstrip("<>=!"))
-        if (
-            (clause.startswith(">=") and found < limit)
-            or (clause.startswith("<") and found >= limit)
-            or (clause.startswith("!=") and found[: len(limit)] == limit)
-        ):
+        pinned = _numbers(clause.lstrip("<>=!"))
+        if clause.startswith(">=") and release < pinned:
+            return False
+        if clause.startswith("<") and release >= pinned:
+            return False
+        if clause.startswith("!=") and release[: len(pinned)] == pinned:  # Such as `!=1.13.*`.
             return False
     return True
 
@@ -88,6 +92,7 @@ def _starts(cbc: str) -> bool:
 
 
 def _checked(name: str) -> str:
+    """Return a distribution's version; raises `BackendError` if it is missing or not trusted."""
     version = _version(name)
     fix = f'Install it with `pip install "{name}{PINS.get(name, "")}"`.'
     if version is None:
@@ -107,5 +112,5 @@ def _version(name: str) -> str | None:
 
 def _numbers(version: str) -> tuple[int, ...]:
     """Return the leading numbers of a version; 1.14.0rc1 counts as 1.14.0."""
-    found = re.match(r"\d+(?:\.\d+)*", version)
-    return tuple(int(part) for part in found[0].split(".")) if found else ()
+    match = re.match(r"\d+(?:\.\d+)*", version)
+    return tuple(int(part) for part in match[0].split(".")) if match else ()
