@@ -46,10 +46,13 @@ class Answer:
     """Class of plans (an `Evaluation.scope`) for which the solver's bound or infeasibility is
     valid; `None` for all plans."""
     infeasible: bool = False
+    """Whether the method claims that no feasible plan exists."""
     reasons: tuple[Reason, ...] = ()
+    """Explanations for the user, such as why there is no plan."""
     stopped_by: StopReason | None = None
+    """What ended the search early; `None` if the method ran to its end."""
     is_final: bool = False
-    """Whether the method's own stopping rule also ends `auto`, although a gap may remain."""
+    """Whether `auto`, the default chain of methods, should stop here even if a gap remains."""
     deterministic: bool = True
     """False where several threads or a time stop may have changed the plan."""
     backends: Mapping[str, str] = field(default_factory=dict)

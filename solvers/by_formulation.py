@@ -1,4 +1,12 @@
-"""Solves a `Formulation` with its library's engine, and claims no more than the model covers."""
+"""Solves a `Formulation` with a general-purpose solver, and converts the outcome to an `Answer`.
+
+A formulation is a PuLP, CVXPY or CP-SAT model of an instance, which the user may have changed. Its
+solutions are decoded into plans and evaluated again, and plans that violate a limit are dropped.
+
+The solver's bound, or its proof of infeasibility, is passed on only if it holds for the instance.
+That is so for an exact model or a relaxation. For a restriction it holds within a *scope*: the
+named class of plans that the model covers in full. Added constraints narrow that scope.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -40,39 +48,34 @@ def solve_model(
 ) -> Answer:
     """Return the solver's plan, with its bound or infeasibility if that holds for the instance.
 
-    `start` is a plan to start from, and `on_outcome` gets the solver's own result.
+    Parameters
+    ----------
+    formulation
+        The model, and the function that decodes its solutions.
+    evaluate
+        Returns the objective and the violations of a plan.
+    run
+        The limits, and the option `backend`. Each improving plan is reported to it.
+    change
+        What the user has changed in the model: its constraints, its objective, or nothing (`None`).
+    start
+        A plan to start from.
+    on_outcome
+        Called with the solver's own result, before that is decoded.
     """
-    backend, scope = _backend(formulation, run), formulation.bound_scope
-    is_proof = formulation.accuracy in ("exact", "relaxation") or (
-        formulation.accuracy == "restriction" and scope is not None
-    )
-    extended = f"{scope} and {ADDED}" if scope else ADDED
-    blank = Answer(solver=SOLVER_NAMES[backend], solver_scope=extended if change else scope)
-    if not is_proof:
-        note = f"The model proves nothing about the instance; it covers {formulation.scope}."
-        blank = replace(blank, notes=(note,))
+    backend = _backend(formulation, run)
+    blank = _blank_answer(formulation, backend, change)
 
     def answer_for(values: FloatArray | None, bound: float | None) -> Answer:
+        """Convert the solver's values and bound, either of which may be missing."""
         answer = blank
-        if is_proof and bound is not None and change != "objective":
+        if _gives_proofs(formulation) and bound is not None and change != "objective":
             answer = replace(answer, solver_bound=bound * formulation.scale)
         if values is None:
             return answer
-        if formulation.library == "pulp":
-            put_values(formulation.model, values)
-        plan = formulation.decode(values)
-        evaluation = evaluate(plan)
-        # Solver tolerances can carry even an exact model's solution over a limit.
-        if evaluation.violations:
-            limit = evaluation.violations[0].constraint
-            note = f"The model's solution violates `{limit}`, and was dropped; use `auto`."
-        elif change and _leaves_model(formulation, values, evaluation, answer.solver_bound):
-            note = _NO_SUCH_PLAN
-        else:
-            return replace(answer, plan=plan, objective=evaluation.objective.value)
-        return replace(answer, notes=(*answer.notes, note))
+        return _with_decoded_plan(answer, values, formulation, evaluate, change)
 
-    def report(values: FloatArray, objective: float, bound: float | None) -> None:
+    def report_incumbent(values: FloatArray, objective: float, bound: float | None) -> None:
         # Decoding may solve an LP, and HiGHS crashes if it is re-entered from its own thread.
         with ThreadPoolExecutor(1) as pool:
             answer = pool.submit(answer_for, values, bound).result()
@@ -81,43 +84,97 @@ def solve_model(
 
     run.report("solve")
     has_limit = run.remaining() is not None
-    part = run if has_limit else run.part(seconds=DEFAULT_SECONDS)
+    limited_run = run if has_limit else run.part(seconds=DEFAULT_SECONDS)
     solve = partial(_run_engine, formulation.library, backend)
-    outcome, notes = solve_from(start, formulation, solve, part, report)
+    outcome, notes = solve_from(start, formulation, solve, limited_run, report_incumbent)
     on_outcome(outcome)
+
+    # By default, CP-SAT uses several threads and the other backends use one.
+    workers = run.budget.workers
+    is_single_threaded = workers == 1 if workers else backend != "cpsat"
+
     answer = answer_for(outcome.values, outcome.bound)
     return replace(
         answer,
-        infeasible=is_proof and outcome.status is Status.INFEASIBLE,
+        infeasible=_gives_proofs(formulation) and outcome.status is Status.INFEASIBLE,
         stopped_by=outcome.stopped_by,
-        deterministic=run.budget.workers == 1 or (not run.budget.workers and backend != "cpsat"),
+        deterministic=is_single_threaded,
         backends=outcome.backends,
         notes=(*answer.notes, *notes, *_advice(outcome, change, has_limit=has_limit)),
     )
 
 
 def conflict_in(formulation: Formulation, added: Mapping[str, Sequence[Any]], run: Run) -> Conflict:
-    """Return which of the `added` rows make a model infeasible, found in the time that is left."""
-    part = run.part(seconds=DEFAULT_SECONDS if run.remaining() is None else None)
+    """Return which of the user's constraints, `added` by label, make the model infeasible."""
+    limited_run = run.part(seconds=DEFAULT_SECONDS if run.remaining() is None else None)
     solve = partial(_run_engine, formulation.library, _backend(formulation, run))
-    conflict = find_conflict(formulation.library, formulation.model, added, solve, part)
+    conflict = find_conflict(formulation.library, formulation.model, added, solve, limited_run)
 
-    # The copies share the model's variables, and their solutions are none of the model's.
+    # The search solved copies that share the model's variables, so their values must be cleared.
     if formulation.library != "cpsat":
-        name = "varValue" if formulation.library == "pulp" else "value"
+        attribute = "varValue" if formulation.library == "pulp" else "value"
         for variable in formulation.model.variables():
-            setattr(variable, name, None)
+            setattr(variable, attribute, None)
     return conflict
 
 
-def _leaves_model(
+def _gives_proofs(formulation: Formulation) -> bool:
+    """Return whether the model's bound and infeasibility hold for the instance, or for a scope."""
+    if formulation.accuracy == "restriction":
+        return formulation.bound_scope is not None
+    return formulation.accuracy in ("exact", "relaxation")
+
+
+def _blank_answer(formulation: Formulation, backend: str, change: Change) -> Answer:
+    """Return an answer without a plan or a bound, which names the solver and the scope."""
+    scope = formulation.bound_scope
+    if change:
+        scope = f"{scope} and {ADDED}" if scope else ADDED
+
+    answer = Answer(solver=SOLVER_NAMES[backend], solver_scope=scope)
+    if _gives_proofs(formulation):
+        return answer
+    note = f"The model proves nothing about the instance; it covers {formulation.scope}."
+    return replace(answer, notes=(note,))
+
+
+def _with_decoded_plan(
+    answer: Answer,
+    values: FloatArray,
+    formulation: Formulation,
+    evaluate: Callable[[Plan], Evaluation],
+    change: Change,
+) -> Answer:
+    """Add the plan of a solution to the answer, or a note that says why the plan was dropped."""
+    if formulation.library == "pulp":
+        put_values(formulation.model, values)
+    plan = formulation.decode(values)
+    evaluation = evaluate(plan)
+
+    # Solver tolerances can carry even an exact model's solution over a limit.
+    if evaluation.violations:
+        limit = evaluation.violations[0].constraint
+        note = f"The model's solution violates `{limit}`, and was dropped; use `auto`."
+        return replace(answer, notes=(*answer.notes, note))
+    if change and _plan_violates_model(formulation, values, evaluation, answer.solver_bound):
+        return replace(answer, notes=(*answer.notes, _NO_SUCH_PLAN))
+    return replace(answer, plan=plan, objective=evaluation.objective.value)
+
+
+def _plan_violates_model(
     formulation: Formulation, values: FloatArray, evaluation: Evaluation, bound: float | None
 ) -> bool:
-    """Return whether a decoded plan violates the model that its solution satisfied."""
-    objective, sign = evaluation.objective, 1 if evaluation.objective.sense == "min" else -1
+    """Return whether a decoded plan violates the model, although the solver's `values` did not.
+
+    Decoding removes cycles and idle time, on which an added constraint may have relied.
+    """
+    # A plan that beats the model's bound cannot be a solution of the model.
+    objective = evaluation.objective
+    sign = 1 if objective.sense == "min" else -1
     if bound and objective.value and sign * (bound - objective.value) > TOLERANCE * abs(bound):
-        return True  # No plan of the model beats its bound.
-    # A decoder that changes the solution, as by cancelling cycles, writes it back.
+        return True
+
+    # A decoder that changes a PuLP solution writes it back, so it can be checked again.
     if formulation.library == "pulp" and (values_of(formulation.model.variables()) != values).any():
         try:
             pulp_values(formulation.model, None)
@@ -127,6 +184,7 @@ def _leaves_model(
 
 
 def _backend(formulation: Formulation, run: Run) -> str:
+    """Return the solver that the run's options name, or the default for the model's library."""
     backends = BACKENDS[formulation.library]
     backend = run.options.get("backend", backends[0])
     if backend not in backends:
@@ -145,10 +203,12 @@ def _run_engine(
     report: OnSolution | None = None,
     hint: FloatArray | None = None,
 ) -> Outcome:
+    """Solve a model of any library. `hint` has a start value per variable; CVXPY ignores it."""
     if library == "pulp":
         names = (variable.name for variable in model.variables())
         start = None if hint is None else dict(zip(names, hint.tolist(), strict=True))
         return solve_pulp(model, run=run, backend=backend, hint=start, on_solution=report)
+
     if library == "cpsat":
         if hint is not None:
             model = model.clone()
@@ -156,16 +216,20 @@ def _run_engine(
             model.proto.solution_hint.vars.extend(range(len(hint)))
             model.proto.solution_hint.values.extend(map(round, hint.tolist()))
         return solve_cpsat(model, run=run, on_solution=report)
+
     options = CLARABEL_TOLERANCES if backend == "clarabel" else None
     return solve_cvxpy(model, run=run, backend=backend, options=options)
 
 
 def _advice(outcome: Outcome, change: Change, *, has_limit: bool) -> Iterator[str]:
+    """Yield notes for the user on a default time limit, a changed objective, or no solution."""
     if outcome.stopped_by == "time" and not has_limit:
         yield f"The solver stopped after {DEFAULT_SECONDS:g} s; set a time limit to search longer."
+
     if change == "objective" and outcome.objective is not None:
         value = f"{outcome.objective:.6g} ({outcome.status.value}, solver-reported)"
         yield f"The model has another objective, which reaches {value} and gives no bound here."
+
     if outcome.stopped_by is None and not outcome.has_solution:
         yield f"The solver found no solution, and reports the model as {outcome.status.value}."
         if outcome.status is Status.UNKNOWN and outcome.backend == "clarabel":

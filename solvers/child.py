@@ -1,4 +1,15 @@
-"""The planner's side of a worker process: starting it, hearing it, ending it."""
+"""The parent's handle on a worker process: starts it, exchanges messages with it, and kills it.
+
+The worker (`worker.py`) runs solution methods, whose native code may hang or crash. Four pipes
+connect the two processes:
+
+- stdin carries requests to the worker, as length-prefixed pickles (`messages.py`);
+- stdout carries its progress reports and answers, in the same form;
+- stderr carries its log;
+- the *lifeline* carries no data. It closes when the parent dies, and Linux then kills the worker.
+
+One thread serves each of the first three pipes, so that the caller never blocks on a pipe.
+"""
 
 import contextlib
 import io
@@ -22,72 +33,90 @@ from planner.solvers import forked, resources
 from planner.solvers.engines.logs import LogTail
 from planner.solvers.messages import LOG_END, Last, Setting, Stop, pack, receive_bytes, receive_size
 
-_TICK = 0.05
+_POLL_SECONDS = 0.05
 _STALLED = 1.0
-"""Seconds without a byte after which the rest of a message is given up, at the end."""
-_JOIN = 2.0
-"""Seconds in which the last words of the log arrive, unless a process left behind writes on."""
+"""Seconds without a byte after which `end_after_message` gives up on a partly received message."""
+_JOIN_SECONDS = 2.0
+"""Longest wait for the end of the log, which a process that the worker left behind may prolong."""
+_MAX_IDLE_MEMORY_SHARE = 0.5
+"""Share of the memory limit from which an idle worker is not reused; a tuning value."""
 
 
 class Gone:
-    """The worker has ended without an answer."""
+    """Takes the place of a message when the worker has ended without an answer."""
 
 
 class Child:
-    """A worker process in a session of its own, with a temporary folder that goes with it.
+    """A worker process in a session of its own, with a temporary folder that is deleted at its end.
 
-    Whatever the worker sent arrives: its messages are read to their end, also after it has exited.
+    Call `ask`, then `next_message` until the answer comes, and finally `end`. No message is lost:
+    everything that the worker has sent can be read even after it has exited.
     """
 
     def __init__(self, threads: int | None = None) -> None:
-        """Start the process; `threads` limits its linear algebra."""
+        """Start the process; `threads` is its number of BLAS threads, or `None` for the default."""
         self.tail = LogTail("worker")
+        """The last lines that the worker has logged during the current request."""
         self.is_over_limit = False
-        """Whether it was ended for exceeding the memory limit."""
+        """Whether the worker was killed for exceeding the memory limit."""
         self._is_reniced = False
-        self._threads = threads
-        self._folder = ""
-        with contextlib.suppress(OSError):  # Most requests need none, and work on a full disk.
-            self._folder = tempfile.mkdtemp(prefix="planner-")
         self._is_free = True
-        self._is_logged = threading.Event()
+        self._log_complete = threading.Event()
+        self._threads = threads
+
+        self._folder = ""
+        with contextlib.suppress(OSError):  # Most requests need no folder, and work on a full disk.
+            self._folder = tempfile.mkdtemp(prefix="planner-")
+
+        # Pickled messages to and from the worker. `None` marks the end of either queue.
         self._outbox: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self._contents: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self._content: bytes | None = None
-        self._begun = self._arrived = 0
-        self._last: int | None = None
+        self._inbox: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+        self._pending_message: bytes | None = None
+
+        # These counts tell `end_after_message` whether a message is partly received.
+        self._messages_begun = 0
+        self._messages_complete = 0
+        self._awaited_messages: int | None = None
+
+        # Single-threaded workers may have been forked in advance.
         self._process: subprocess.Popen[bytes] | forked.Forked
-        if threads == 1 and (spare := forked.take_spare()):
+        spare = forked.take_spare() if threads == 1 else None
+        if spare is not None:
             self._process, self._lifeline = spare
         else:
-            lifeline, self._lifeline = os.pipe()
-            self._process = self._start(lifeline)
-            os.close(lifeline)
+            worker_lifeline, self._lifeline = os.pipe()
+            self._process = self._start(worker_lifeline)
+            os.close(worker_lifeline)
+
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         assert self._process.stderr is not None
         self._commands: IO[bytes] = self._process.stdin
         self._answers = _Pipe(self._process.stdout, self._has_exited)
         self._errors = _Pipe(self._process.stderr, self._has_exited)
-        self._hearing, self._logging, self._speaking = (
-            threading.Thread(target=target, name=f"planner-{target.__name__}", daemon=True)
-            for target in (self._hear, self._log, self._speak)
-        )
-        self._hearing.start()
-        self._logging.start()
-        self._speaking.start()
+
+        self._message_reader = _start_thread(self._read_messages)
+        self._log_reader = _start_thread(self._read_log)
+        self._command_writer = _start_thread(self._write_commands)
 
     def ask(self, request: bytes, elapsed: float = 0.0) -> None:
         """Send a packed request that began `elapsed` seconds ago; this never waits."""
-        self._is_free, self._last, self.tail = False, None, LogTail("worker")
-        self._is_logged.clear()
-        here = self._folder or os.sep
+        self._is_free = False
+        self._awaited_messages = None
+        self.tail = LogTail("worker")
+        self._log_complete.clear()
+
+        # The current folder may be deleted, or closed to this user, as after `sudo -u`.
+        working_folder = self._folder or os.sep
         with contextlib.suppress(OSError):
-            # The current folder may be deleted, or closed to this user, as after `sudo -u`.
             if os.access(Path.cwd(), os.X_OK):
-                here = str(Path.cwd())
-        folders = tuple(folder or here for folder in sys.path)
-        setting = Setting(folders, here, self._environment(), time.monotonic() - elapsed)
+                working_folder = str(Path.cwd())
+
+        # An empty entry of `sys.path` stands for the current folder.
+        python_path = tuple(folder or working_folder for folder in sys.path)
+        setting = Setting(
+            python_path, working_folder, self._environment(), began=time.monotonic() - elapsed
+        )
         self._outbox.put(pack(setting))
         self._outbox.put(request)
 
@@ -100,11 +129,12 @@ class Child:
         """Return whether the worker can take a request."""
         if not self._is_free or self._is_reniced or self._has_exited():
             return False
-        # What earlier requests left on its heap would count against the next one.
-        return resources.memory_share(self._process.pid) < 0.5
+
+        # Memory that earlier requests left on the heap would count against the next one.
+        return resources.memory_share(self._process.pid) < _MAX_IDLE_MEMORY_SHARE
 
     def renice(self, niceness: int) -> None:
-        """Lower its CPU priority. Only root could raise that again, so it is not reused."""
+        """Lower the worker's CPU priority. Only root can undo that, so the worker is not reused."""
         self._is_reniced = True
         resources.renice(self._process.pid, niceness)
 
@@ -114,66 +144,81 @@ class Child:
             os.kill(self._process.pid, number)
 
     def next_message(self, timeout: float) -> Any:
-        """Return the next message, `Gone` after the last one, or `None` within `timeout` s."""
+        """Return the next message, or `None` if none arrives within `timeout` seconds.
+
+        A message is a `Report`, a `Part`, an `Answer` or a `Failure`, and `Gone` follows the last
+        one. This method also enforces the memory limit, so callers must poll it.
+        """
         if resources.memory_limit is not None and not self.has_ended:
-            timeout = min(timeout, _TICK)
+            timeout = min(timeout, _POLL_SECONDS)
             if resources.memory_share(self._process.pid) > 1:
                 self.is_over_limit = True
                 self.end()
-        if self._content is None:
+
+        # The message stays pending until it is returned. If a Ctrl-C handler raises an exception
+        # before that, the next call returns it.
+        if self._pending_message is None:
             try:
-                self._content = self._contents.get(timeout=timeout)
+                self._pending_message = self._inbox.get(timeout=timeout)
             except queue.Empty:
                 return None
-            if self._content is None:
+            if self._pending_message is None:
                 return Gone()
-        # It is taken back by the next call if somebody's handler of Ctrl-C raises in between.
+
         try:
-            message = pickle.loads(self._content)
+            message = pickle.loads(self._pending_message)
         except (pickle.UnpicklingError, AttributeError, ImportError) as error:
             self.tail.write_line(f"a message of the worker cannot be read: {error}")
             message = Gone()
+
+        # `Last` wraps the answer or failure. The log must be complete before the next request.
         if isinstance(message, Last):
-            self._is_free = message.takes_more and self._is_logged.wait(_JOIN)
+            self._is_free = message.takes_more and self._log_complete.wait(_JOIN_SECONDS)
             message = message.message
-        self._content = None
+
+        self._pending_message = None
         return message
 
     def ask_to_stop(self) -> None:
-        """Ask the method to stop; it may not listen."""
+        """Ask the running method to stop, which it notices only if it polls its run."""
         self._outbox.put(pack(Stop()))
 
     def end_after_message(self) -> None:
-        """End the process unless it is sending; ask again until it has ended.
+        """Kill the worker, unless it is sending a message; call this again until `has_ended`.
 
         Only the message that was on its way at the first call is waited for.
         """
-        if self._last is None:
-            self._last = self._begun
-        if self._arrived >= self._last or self._answers.silence() > _STALLED:
+        if self._awaited_messages is None:
+            self._awaited_messages = self._messages_begun
+
+        has_arrived = self._messages_complete >= self._awaited_messages
+        if has_arrived or self._answers.silence() > _STALLED:
             self.end()
 
     def end(self) -> int:
-        """End the process and all that it started; return its exit code (negative: a signal).
+        """Kill the worker's process group; return its exit code, or minus the number of a signal.
 
-        Messages that it had sent can still be taken.
+        Messages that the worker had sent can still be read.
         """
         if self._process.returncode is not None:
             return self._process.returncode
+
         # The group exists until its leader is waited for below. macOS refuses the signal if all
         # its members have exited.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self._process.pid, signal.SIGKILL)
         code = self._process.wait()
+
         os.close(self._lifeline)
         self._outbox.put(None)
-        self._speaking.join(_JOIN)
-        self._hearing.join()
-        self._logging.join(_JOIN)
+        self._command_writer.join(_JOIN_SECONDS)
+        self._message_reader.join()
+        self._log_reader.join(_JOIN_SECONDS)
         shutil.rmtree(self._folder, ignore_errors=True)
         return code
 
     def _start(self, lifeline: int) -> subprocess.Popen[bytes] | forked.Forked:
+        """Fork the worker if that is safe, which is faster, and else start a new interpreter."""
         if self._threads is None and forked.is_safe():
             return forked.Forked(lifeline, self._environment())
         return subprocess.Popen(
@@ -187,11 +232,15 @@ class Child:
         )
 
     def _has_exited(self) -> bool:
-        """Tell without waiting for it, so that its group lives on; not known on some systems."""
+        """Return whether the worker has exited; always false before `end` without `os.waitid`.
+
+        The worker is not reaped, so that its process group still exists when `end` kills it.
+        """
         if self._process.returncode is not None:
             return True
         if not hasattr(os, "waitid"):
             return False
+
         options = os.WEXITED | os.WNOHANG | os.WNOWAIT
         try:
             return os.waitid(os.P_PID, self._process.pid, options) is not None
@@ -199,51 +248,62 @@ class Child:
             return True
 
     def _environment(self) -> dict[str, str]:
-        # The folder with the package; not resolved, as `solvers` may be a link inside it.
-        root = str(Path(__file__).parents[2])
-        # On PYTHONPATH, site-packages would let old backports shadow the standard library.
-        is_installed = root in (*site.getsitepackages(), site.getusersitepackages())
-        folders = [None if is_installed else root, os.environ.get("PYTHONPATH")]
-        path = os.pathsep.join(filter(None, folders))
-        threads = resources.blas_environment()
-        if self._threads:
-            threads = dict.fromkeys(resources.THREAD_VARIABLES, str(self._threads))
-        return {**os.environ, **threads, "PYTHONPATH": path, "TMPDIR": self._folder}
+        """Return this process's environment, with the worker's import path, threads and folder."""
+        # The path is not resolved, as `solvers` may be a link inside the package.
+        package_parent = str(Path(__file__).parents[2])
 
-    def _hear(self) -> None:
-        """Read messages as fast as they come."""
+        # On PYTHONPATH, site-packages would let old backports shadow the standard library.
+        is_installed = package_parent in (*site.getsitepackages(), site.getusersitepackages())
+        folders = [None if is_installed else package_parent, os.environ.get("PYTHONPATH")]
+        python_path = os.pathsep.join(filter(None, folders))
+
+        thread_limits = resources.blas_environment()
+        if self._threads:
+            thread_limits = dict.fromkeys(resources.THREAD_VARIABLES, str(self._threads))
+        return {**os.environ, **thread_limits, "PYTHONPATH": python_path, "TMPDIR": self._folder}
+
+    def _read_messages(self) -> None:
+        """Move the worker's messages into the inbox, still pickled, until its pipe ends."""
         stream = io.BufferedReader(self._answers)
         try:
             while True:
                 size = receive_size(stream)
-                self._begun += 1
-                self._contents.put(receive_bytes(stream, size))
-                self._arrived += 1
+                self._messages_begun += 1
+                self._inbox.put(receive_bytes(stream, size))
+                self._messages_complete += 1
         except (EOFError, OSError):
             pass
         finally:
-            self._contents.put(None)
+            self._inbox.put(None)
             stream.close()
 
-    def _speak(self) -> None:
+    def _write_commands(self) -> None:
+        """Send the messages of the outbox to the worker, until `end` closes the outbox."""
         with contextlib.suppress(OSError), self._commands:
             while (content := self._outbox.get()) is not None:
                 self._commands.write(content)
                 self._commands.flush()
-                del content  # It may hold millions of flows.
+                del content  # A request can be large, so it is freed before the next wait.
 
-    def _log(self) -> None:
+    def _read_log(self) -> None:
+        """Copy the worker's stderr into `tail`, and signal the end of each request's log."""
         with io.BufferedReader(self._errors) as stream:
             for line in stream:
                 self.tail.write_line(line.removesuffix(LOG_END).decode("utf-8", errors="replace"))
                 if line.endswith(LOG_END):
-                    self._is_logged.set()
+                    self._log_complete.set()
+
+
+def _start_thread(target: Callable[[], None]) -> threading.Thread:
+    thread = threading.Thread(target=target, name=f"planner-{target.__name__}", daemon=True)
+    thread.start()
+    return thread
 
 
 class _Pipe(io.RawIOBase):
-    """What a process writes, up to its last byte.
+    """The reading end of a pipe, which reports end of file once the writing process has exited.
 
-    It ends with the process, even where one that it forked holds the pipe open.
+    A plain pipe would stay open as long as any process that the worker forked is alive.
     """
 
     def __init__(self, pipe: IO[bytes], has_exited: Callable[[], bool]) -> None:
@@ -258,9 +318,9 @@ class _Pipe(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         while True:
-            # Asked first: what was written before the end is in the pipe by then.
+            # Check for the exit before polling, so that the process's last bytes are not missed.
             has_exited = self._has_exited()
-            if self._poll.poll(1000 * _TICK):
+            if self._poll.poll(1000 * _POLL_SECONDS):
                 self._read_at = time.monotonic()
                 return os.readv(self._pipe.fileno(), [buffer])
             if has_exited:

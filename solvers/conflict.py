@@ -1,6 +1,9 @@
 """A minimal infeasible subset of a model's added constraints, by a deletion filter on their labels.
 
-The filter drops blocks of labels that halve down to one, so k of n labels take O(k log n) solves.
+A user adds constraints (rows) to a PuLP, CVXPY or CP-SAT model, each under a label. If the model is
+then infeasible, the filter removes a block of labels and solves again. If the model stays
+infeasible, the block is dropped for good. The block size halves down to one, so that finding k of n
+labels takes O(k log n) solves.
 """
 
 import math
@@ -23,8 +26,8 @@ CONFLICT = "added-constraints"
 """The code of the reason that names a conflict."""
 _TEST_SHARE = 0.5
 """Share of the time left for one solve, so that a hard one leaves time for the others."""
-_NAMED = 10
-"""Labels that a reason lists."""
+_MAX_LISTED_LABELS = 10
+"""The largest number of labels that a message lists."""
 
 
 class Conflict(NamedTuple):
@@ -45,23 +48,37 @@ def find_conflict(
     solve: Callable[[Any, Run], Outcome],
     run: Run,
 ) -> Conflict:
-    """Return the conflict in an infeasible model, whose `added` rows are given by label."""
-    labels = list(added)
-    needed: set[str] = set()
+    """Return the labels of added constraints that suffice to make a model infeasible.
+
+    Parameters
+    ----------
+    library, model
+        The infeasible model, and its library: `pulp`, `cvxpy` or `cpsat`. Only copies are solved.
+    added
+        The constraints that the user added to the model, by label.
+    solve
+        Solves a model within the limits of a run.
+    run
+        Limits the whole search. If it stops the search, the conflict may not be minimal.
+    """
+    labels = list(added)  # The model with only these labels is always infeasible.
+    needed: set[str] = set()  # Removing any one of these makes the model feasible.
     stopped_by = None
+
     block_size = len(labels)
     while block_size:
         candidates = [label for label in labels if label not in needed]
         for start in range(0, len(candidates), block_size):
             if stop := run.stopping():
                 return Conflict(tuple(labels), is_minimal=False, stopped_by=stop)
+
             block = set(candidates[start : start + block_size])
-            kept = [label for label in labels if label not in block]
-            reduced = _without(library, model, _other_rows(added, kept))
+            remaining = [label for label in labels if label not in block]
+            reduced = _without(library, model, _rows_outside(added, remaining))
             outcome = solve(reduced, run.part(_TEST_SHARE))
 
             if outcome.status is Status.INFEASIBLE:
-                labels = kept
+                labels = remaining
             elif outcome.status is Status.UNKNOWN:
                 stopped_by = outcome.stopped_by or stopped_by
             elif len(block) == 1:
@@ -72,17 +89,18 @@ def find_conflict(
     return Conflict(tuple(labels), is_minimal, None if is_minimal else stopped_by)
 
 
-def _other_rows(added: Mapping[str, Sequence[Any]], labels: Sequence[str]) -> list[Any]:
-    """Return the added rows that are under none of some labels; a row may be under several."""
-    kept = {id(row) for label in labels for row in added[label]}
-    return [row for rows in added.values() for row in rows if id(row) not in kept]
+def _rows_outside(added: Mapping[str, Sequence[Any]], labels: Sequence[str]) -> list[Any]:
+    """Return the added rows that belong to none of `labels`; a row may have several labels."""
+    labelled_ids = {id(row) for label in labels for row in added[label]}
+    return [row for rows in added.values() for row in rows if id(row) not in labelled_ids]
 
 
 def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
-    """Return a copy of a model without some rows, in which any solution ends the search."""
+    """Return a copy of a model without `rows`, and if possible without its objective."""
     if library == "cpsat":
         copy = model.clone()
         copy.clear_objective()
+        # Rows are replaced by empty constraints, so that the others keep their indices.
         for row in rows:
             constraint = copy.proto.constraints[row.index]
             constraint.copy_from(type(constraint)())
@@ -90,8 +108,8 @@ def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
 
     dropped = set(map(id, rows))
     if library == "cvxpy":  # The objective stays, since its domain is a constraint too.
-        kept = [row for row in model.constraints if id(row) not in dropped]
-        return type(model)(model.objective, kept)
+        constraints = [row for row in model.constraints if id(row) not in dropped]
+        return type(model)(model.objective, constraints)
 
     copy = type(model)("conflict")
     copy.extend(row for row in model.constraints() if id(row) not in dropped)
@@ -101,8 +119,8 @@ def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
 def conflict_reason(conflict: Conflict) -> Reason:
     """Return a conflict in words."""
     labels = [f"`{label}`" for label in conflict.labels]
-    if len(labels) > _NAMED:
-        labels[_NAMED:] = [f"{len(labels) - _NAMED} more"]
+    if len(labels) > _MAX_LISTED_LABELS:
+        labels[_MAX_LISTED_LABELS:] = [f"{len(labels) - _MAX_LISTED_LABELS} more"]
     listed = joined(labels)
 
     if not labels:

@@ -11,6 +11,6 @@ class Failover(NamedTuple):
     """How a deployed plan reacts to failures, until someone plans again."""
 
     assumption: str
-    """That reaction, as a clause for the answer of a study."""
+    """A clause that describes this reaction, which the answer of a study quotes."""
     after: Callable[[Any], tuple[Instance, Plan]]
     """Maps a feasible instance with failed parts to the instance and the plan to evaluate."""

@@ -1,6 +1,10 @@
-"""A worker as a copy of this process, which spares it half a second of imports.
+"""Starts a worker process by `fork`, which saves the half second that a new one spends on imports.
 
-Only a process that is ours alone may be copied: that of a command such as `planner solve`.
+A fork copies only the calling thread, and any lock that another thread holds stays locked in the
+copy. So only the process of a command such as `planner solve` is forked, never a user's program,
+and only while it has a single thread.
+
+A worker's *lifeline* is a pipe without data. It closes when the parent dies, which ends the worker.
 """
 
 import gc
@@ -15,28 +19,32 @@ from collections.abc import Mapping
 from planner.solvers.resources import THREAD_VARIABLES
 
 allowed = threading.Event()
-"""Set by the command."""
+"""Set by the command line, to declare that this process may be forked."""
 
 _THREADED = ("highspy", "ortools", "cvxpy", "scipy.optimize", "pyarrow")
-"""Libraries with threads of their own, which a copy would wait for in vain."""
+"""Libraries that start native threads, for which a forked copy would wait for ever."""
 _spares: list[tuple["Forked", int]] = []
+"""Workers that were forked in advance, each with the parent's end of its lifeline."""
 
 
 def is_safe() -> bool:
-    """Return whether a copy is allowed, and no other thread may hold a lock that it needs."""
+    """Return whether forking is allowed, and no other thread can be holding a lock."""
     is_alone = threading.active_count() == 1 and not any(name in sys.modules for name in _THREADED)
     has_streams = None not in (sys.stdin, sys.stdout, sys.stderr)
     return allowed.is_set() and sys.platform == "linux" and is_alone and has_streams
 
 
 def make_spares(count: int) -> None:
-    """Fork several single-threaded workers now, if that is safe; using one starts threads here."""
-    # A copy keeps the BLAS library as this process has loaded it.
+    """Fork up to `count` single-threaded workers in advance, if that is safe.
+
+    Using a worker starts threads in this process, after which no further worker can be forked.
+    """
+    # A forked worker inherits the BLAS thread pools as this process has sized them.
     is_single_threaded = all(os.environ.get(name) == "1" for name in THREAD_VARIABLES)
     while is_single_threaded and is_safe() and len(_spares) < count:
-        lifeline, own_end = os.pipe()
-        _spares.append((Forked(lifeline, {}), own_end))
-        os.close(lifeline)
+        worker_lifeline, parent_lifeline = os.pipe()
+        _spares.append((Forked(worker_lifeline, {}), parent_lifeline))
+        os.close(worker_lifeline)
 
 
 def take_spare() -> tuple["Forked", int] | None:
@@ -51,54 +59,75 @@ class Forked:
     """A worker in a session of its own, with as much of `subprocess.Popen` as `Child` uses."""
 
     def __init__(self, lifeline: int, environment: Mapping[str, str]) -> None:
-        commands, answers, errors = os.pipe(), os.pipe(), os.pipe()
-        theirs = (commands[0], answers[1], errors[1])
+        """Fork a worker, given its end of the lifeline and the environment variables to set."""
+        worker_stdin, parent_stdin = os.pipe()
+        parent_stdout, worker_stdout = os.pipe()
+        parent_stderr, worker_stderr = os.pipe()
+        worker_streams = (worker_stdin, worker_stdout, worker_stderr)
+
+        # Buffered output would otherwise be written by both processes.
         sys.stdout.flush()
         sys.stderr.flush()
+
         self.returncode: int | None = None
         self.pid = os.fork()
         if self.pid == 0:
             try:
-                _serve(theirs, lifeline, environment)
+                _serve(worker_streams, lifeline, environment)
             except BaseException:
                 traceback.print_exc()
             finally:
-                os._exit(1)
-        for each in theirs:
-            os.close(each)
-        # Until this byte comes, the group by which the worker is ended does not exist.
-        os.read(answers[0], 1)
-        self.stdin = os.fdopen(commands[1], "wb")
-        self.stdout, self.stderr = os.fdopen(answers[0], "rb"), os.fdopen(errors[0], "rb")
+                os._exit(1)  # The worker must never return into the parent's code.
+
+        for descriptor in worker_streams:
+            os.close(descriptor)
+
+        # The worker sends one byte once it has its own process group, by which it is killed later.
+        os.read(parent_stdout, 1)
+        self.stdin = os.fdopen(parent_stdin, "wb")
+        self.stdout = os.fdopen(parent_stdout, "rb")
+        self.stderr = os.fdopen(parent_stderr, "rb")
 
     def wait(self) -> int:
-        """Wait for the end; return the exit code (negative: a signal)."""
+        """Wait until the worker exits; return its exit code, or minus the number of a signal."""
         try:
-            self.returncode = os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
-        except ChildProcessError:  # SIGCHLD is ignored
+            _, wait_status = os.waitpid(self.pid, 0)
+            self.returncode = os.waitstatus_to_exitcode(wait_status)
+        except ChildProcessError:  # If SIGCHLD is ignored, the system discards the exit code.
             self.returncode = 0
         return self.returncode
 
 
 def _serve(streams: tuple[int, ...], lifeline: int, environment: Mapping[str, str]) -> None:
+    """Detach the forked process from its parent, and run the worker's main loop.
+
+    `streams` are the file descriptors that become its stdin, stdout and stderr.
+    """
     os.setsid()
-    gc.freeze()
-    while spare := take_spare():  # Its siblings belong to the planner.
-        sibling, its_lifeline = spare
+    gc.freeze()  # Garbage collections skip the inherited objects.
+
+    # The pipes of the other spare workers belong to the parent.
+    while spare := take_spare():
+        sibling, sibling_lifeline = spare
         for pipe in (sibling.stdin, sibling.stdout, sibling.stderr):
             pipe.close()
-        os.close(its_lifeline)
-    sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__  # A progress bar redirects them.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_DFL)
-    for place, stream in enumerate(streams):
-        os.dup2(stream, place)
-    # The planner's ends of the pipes must close when it is gone.
+        os.close(sibling_lifeline)
+
+    # Undo the parent's signal handlers, and the redirection by its progress bar.
+    sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+    for signal_number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(signal_number, signal.SIG_DFL)
+
+    for standard_descriptor, stream in enumerate(streams):
+        os.dup2(stream, standard_descriptor)
+
+    # Close the inherited copies of the parent's pipe ends, so that the pipes end with the parent.
     os.closerange(3, lifeline)
     os.closerange(lifeline + 1, max(streams) + 1)
-    os.write(1, b".")
+    os.write(1, b".")  # `Forked.__init__` waits for this byte.
+
     os.environ.update(environment)
-    tempfile.tempdir = None
+    tempfile.tempdir = None  # Makes `tempfile` read TMPDIR again.
 
     from planner.solvers.worker import main
 

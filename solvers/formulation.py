@@ -1,6 +1,11 @@
 """A solver model as `planner.formulate` hands it out, and how a problem declares one.
 
-Nothing here imports a solver. Each problem's `formulation.py` calls the builder of its own method.
+A `Formulation` wraps a PuLP, CVXPY or CP-SAT model of an instance. Users may add constraints (rows)
+to it, solve it, and decode the solution into a plan. Its variables and constraints come in
+*families*: dicts with one member per link, stage or other entity, keyed by the instance's names.
+
+Each problem declares a `Builder` for each of its models, and `formulation_method` offers them as a
+solution method. Nothing here imports a solver.
 """
 
 import math
@@ -23,7 +28,7 @@ Change = Literal["constraints", "objective"] | None
 """What a user has changed in a model; another objective may come with other constraints."""
 
 MOST_VARIABLES = 200_000
-"""Size up to which a PuLP model is built."""
+"""The largest number of variables for which a PuLP model is built; a tuning value."""
 
 FORMULATION = "formulation"
 """The name of the method that solves a formulation."""
@@ -38,23 +43,30 @@ _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
 
 
 class Agreement(NamedTuple):
-    """How near a solution is to a plan: a weighted sum of the variables that decide the plan."""
+    """A linear objective that is higher the closer a solution is to a given plan.
+
+    `formulation_start` maximises it to turn that plan into a MIP start.
+    """
 
     weights: list[tuple[Any, int]]
+    """Each variable that decides the plan, with its coefficient in this objective."""
     cost_rows: Set[str]
     """The names of the rows that exclude no plan, and only compute its objective."""
 
 
 class Limit(NamedTuple):
-    """The quantity that a family of rows limits, in which their shadow prices are stated."""
+    """Converts the dual values of a family of rows to shadow prices per unit of a user's limit."""
 
     unit: str
+    """The unit of the limit, such as that of a link's rate."""
     slack: Callable[[Any], float]
-    """By key: the slack that one more `unit` gives that row, at the current solution."""
+    """Maps a row's key to the slack that one more `unit` gives it, at the current solution."""
     markers: Mapping[Any, tuple[Any, Any]] = MappingProxyType({})
-    """By key, if users get an expression that depends on the limit: a PuLP variable that is fixed
-    at zero and added to it, and the expression's derivative by the limit. The variable's reduced
-    cost tells what the user's own rows and objective add to the price."""
+    """A pair (marker, derivative) by key, where users get an expression that depends on the limit.
+
+    The marker is a PuLP variable that is fixed at zero and added to the expression, and the
+    derivative is that of the expression by the limit. The marker's reduced cost times the
+    derivative is the part of the price that comes from the user's own rows and objective."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
@@ -98,7 +110,8 @@ class Formulation:
 
     def __post_init__(self) -> None:
         """Let a wrong name or key raise an error that shows the right ones."""
-        self.variables, self.data = keyed(self.variables), keyed(self.data)
+        self.variables = keyed(self.variables)
+        self.data = keyed(self.data)
         self.constraints = keyed(self.constraints)
 
     def plan(self, solution: Any = None) -> Plan:
@@ -117,21 +130,32 @@ class Formulation:
             If there are no values, or they are not a solution of the model.
 
         """
-        return self.decode(_READERS[self.library](self.model, solution))
+        read_values = _READERS[self.library]
+        return self.decode(read_values(self.model, solution))
 
     def __repr__(self) -> str:
         """Return the library, the objective, the scope, and each family with its first key."""
         rows = [("objective", f"{self.objective} [{self.unit}] = {self.scale:.6g} x the model's")]
-        for part in ("variables", "constraints", "data"):
-            for name, family in getattr(self, part).items():
-                keys = list(family) if isinstance(family, Keyed) else []
-                bare = f"{name}: none" if isinstance(family, Keyed) else name
-                rows.append((part, f"{name}: {len(keys):,}, such as {keys[0]!r}" if keys else bare))
+        for section in ("variables", "constraints", "data"):
+            for name, family in getattr(self, section).items():
+                rows.append((section, _family_summary(name, family)))
+
         rows.append(("scope", self.scope))
         if self.bound_scope:
             rows.append(("bounds", f'valid only for the plans "{self.bound_scope}"'))
+
         lines = (f"  {label:<12} {text}" for label, text in rows)
         return "\n".join([f"Formulation ({self.library}, {self.accuracy})", *lines])
+
+
+def _family_summary(name: str, family: Any) -> str:
+    """Return the name, followed by the size and the first key if the family is a dict."""
+    if not isinstance(family, Keyed):
+        return name
+    keys = list(family)
+    if not keys:
+        return f"{name}: none"
+    return f"{name}: {len(keys):,}, such as {keys[0]!r}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,22 +167,27 @@ class Builder:
     refuses: Callable[[Any], str | None] = lambda instance: None
     """Returns quickly why there is no such model of an instance, or `None`."""
     needs_plan: Callable[[Any], bool] = lambda instance: False
-    """Whether the model takes outer choices from a plan, which `build` gets after the instance."""
+    """Whether the model fixes some decisions to those of a plan, `build`'s second argument."""
     takes_plan: Literal["start", "mode"] | None = None
-    """What a plan is for where none is needed: a warm start, or the choice among the models."""
+    """The use of an optional plan: as a warm `start`, or to choose among the models (`mode`)."""
     unpruned: Callable[[Any], Any] = lambda instance: instance
-    """Returns a prepared instance with the candidates that only an added constraint may need."""
+    """Restores a prepared instance's pruned candidates, which an added constraint may need."""
     certificate: Callable[[Any], Certificate | None] = lambda instance: None
     """Returns a bound on all plans of an instance, of which the model is a restriction."""
 
 
 def formulation_method(builders: Mapping[str, str]) -> Method:
-    """Declare the method that solves the models of `Problem.formulations`."""
+    """Declare the method that solves a problem's formulations with a general-purpose solver.
+
+    `builders` maps the name of each kind of model to the `module:name` of its `Builder`.
+    """
 
     def refuses(instance: Any) -> str | None:
+        """Return `None` if any builder accepts the instance, and else the first one's reason."""
         refusals = []
         for entry in builders.values():
-            if (refusal := pkgutil.resolve_name(entry).refuses(instance)) is None:
+            refusal = pkgutil.resolve_name(entry).refuses(instance)
+            if refusal is None:
                 return None
             refusals.append(refusal)
         return str(refusals[0])

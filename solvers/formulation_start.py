@@ -1,6 +1,12 @@
 """MIP start from a plan: the solution that agrees with it most under the model's constraints.
 
-Solvers discard a hint that violates an added constraint, and find little without one.
+The plan may violate constraints that the user has added to the model. Solvers discard such a hint,
+and find little without one. So the PuLP or CP-SAT model is solved in three steps:
+
+1. Maximise the *agreement*, a weighted sum of the variables that decide the plan, to find the
+   feasible solution that is nearest to the plan.
+2. Fix those variables, and solve for the others. This gives a complete start.
+3. Solve the original model with that start as its hint.
 """
 
 import math
@@ -8,15 +14,17 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Plan
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import OnSolution, Outcome, Status
 from planner.solvers.engines.pulp_arrays import sense_of, values_of
 from planner.solvers.formulation import Agreement, Formulation
 
-_AGREEMENT_SHARE, _SETUP = 0.5, 4
-"""Share of the time left in which the agreement is maximised, and the time that the search needs
-before it can be interrupted, in multiples of that for completing the start."""
+_AGREEMENT_SHARE = 0.5
+"""Share of the remaining time for step 1; a tuning value."""
+_SETUP_FACTOR = 4
+"""The time for which step 3 cannot be interrupted, as a multiple of step 2's; a tuning value."""
 
 
 def solve_from(
@@ -26,37 +34,56 @@ def solve_from(
     run: Run,
     report: OnSolution,
 ) -> tuple[Outcome, list[str]]:
-    """Return the outcome of `solve(model, run, report, hint)`, and what it gained on its start."""
-    model, is_cp = formulation.model, formulation.library == "cpsat"
+    """Solve a formulation, starting from a plan if there is one and the formulation can use it.
+
+    Parameters
+    ----------
+    solve
+        Calls the solver, as `solve(model, run, report=None, hint=None)`.
+    report
+        Called with each improving solution of the final search.
+
+    Returns
+    -------
+    tuple
+        The best outcome, and notes for the user on how much the solver improved on the start.
+    """
+    model = formulation.model
+    is_cp = formulation.library == "cpsat"
     if plan is None or formulation.agreement is None:
         return solve(model, run, report), []
+
     agreement = formulation.agreement(plan)
     nearest = solve(_agreement_model(model, agreement, is_cp=is_cp), run.part(_AGREEMENT_SHARE))
-    if (values := nearest.values) is None:
-        return replace(nearest, bound=None), []  # Its rows are rows of the model, too.
-    # With the main variables fixed, presolve finds the others, such as the peak loads.
-    began, fixed = run.elapsed(), model.clone() if is_cp else model.copy()
-    for variable, _ in agreement.weights:
-        fixed.add(variable == round(values[variable.index] if is_cp else variable.varValue))
-    first = solve(fixed, run)
-    if first.has_solution and not is_cp:  # The copy lacks any variable that is no longer used.
-        first = replace(first, values=values_of(model.variables()))
-    # The start is optimal only among the fixed values, so it proves nothing.
-    last = replace(first, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
-    if not run.part().lacks(_SETUP * (run.elapsed() - began)):
-        last = solve(model, run, report, first.values)
-    if first.objective is None:
-        return last, []
-    sign = math.copysign(1, model.proto.objective.scaling_factor) if is_cp else sense_of(model)
+    if nearest.values is None:
+        # Step 1 has a subset of the model's rows, so its infeasibility holds for the model too.
+        return replace(nearest, bound=None), []
+
+    # With the deciding variables fixed, presolve finds the others, such as the peak loads.
+    completion_began = run.elapsed()
+    start = solve(_fixed_model(model, agreement, nearest.values, is_cp=is_cp), run)
+    if start.has_solution and not is_cp:  # PuLP's copy lacks any variable that is no longer used.
+        start = replace(start, values=values_of(model.variables()))
+
+    # Without time for step 3, the start is the result. Its bound holds only for the fixed values.
+    best = replace(start, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
+    setup_seconds = _SETUP_FACTOR * (run.elapsed() - completion_began)
+    if not run.part().lacks(setup_seconds):
+        best = solve(model, run, report, start.values)
+    if start.objective is None:
+        return best, []
+
     # CP-SAT may return a solution that is worse than its complete hint.
-    if last.objective is None or sign * last.objective > sign * first.objective:
-        last = replace(last, status=Status.FEASIBLE, objective=first.objective, values=first.values)
-    gain = abs((last.objective or 0.0) - first.objective) / (abs(first.objective) or 1.0)
-    return last, [f"The solver gained {100 * gain:.2f} % over the plan that it started from."]
+    sign = _objective_sign(model, is_cp=is_cp)
+    if best.objective is None or sign * best.objective > sign * start.objective:
+        best = replace(best, status=Status.FEASIBLE, objective=start.objective, values=start.values)
+
+    gain = abs((best.objective or 0.0) - start.objective) / (abs(start.objective) or 1.0)
+    return best, [f"The solver gained {100 * gain:.2f} % over the plan that it started from."]
 
 
 def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:
-    """Return a copy that maximises the agreement, without the rows that only price a plan."""
+    """Return a copy that maximises the agreement, without the rows that only compute the cost."""
     terms = [weight * variable for variable, weight in agreement.weights if weight]
     if is_cp:
         copy = model.clone()
@@ -65,9 +92,26 @@ def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:
                 row.clear_linear()
         copy.maximize(sum(terms))
         return copy
+
     import pulp
 
     copy = pulp.LpProblem("agreement", pulp.LpMaximize)
     copy.extend(row for row in model.constraints() if row.name not in agreement.cost_rows)
     copy.setObjective(pulp.lpSum(terms))
     return copy
+
+
+def _fixed_model(model: Any, agreement: Agreement, values: FloatArray, *, is_cp: bool) -> Any:
+    """Return a copy in which the agreement's variables are fixed at their solution of step 1."""
+    copy = model.clone() if is_cp else model.copy()
+    for variable, _ in agreement.weights:
+        value = values[variable.index] if is_cp else variable.varValue
+        copy.add(variable == round(value))
+    return copy
+
+
+def _objective_sign(model: Any, *, is_cp: bool) -> float:
+    """Return 1 for a minimisation and -1 for a maximisation."""
+    if is_cp:
+        return math.copysign(1, model.proto.objective.scaling_factor)
+    return sense_of(model)

@@ -57,19 +57,24 @@ class Incumbent(Generic[SolutionT]):
         # Half the tolerance, so that a solution that only just beats `target` is always kept.
         if not self._beats(objective, self.objective, self.tolerance / 2):
             return False
-        self.solution, self.objective = solution, objective
+
+        self.solution = solution
+        self.objective = objective
         self._report()
         return True
 
     def submit_bound(self, bound: float) -> bool:
         """Keep and report a bound if it is the tightest so far; return whether it is."""
+        # A bound is tighter if it promises less: a higher lower bound, or a lower upper bound.
         if not self._beats(self.bound, bound):
             return False
+
         self.bound = bound
         self._report()
         return True
 
     def _beats(self, value: float, other: float, margin: float = 0.0) -> bool:
+        """Return whether `value` is a better objective than `other` by a relative `margin`."""
         if self.sense == "min":
             return value < other * (1 - margin)
         return value > other * (1 + margin)

@@ -1,4 +1,12 @@
-"""Runs a method in a worker process, so that budgets and Ctrl-C hold whatever native code does."""
+"""Runs a method in a worker process, so that time limits and Ctrl-C hold whatever native code does.
+
+The parent sends the worker a request, and passes its progress reports on to the `Run`, which keeps
+the best answer so far (the incumbent). At the time limit or on Ctrl-C, the worker gets a short
+grace period to answer, and is then killed. If it is killed or crashes, the incumbent is the answer.
+
+`run_isolated` does all of this. Studies and the service supervise their workers themselves, with
+`ask`, `kept`, `failed` and `crashed`.
+"""
 
 import os
 import pkgutil
@@ -17,8 +25,16 @@ from planner.solvers.messages import Failure, Part, Report, Request, pack
 from planner.solvers.resources import limit_message
 from planner.solvers.warm import worker
 
-_TICK = 0.05
-_LONGEST_GRACE = 30.0
+_POLL_SECONDS = 0.05
+
+# The grace period keeps the overrun of a time limit within 10 % and a second.
+_INTERRUPT_GRACE = 1.0
+"""Seconds of grace after Ctrl-C."""
+_BASE_GRACE = 0.3
+"""Seconds of grace at the time limit."""
+_GRACE_SHARE = 0.1
+"""Share of the time limit that is added to `_BASE_GRACE`, up to `_MAX_EXTRA_GRACE` seconds."""
+_MAX_EXTRA_GRACE = 30.0
 _SHORT_VERIFICATION = 0.5
 """Seconds of verification that fit into the second by which a limit may be exceeded."""
 
@@ -55,11 +71,13 @@ def run_isolated(entry: str, instance: Any, run: Run) -> Answer:
     reason = run.stopping()
     if reason is not None:
         return kept(run, reason)
-    with _counting_interrupts() as presses, worker() as child:
+
+    with _counting_interrupts() as interrupts, worker() as child:
         ask(child, entry, instance, run)
-        message, reason = _attend(child, run, presses)
+        message, reason = _supervise(child, run, interrupts)
+
     if isinstance(message, Answer):
-        return _completed(message, run)
+        return _merged_with_incumbent(message, run)
     if reason is not None:
         return kept(run, reason)
     if isinstance(message, Failure):
@@ -68,7 +86,7 @@ def run_isolated(entry: str, instance: Any, run: Run) -> Answer:
 
 
 def parts_isolated(entry: str, instance: Any, run: Run) -> Iterator[Any]:
-    """Yield what a generator yields in a process of its own, until it or the run is to end.
+    """Run a generator in a worker process, and yield its values until it ends or the run stops.
 
     Parameters
     ----------
@@ -89,27 +107,29 @@ def parts_isolated(entry: str, instance: Any, run: Run) -> Iterator[Any]:
     with worker(run.budget.workers) as child:
         ask(child, entry, instance, run)
         while run.stopping() is None:
-            message = child.next_message(_TICK)
+            message = child.next_message(_POLL_SECONDS)
             if isinstance(message, Part):
                 yield message.value
             elif isinstance(message, Failure):
-                raise _error(message)
+                raise _exception_of(message)
             elif isinstance(message, Gone):
                 if child.end() == -signal.SIGKILL:
                     raise MemoryError(limit_message() if child.is_over_limit else "")
                 raise BackendError(f"the process ended without a word:\n{child.tail.text}")
-            elif message is not None:
+            elif message is not None:  # An empty answer marks the end of the generator.
                 return
 
 
 def run_within(entry: str, instance: Any, run: Run) -> Answer:
-    """Return what `run_isolated` would, for a caller that is in a worker process already."""
+    """Run a method like `run_isolated`, but in this process, which is already a worker."""
     from planner.solvers.worker import answer_of
 
     reason = run.stopping()
     if reason is not None:
         return kept(run, reason)
-    own = Run(
+
+    # As in a separate worker, the method gets a run of its own, which reports to the caller's.
+    method_run = Run(
         run.budget,
         seed=run.seed,
         options=run.options,
@@ -118,13 +138,16 @@ def run_within(entry: str, instance: Any, run: Run) -> Answer:
         elapsed=run.elapsed(),
         stop=run.stop_event,
     )
-    own.reserve = run.reserve
-    message = answer_of(lambda: pkgutil.resolve_name(entry)(instance, own))
-    return _completed(message, run) if isinstance(message, Answer) else failed(message, run)
+    method_run.reserve = run.reserve
+
+    message = answer_of(lambda: pkgutil.resolve_name(entry)(instance, method_run))
+    if isinstance(message, Answer):
+        return _merged_with_incumbent(message, run)
+    return failed(message, run)
 
 
 def ask(child: Child, entry: str, instance: Any, run: Run) -> None:
-    """Hand a worker its request; raises `BackendError` where that cannot be pickled."""
+    """Send a worker the request to run `entry`; raises `BackendError` if it cannot be pickled."""
     request = Request(
         entry=entry,
         instance=instance,
@@ -136,116 +159,152 @@ def ask(child: Child, entry: str, instance: Any, run: Run) -> None:
     )
     try:
         packed = pack(request)
-    except Exception as error:  # whatever a `__reduce__` may raise
+    except Exception as error:  # A `__reduce__` method may raise anything.
         raise BackendError(f"the request cannot be sent to a solver process: {error}") from error
     child.ask(packed, run.elapsed())
 
 
-def _attend(child: Child, run: Run, presses: list[float]) -> tuple[Any, StopReason | None]:
-    """Pass reports on until the worker answers, fails or is gone; end it where it has to be.
+def _supervise(child: Child, run: Run, interrupts: list[float]) -> tuple[Any, StopReason | None]:
+    """Relay the worker's reports until it answers, fails or exits, and kill it if it overruns.
 
-    Returns its last message, and with `Gone` why it was asked to stop if it was.
+    `interrupts` grows by one entry with each Ctrl-C.
+
+    Returns
+    -------
+    tuple
+        The last message: an `Answer`, a `Failure` or `Gone`. With `Gone`, the second value is the
+        reason for which the worker had to stop, if there was one. Otherwise it is `None`.
     """
-    end_at: float | None = None
+    kill_at: float | None = None
     reason: StopReason | None = None
     while True:
         try:
-            message = child.next_message(_TICK)
+            message = child.next_message(_POLL_SECONDS)
             if isinstance(message, Report):
                 run.relay(message.progress, message.answer)
+            elif isinstance(message, Gone):
+                return message, reason
             elif message is not None:
-                return message, reason if isinstance(message, Gone) else None
+                return message, None
         except KeyboardInterrupt:
-            # Only where somebody else's handler is in charge.
-            presses.append(time.monotonic())
-        if presses:
+            # This is raised only if the host program has installed its own SIGINT handler.
+            interrupts.append(time.monotonic())
+
+        if interrupts:
             run.stop()
-        wanted = run.stopping()
-        if wanted is not None and wanted != reason:
-            # The worker has the same clock, and would take the request for an interrupt.
-            if wanted == "interrupt":
+
+        # Each new reason to stop starts a grace period, and the earliest deadline counts.
+        new_reason = run.stopping()
+        if new_reason is not None and new_reason != reason:
+            # The worker sees the time limit itself, and would take a request for an interrupt.
+            if new_reason == "interrupt":
                 child.ask_to_stop()
-            reason = wanted
-            at = time.monotonic() + _grace(run, wanted)
-            end_at = at if end_at is None else min(at, end_at)
-        if len(presses) > 1:
+            reason = new_reason
+            deadline = time.monotonic() + _grace(run, new_reason)
+            kill_at = deadline if kill_at is None else min(deadline, kill_at)
+
+        if len(interrupts) > 1:
             child.end()
-        elif end_at is not None and time.monotonic() > end_at:
+        elif kill_at is not None and time.monotonic() > kill_at:
             child.end_after_message()
 
 
 def _grace(run: Run, reason: StopReason) -> float:
     """Return how many seconds the worker has from now to stop by itself."""
     if reason == "interrupt":
-        return 1.0
+        return _INTERRUPT_GRACE
+
     # Time reserved for verification must not be spent waiting.
-    spare = 0.1 * (run.budget.time_limit or 0.0) if run.reserve < _SHORT_VERIFICATION else 0.0
-    return 0.3 + min(spare, _LONGEST_GRACE)
+    extra = 0.0
+    if run.reserve < _SHORT_VERIFICATION:
+        extra = _GRACE_SHARE * (run.budget.time_limit or 0.0)
+    return _BASE_GRACE + min(extra, _MAX_EXTRA_GRACE)
 
 
 @contextmanager
 def _counting_interrupts() -> Iterator[list[float]]:
-    """Yield a list that grows with each Ctrl-C, instead of an exception anywhere in the code.
+    """Yield a list to which each Ctrl-C appends its time, instead of raising `KeyboardInterrupt`.
 
-    A handler that is not Python's own is left in charge, as is every other thread.
+    Nothing is changed outside the main thread, or if the host program has its own SIGINT handler.
     """
-    presses: list[float] = []
+    interrupts: list[float] = []
     is_main = threading.current_thread() is threading.main_thread()
     if not is_main or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
-        yield presses
+        yield interrupts
         return
-    signal.signal(signal.SIGINT, lambda number, frame: presses.append(time.monotonic()))
+
+    signal.signal(signal.SIGINT, lambda number, frame: interrupts.append(time.monotonic()))
     try:
-        yield presses
+        yield interrupts
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def _completed(answer: Answer, run: Run) -> Answer:
-    """Return the final answer, with the best incumbent if it has no plan itself or a worse one."""
-    if answer.infeasible or (answer.plan is not None and answer.stopped_by is None):
+def _merged_with_incumbent(answer: Answer, run: Run) -> Answer:
+    """Return the method's answer, with the incumbent's plan if it has none or a worse one."""
+    finished_with_plan = answer.plan is not None and answer.stopped_by is None
+    if answer.infeasible or finished_with_plan:
         return answer
-    best = run.better(answer, run.trace[-1].bound if run.trace else None)
-    is_own = best.plan is answer.plan
-    return replace(best, deterministic=answer.deterministic and (is_own or not answer.stopped_by))
+
+    last_bound = run.trace[-1].bound if run.trace else None
+    best = run.better(answer, last_bound)
+
+    # After an early stop, it depends on timing which plan was the incumbent.
+    depends_on_timing = best.plan is not answer.plan and answer.stopped_by is not None
+    return replace(best, deterministic=answer.deterministic and not depends_on_timing)
 
 
 def kept(run: Run, reason: StopReason, note: str | None = None) -> Answer:
-    """Return the best incumbent, or an answer without a plan, and why there is nothing better."""
+    """Return the run's incumbent, or an answer without a plan, marked as stopped by `reason`.
+
+    `note` is a sentence on a crash or a lack of memory, which is added to the notes and failures.
+    """
     best = run.incumbent or Answer()
     failures = () if note is None else (note,)
     notes = (*best.notes, *failures)
     return replace(best, stopped_by=reason, deterministic=False, notes=notes, failures=failures)
 
 
-def _error(failure: Failure) -> Exception:
-    """Return the exception that a failure was in the worker, or stands for."""
+def _exception_of(failure: Failure) -> Exception:
+    """Return the exception to raise in this process for a failure in the worker."""
     if failure.kind == "input":
         return InputError(failure.findings)
-    kinds = {"capability": CapabilityError, "audit": AuditError, "memory": MemoryError}
-    return kinds.get(failure.kind, BackendError)(failure.message)
+    classes = {"capability": CapabilityError, "audit": AuditError, "memory": MemoryError}
+    exception_class = classes.get(failure.kind, BackendError)
+    return exception_class(failure.message)
 
 
 def failed(failure: Failure, run: Run) -> Answer:
-    """Return what is left of a method that failed; raises its error where that is nothing."""
+    """Return the incumbent of a method that ran out of memory, or that crashed after a plan.
+
+    Any other failure is raised as an exception.
+    """
     if failure.kind == "memory":
         return kept(run, "memory", "The method ran out of memory.")
-    # The user must install a missing package, so report it even if there is an incumbent.
+
+    # The user must fix bad input or a missing package, so an incumbent does not hide these.
     if failure.kind not in ("backend", "crash") or not run.has_plan:
-        raise _error(failure)
-    last = failure.message.strip().splitlines()[-1]
-    return kept(run, "crash", f"The method failed after this plan: {last}")
+        raise _exception_of(failure)
+
+    last_line = failure.message.strip().splitlines()[-1]
+    return kept(run, "crash", f"The method failed after this plan: {last_line}")
 
 
 def crashed(child: Child, run: Run) -> Answer:
-    """Return what is left of a worker that ended without a word; raises `BackendError`."""
-    code, tail = child.end(), child.tail.text
-    how = f"exit code {code}" if code >= 0 else signal.Signals(-code).name
+    """Return the incumbent of a worker that exited without an answer, with a note on the cause.
+
+    Raises `BackendError` if there is no plan, unless the worker is known to have run out of memory.
+    """
+    exit_code = child.end()
+    log = child.tail.text
+    cause = f"exit code {exit_code}" if exit_code >= 0 else signal.Signals(-exit_code).name
+
     if child.is_over_limit:
         return kept(run, "memory", f"The search ended early: {limit_message()}.")
-    if "bad_alloc" in tail or "MemoryError" in tail:
-        return kept(run, "memory", f"The solver process ran out of memory ({how}).")
-    hint = " (the system may have run out of memory)" if code == -signal.SIGKILL else ""
+    if "bad_alloc" in log or "MemoryError" in log:
+        return kept(run, "memory", f"The solver process ran out of memory ({cause}).")
+
+    hint = " (the system may have run out of memory)" if exit_code == -signal.SIGKILL else ""
     if not run.has_plan:
-        raise BackendError(f"the solver process ended with {how}{hint}:\n{tail}")
-    return kept(run, "crash", f"The solver process ended with {how}{hint} after this plan.")
+        raise BackendError(f"the solver process ended with {cause}{hint}:\n{log}")
+    return kept(run, "crash", f"The solver process ended with {cause}{hint} after this plan.")

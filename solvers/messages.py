@@ -1,6 +1,9 @@
-"""What the planner and its worker process say to each other, as length-prefixed pickles.
+"""The messages between the planner and its worker process, as length-prefixed pickles.
 
-Only ever over the private pipes between a process and the child it started itself: a pickle from
+The planner sends a `Setting` and a `Request`, and perhaps later a `Stop`. The worker replies with
+any number of `Report` or `Part` messages, and finally with one `Last`.
+
+Use this format only on the private pipes between a process and its own child: a pickle from
 anywhere else could run any code.
 """
 
@@ -14,14 +17,14 @@ from planner.models.base.errors import Finding
 from planner.solvers.contract import Answer, Budget, Progress
 
 LOG_END = b"\0end of the request\n"
-"""Closes what the worker has logged during one request."""
+"""The line that the worker writes to its log at the end of each request."""
 
-_PREFIX = 8
+_LENGTH_BYTES = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Asks the worker to stop what it does."""
+    """Asks the worker to stop its current request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,12 +51,14 @@ class Request:
     seed: int
     options: Mapping[str, Any]
     previous: Plan | None
+    """An earlier plan, from which the method may start."""
     reserve: float
+    """Seconds of the time limit that are reserved for verifying the answer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """Progress; an answer is the new incumbent."""
+    """A progress report; `answer` is the new incumbent, or `None` if that has not changed."""
 
     progress: Progress
     answer: Answer | None
@@ -61,7 +66,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What a generator yielded that runs in place of a method; an empty answer ends it."""
+    """One value from an entry that is a generator. An empty `Answer` follows the last value."""
 
     value: Any
 
@@ -76,31 +81,33 @@ class Failure:
     kind: FailureKind
     message: str
     findings: tuple[Finding, ...] = ()
+    """The validation errors, for the kind `input`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Last:
-    """The end of a request."""
+    """The final message of a request, with the method's answer or its failure."""
 
     message: Answer | Failure
     takes_more: bool
-    """Whether the worker is fit for another request."""
+    """Whether the worker can take another request."""
 
 
 def lacking(error: ImportError) -> str:
-    """Return which package is missing, or cannot be used as it is installed, and the fix."""
+    """Return the message for a failed import: the package concerned, and how to fix it."""
     package = (error.name or "").partition(".")[0]
     if not package:
         return f"{error}. Repair the installation, or choose another method."
+
     is_missing = isinstance(error, ModuleNotFoundError)
     advice = "Install" if is_missing else "Reinstall"
     return f"{error}. {advice} the package `{package}`, or choose another method."
 
 
 def pack(message: object) -> bytes:
-    """Return a message ready to be written."""
+    """Return a message as its length followed by its pickle."""
     content = pickle.dumps(message, protocol=pickle.HIGHEST_PROTOCOL)
-    return len(content).to_bytes(_PREFIX, "big") + content
+    return len(content).to_bytes(_LENGTH_BYTES, "big") + content
 
 
 def receive(stream: IO[bytes]) -> Any:
@@ -110,8 +117,8 @@ def receive(stream: IO[bytes]) -> Any:
 
 def receive_size(stream: IO[bytes]) -> int:
     """Read how long the next message is; raises `EOFError` when the other side is gone."""
-    prefix = stream.read(_PREFIX)
-    if len(prefix) < _PREFIX:
+    prefix = stream.read(_LENGTH_BYTES)
+    if len(prefix) < _LENGTH_BYTES:
         raise EOFError
     return int.from_bytes(prefix, "big")
 

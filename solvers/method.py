@@ -1,4 +1,14 @@
-"""Declarations of solution methods, and the first-fit rule by which `auto` selects one."""
+"""Declarations of solution methods, and the first-fit rule by which `auto` selects one.
+
+Each problem lists its algorithms and baselines as `Method` records. A record names its functions as
+`package.module:function`, so that listing the methods imports no solver.
+
+`auto` is the default method. It starts with the first method that supports the instance (`refuses`)
+and suits it (`fits`), and may continue with others (`follows`) while a gap and time remain.
+
+A *scheme* (`Contender`) is a method together with options and changes to the instance, such as
+tuned ECMP. It has a name of its own, and gives one row in the table of `planner compare`.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,7 +22,7 @@ AUTO_SUMMARY = (
 
 
 def _never_fits(instance: Any) -> None:
-    """Leave a method to those who name it."""
+    """Return `None`, so that `auto` never starts with the method; the default of `Method.fits`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +89,9 @@ class Method:
     def algorithm(self) -> str:
         """The name of the algorithm, with which the summary starts."""
         name, colon, _ = self.summary.partition(": ")
-        return "Baseline rule" if self.proves == "baseline" and not colon else name.rstrip(".")
+        if self.proves == "baseline" and not colon:
+            return "Baseline rule"
+        return name.rstrip(".")
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,25 +104,28 @@ class Choice:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contender:
-    """One of a solver package's `SCHEMES`, which its hook `contender` adapts to an instance."""
+    """A scheme: a named combination of a method, its options and changes to the instance."""
 
     name: str
     meaning: str
-    """For the legend of `compare`, and for lists of methods."""
+    """A short description, for the legend of `compare` and for lists of methods."""
     method: str = "auto"
     changes: Mapping[str, Any] = field(default_factory=dict)
-    """Values by path; the row is the result for the instance with these changes."""
+    """New values for fields of the instance, by path; the method solves the changed instance."""
     options: Mapping[str, Any] = field(default_factory=dict)
     """Options of the method; they override the user's."""
     is_relaxation: bool = False
-    """Whether the changed instance allows the plans of all rows, so its bound holds for them."""
+    """Whether the changed instance allows every compared plan, so its bound holds for them all."""
     time_limit: float | None = None
     """Seconds in `compare`, unless the user gives a limit."""
 
 
 def first_fit(methods: Sequence[Method], instance: Any) -> Choice | None:
-    """Return the first method that takes the instance and suits it; `None` where there is none."""
+    """Return the first method that supports the instance and suits it, or `None`."""
     for method in methods:
-        if method.refuses(instance) is None and (why := method.fits(instance)) is not None:
+        if method.refuses(instance) is not None:
+            continue
+        why = method.fits(instance)
+        if why is not None:
             return Choice(method.name, why)
     return None

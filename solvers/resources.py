@@ -1,7 +1,11 @@
 """The usable cores, and the memory limit and CPU priority of workers, through Linux's `/proc`.
 
-The limit is on resident memory, and the parent enforces it. `RLIMIT_DATA` would count the unused
-stacks and buffers of each thread, and native code crashes or hangs when an allocation fails.
+A worker is a process that runs solvers, and leads its own process group. A *task* is a process or a
+thread; Linux counts both against the same limits.
+
+The memory limit is on resident memory, and the parent enforces it. `RLIMIT_DATA` would count the
+unused stacks and buffers of each thread, and native code crashes or hangs when an allocation fails.
+
 The command reads this module before numpy loads, so it imports only the standard library.
 """
 
@@ -31,15 +35,24 @@ THREAD_VARIABLES = (
 )
 """The environment variables that size the thread pools of BLAS libraries as they load."""
 
+_MAX_NICENESS = 19
+"""The lowest CPU priority of Linux."""
+
 
 def cores() -> int:
     """Return the cores that this process can use, by its affinity, CPU quota and process limit."""
-    limits = [len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1]
+    if sys.platform == "linux":
+        limits = [len(os.sched_getaffinity(0))]
+    else:
+        limits = [os.cpu_count() or 1]
+
+    # A control group may use `quota` microseconds of CPU time per `period`; cgroup v2, then v1.
     quotas = [
         *_cgroup_limits("", "cpu.max"),
         *_cgroup_limits("cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us"),
     ]
     limits += [math.ceil(quota / period) for quota, period in quotas]
+
     limits += [tasks // TASKS_PER_CORE for tasks in _task_limits()]
     return max(1, min(limits))
 
@@ -57,9 +70,14 @@ def blas_environment() -> dict[str, str]:
 
 def _task_limits() -> list[int]:
     """Return the limits of `ulimit -u` and control groups, which count processes and threads."""
-    groups = [*_cgroup_limits("", "pids.max"), *_cgroup_limits("pids", "pids.max")]
-    own = os.sysconf("SC_CHILD_MAX") if os.name == "posix" else -1
-    return [tasks for (tasks,) in (*groups, [own]) if tasks > 0]
+    group_limits = [*_cgroup_limits("", "pids.max"), *_cgroup_limits("pids", "pids.max")]
+    limits = [tasks for (tasks,) in group_limits]
+
+    if os.name == "posix":
+        user_limit = os.sysconf("SC_CHILD_MAX")
+        if user_limit > 0:
+            limits.append(user_limit)
+    return limits
 
 
 def _cgroup_limits(controller: str, *files: str) -> Iterator[list[int]]:
@@ -67,30 +85,36 @@ def _cgroup_limits(controller: str, *files: str) -> Iterator[list[int]]:
 
     `controller` is empty for cgroup v2. Groups without a limit, written `max` or -1, are skipped.
     """
-    own = Path()
+    # Each line is `hierarchy:controllers:path of the group`.
+    current_group = Path()
     with suppress(OSError):
         for line in Path("/proc/self/cgroup").read_text().splitlines():
-            _, controllers, group = line.split(":", 2)
+            _, controllers, group_path = line.split(":", 2)
             if controller in controllers.split(","):
-                own = Path(group.lstrip("/"))
-    for folder in (own, *own.parents):
-        with suppress(OSError, ValueError):
-            texts = [Path("/sys/fs/cgroup", controller, folder, x).read_text() for x in files]
+                current_group = Path(group_path.lstrip("/"))
+
+    for group in (current_group, *current_group.parents):
+        with suppress(OSError, ValueError):  # A missing file, or the word `max`.
+            texts = [Path("/sys/fs/cgroup", controller, group, file).read_text() for file in files]
             numbers = [int(word) for text in texts for word in text.split()]
             if min(numbers) > 0:
                 yield numbers
 
 
 def limit_message() -> str:
-    """Return why a worker was ended."""
+    """Return the message for a worker that was killed for exceeding the memory limit."""
     limit = f"{(memory_limit or 0) / 1e9:.3g} GB"
     return f"this needs more than the {limit} of memory that the server allows (--max-memory)"
 
 
 def memory_share(worker: int) -> float:
-    """Return the share of the limit that a worker uses, with solver programs such as CBC."""
+    """Return the share of the memory limit that a worker uses, given its process id.
+
+    This counts the private resident pages of the worker and its solver programs, such as CBC.
+    """
     if memory_limit is None:
         return 0.0
+
     pages = 0
     for pid in _process_tree(worker):
         with suppress(OSError):
@@ -102,17 +126,19 @@ def memory_share(worker: int) -> float:
 
 def renice(worker: int, niceness: int) -> None:
     """Put all threads of a worker and its descendants `niceness` steps below this process."""
-    target = min(19, os.nice(0) + niceness)
+    target = min(_MAX_NICENESS, os.nice(0) + niceness)
     for pid in _process_tree(worker):
         with suppress(OSError):
             os.setpriority(os.PRIO_PGRP, pid, target)
-            # Linux may share the CPU between sessions first, and each worker is one.
+
+            # With autogroups, Linux divides the CPU among sessions first, and each worker is one.
             group = Path(f"/proc/{pid}/autogroup")
             if not group.read_bytes().endswith(b" %d\n" % target):
                 group.write_bytes(b"%d" % target)
 
 
 def _process_tree(pid: int) -> Iterator[int]:
+    """Yield the id of a process, and those of all its descendants."""
     yield pid
     with suppress(OSError):
         for thread in Path(f"/proc/{pid}/task").iterdir():

@@ -1,4 +1,12 @@
-"""The context of a running method: time budget, cancellation, incumbent and random streams."""
+"""The context of a running method: time budget, cancellation, incumbent and random streams.
+
+Every solution method has the signature `(instance, run) -> Answer`. The `Run` tells the method how
+much time is left and when to stop, and keeps the best answer that it has reported (the incumbent).
+`Run.part` gives one step of a method a slice of that time.
+
+A run has two kinds of limit. Methods plan their work to fill the *time limit*. The *cutoff* is only
+a safety stop, which `remaining` does not show, and which is postponed while there is no plan.
+"""
 
 import threading
 import time
@@ -70,6 +78,23 @@ class Run:
 
     Methods call `report` for each incumbent (so that Ctrl-C and deadlines keep the best plan) and
     poll `stopping` between steps.
+
+    Parameters
+    ----------
+    budget
+        The time limit, gap and threads. By default there is no time limit.
+    seed
+        The seed of all random streams.
+    options
+        The user's options for the method, by name.
+    previous
+        An earlier plan, from which the method may start.
+    listener
+        Called at each report, with the progress and the incumbent (`None` without an answer).
+    elapsed
+        Seconds of the time limit that are already spent.
+    stop
+        An event that asks the method to stop when it is set.
     """
 
     def __init__(
@@ -88,7 +113,9 @@ class Run:
         self.options: Mapping[str, Any] = options or {}
         self.previous = previous
         self.incumbent: Answer | None = None
+        """The best answer reported so far."""
         self.trace: list[TracePoint] = []
+        """One point for each change of the objective or the bound."""
         self.listener = listener
         self.stop_event = stop or threading.Event()
         """Set when the method is to stop; several runs may share it."""
@@ -112,7 +139,9 @@ class Run:
         """Return why the method should stop now, or `None`."""
         if self.stop_event.is_set():
             return "interrupt"
-        return "time" if self.remaining() == 0.0 or self._is_cut_off() else None
+        if self.remaining() == 0.0 or self._is_cut_off():
+            return "time"
+        return None
 
     def check(self) -> None:
         """Raise `StoppedError` if the method should stop now: for leaving a deep search."""
@@ -127,18 +156,19 @@ class Run:
         Parameters
         ----------
         share
-            Its share of the time left; no limit where this run has none.
+            The step's share of the remaining time; ignored if this run has no time limit.
         seconds
-            The most that it may take, with or without a time limit.
+            The longest time that the step may take, with or without a time limit.
         recheck
-            Processor seconds before the time limit that it leaves for verification.
+            CPU seconds that the step leaves before this run's time limit, for verification.
         """
-        left = self.remaining()
-        if left is not None:
-            seconds = share * left if seconds is None else min(seconds, share * left)
+        remaining = self.remaining()
+        if remaining is not None:
+            seconds = share * remaining if seconds is None else min(seconds, share * remaining)
         return Part(self, seconds, recheck)
 
     def _is_cut_off(self) -> bool:
+        """Return whether the cutoff has passed, which is `WITHOUT_PLAN` later without a plan."""
         cutoff = self.budget.cutoff
         if cutoff is None:
             return False
@@ -165,15 +195,23 @@ class Run:
         """Tell listeners how far the run is; an `answer` becomes the incumbent.
 
         If its plan is worse than the incumbent's, only its bound and certificate are adopted.
+        `phase` names the current step. An objective or bound that is not given keeps its value.
         """
         last = self.trace[-1] if self.trace else TracePoint(elapsed=0.0)
+        if bound is None:
+            bound = last.bound
+
         if answer is not None:
-            answer = self.incumbent = self.better(answer, last.bound if bound is None else bound)
-            objective = objective if answer.objective is None else answer.objective
-        objective = last.objective if objective is None else objective
-        bound = last.bound if bound is None else bound
+            answer = self.better(answer, bound)
+            self.incumbent = answer
+            if answer.objective is not None:
+                objective = answer.objective
+        if objective is None:
+            objective = last.objective
+
         if (objective, bound) != (last.objective, last.bound):
             self.trace.append(TracePoint(elapsed=self.elapsed(), objective=objective, bound=bound))
+
         if self.listener is not None:
             progress = Progress(
                 elapsed=self.elapsed(), phase=phase, objective=objective, bound=bound
@@ -181,7 +219,7 @@ class Run:
             self.listener(progress, answer)
 
     def relay(self, progress: Progress, answer: Answer | None) -> None:
-        """Report what another run reports; a `Listener`."""
+        """Repeat the report of another run; pass this method as that run's `listener`."""
         self.report(
             progress.phase, answer=answer, objective=progress.objective, bound=progress.bound
         )
@@ -189,22 +227,27 @@ class Run:
     def better(self, answer: Answer, bound: float | None) -> Answer:
         """Return the answer, with the incumbent's plan instead of its own if that is better.
 
-        The better of two objectives is the one closer to the bound, be it from above or below.
+        A run does not know whether it minimises or maximises, so the better objective is the one
+        closer to the bound. The new plan wins a tie, and also if the two cannot be compared.
         """
-        old = self.incumbent
-        if old is None or old.plan is None:
+        incumbent = self.incumbent
+        if incumbent is None or incumbent.plan is None:
             return answer
+
         if answer.plan is not None:
-            if bound is None or old.objective is None or answer.objective is None:
+            if bound is None or incumbent.objective is None or answer.objective is None:
                 return answer
-            if abs(answer.objective - bound) <= abs(old.objective - bound) * (1 + _TIE_TOLERANCE):
+            new_gap = abs(answer.objective - bound)
+            incumbent_gap = abs(incumbent.objective - bound)
+            if new_gap <= incumbent_gap * (1 + _TIE_TOLERANCE):
                 return answer
+
         return replace(
             answer,
-            plan=old.plan,
-            objective=old.objective,
-            certificate=answer.certificate or old.certificate,
-            notes=(*old.notes, *answer.notes),
+            plan=incumbent.plan,
+            objective=incumbent.objective,
+            certificate=answer.certificate or incumbent.certificate,
+            notes=(*incumbent.notes, *answer.notes),
         )
 
     def rng(self, stream: str) -> "np.random.Generator":
@@ -219,27 +262,33 @@ class Part(Run):
     It shares the parent's seed, stop event and cutoff. Its reports are not passed on.
     """
 
-    def __init__(self, whole: Run, seconds: float | None, recheck: float = 0.0) -> None:
-        spent = whole.elapsed()
-        times = [each for each in (seconds, whole.remaining()) if each is not None]
-        budget = replace(whole.budget, time_limit=spent + min(times) if times else None)
-        super().__init__(budget, seed=whole.seed, elapsed=spent, stop=whole.stop_event)
+    def __init__(self, parent: Run, seconds: float | None, recheck: float = 0.0) -> None:
+        # The slice continues its parent's clock, so its limit counts from the parent's start.
+        elapsed = parent.elapsed()
+        durations = [duration for duration in (seconds, parent.remaining()) if duration is not None]
+        time_limit = elapsed + min(durations) if durations else None
+        budget = replace(parent.budget, time_limit=time_limit)
+        super().__init__(budget, seed=parent.seed, elapsed=elapsed, stop=parent.stop_event)
+
         self.ended_by: StopReason | None = None
-        """Why `stopping` or `lacks` ended it or a nested part; `None` if neither did."""
-        self._parent = whole
+        """The last stop reason that `stopping` or `lacks` gave, here or in a nested slice."""
+        self._parent = parent
         self._verification_seconds = recheck
-        self._step_began = spent
-        self._wall_start, self._cpu_start = time.monotonic(), time.process_time()
+        self._step_began = elapsed
+        self._wall_start = time.monotonic()
+        self._cpu_start = time.process_time()
 
     def remaining(self) -> float | None:
         """Return the seconds left (never below zero), or `None` without a time limit."""
-        own = super().remaining()
-        left = self._parent.remaining()
-        if own is None or left is None:
-            return own
-        # The parent may already reserve time for verification.
-        reserved = max(0.0, self._verification_seconds * self._slowdown() - self._parent.reserve)
-        return max(0.0, min(own, left - reserved))
+        slice_remaining = super().remaining()
+        parent_remaining = self._parent.remaining()
+        if slice_remaining is None or parent_remaining is None:
+            return slice_remaining
+
+        # The parent may already reserve some of the time for verification.
+        verification = self._verification_seconds * self._slowdown()
+        extra_reserve = max(0.0, verification - self._parent.reserve)
+        return max(0.0, min(slice_remaining, parent_remaining - extra_reserve))
 
     def _slowdown(self) -> float:
         """Return the wall-clock seconds per processor second: more than one on a busy machine."""
@@ -248,24 +297,33 @@ class Part(Run):
         return max(1.0, wall_seconds / cpu_seconds) if cpu_seconds > _MIN_CPU_SAMPLE else 1.0
 
     def stopping(self) -> StopReason | None:
-        """Return why it or its parent should stop now, or `None`."""
-        return self._record_stop(
-            self._parent.stopping() or ("time" if self.remaining() == 0.0 else None)
-        )
+        """Return why this slice or its parent should stop now, or `None`."""
+        reason = self._parent.stopping()
+        if not reason and self.remaining() == 0.0:
+            reason = "time"
+        return self._record_stop(reason)
 
     def lacks(self, seconds: float) -> bool:
-        """Return whether it should stop, or has no time for a step that takes `seconds`."""
-        left = self.remaining()
-        is_short = left is not None and left < seconds
-        return (self.stopping() or self._record_stop("time" if is_short else None)) is not None
+        """Return whether the slice should stop, or has no time for a step that takes `seconds`."""
+        remaining = self.remaining()
+        if self.stopping():
+            return True
+        if remaining is not None and remaining < seconds:
+            self._record_stop("time")
+            return True
+        return False
 
     def is_late(self) -> bool:
-        """Return whether it `lacks` the time for a step as long as that since the last call."""
+        """Return whether there is no time for another iteration; call this once per iteration.
+
+        The next iteration is assumed to take as long as the time since the last call.
+        """
         began = self._step_began
         self._step_began = self.elapsed()
         return self.lacks(self._step_began - began)
 
     def _record_stop(self, reason: StopReason | None) -> StopReason | None:
+        """Store a stop reason in this slice and all enclosing slices, and return it."""
         if reason is not None:
             self.ended_by = reason
             if isinstance(self._parent, Part):

@@ -1,4 +1,13 @@
-"""Shadow prices: the dual values of an LP or SDP, in the units of the objective and the limits."""
+"""Shadow prices: the dual values of an LP or SDP, in the units of the objective and the limits.
+
+A shadow price is the change in the objective per extra unit of a limit, such as a link's rate. The
+solver's dual value is per unit of slack in a constraint (a row) of the scaled model, so
+
+    price = (dual value x slack per unit of the limit + indirect effect) x objective scale.
+
+The indirect effect arises if the user's own rows or objective contain an expression that depends on
+the limit; see `Limit.markers`.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -11,14 +20,19 @@ from planner.solvers.formulation import Formulation, Limit
 
 UNLABELLED = "added"
 """The label of an added constraint that has none."""
-_OWN_UNIT = Limit("unit", lambda key: 1.0)
+_ROW_UNIT = Limit("unit", lambda key: 1.0)
+"""For rows without a declared limit: the price is per unit of the row's right-hand side."""
 Price = tuple[str, object, float, str]
+"""The name of a family of rows, the row's key in it, the shadow price, and the price's unit."""
 
 
 def rows_of(formulation: Formulation) -> list[Any]:
     """Return the constraints of a PuLP or CVXPY model; CP-SAT's have no dual values."""
-    rows: Any = [] if formulation.library == "cpsat" else formulation.model.constraints
-    return list(rows() if formulation.library == "pulp" else rows)
+    if formulation.library == "cpsat":
+        return []
+    if formulation.library == "pulp":
+        return list(formulation.model.constraints())
+    return list(formulation.model.constraints)
 
 
 def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
@@ -32,47 +46,69 @@ def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
 
 
 def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> Iterator[Price]:
-    """Yield the prices of the keyed rows, and of all that are not among the `built` ones."""
-    families, internal = formulation.constraints, set(map(id, built))
-    keys = {id(row): (name, key) for name, rows in families.items() for key, row in rows.items()}
-    reduced = _reduced_costs(formulation, outcome)
+    """Yield the shadow price of each row in `formulation.constraints`, and of each added row.
+
+    `built` lists the rows that the model had before the user added any. Those among them that have
+    no name and key are auxiliary, and get no price.
+    """
+    # Rows are identified by `id`, because the modelling libraries overload `==`.
+    built_ids = set(map(id, built))
+    name_and_key = {}
+    for family, rows in formulation.constraints.items():
+        for row_key, row in rows.items():
+            name_and_key[id(row)] = (family, row_key)
+
+    reduced_costs = _reduced_costs(formulation, outcome)
     for row, label, dual in _duals(formulation, outcome):
-        if id(row) in internal and id(row) not in keys:
+        is_built = id(row) in built_ids
+        if is_built and id(row) not in name_and_key:
             continue
-        name, key = keys.get(id(row), (label or UNLABELLED, 0))
-        limit = formulation.limits.get(name, _OWN_UNIT) if id(row) in internal else _OWN_UNIT
-        marker, derivative = limit.markers.get(key, (None, None))
-        indirect = reduced[marker.name] * derivative.value() if marker is not None else 0.0
+        name, key = name_and_key.get(id(row), (label or UNLABELLED, 0))
+        limit = formulation.limits.get(name, _ROW_UNIT) if is_built else _ROW_UNIT
+        unit = f"{formulation.unit} per {limit.unit}"
+
+        indirect_effect = 0.0
+        if key in limit.markers:
+            marker, derivative = limit.markers[key]
+            indirect_effect = reduced_costs[marker.name] * derivative.value()
+
+        # A CVXPY constraint may be an array, with one dual value per entry.
         for index, value in np.ndenumerate(dual):
-            # Adding zero turns a negative zero into a plain one.
-            price = (float(value) * limit.slack(key) + indirect) * formulation.scale + 0.0
-            unit = f"{formulation.unit} per {limit.unit}"
-            yield name, (key, *index) if index else key, price, unit
+            price = (float(value) * limit.slack(key) + indirect_effect) * formulation.scale
+            entry_key = (key, *index) if index else key
+            yield name, entry_key, price + 0.0, unit  # Adding zero turns -0.0 into 0.0.
 
 
 def _reduced_costs(formulation: Formulation, outcome: Outcome) -> dict[str, float]:
-    """Return the reduced cost of each variable of a PuLP model by name, and zero for any other."""
-    costs: dict[str, float] = defaultdict(float)
-    if formulation.library == "pulp":
-        assert outcome.duals is not None
-        rows = zip(rows_of(formulation), -outcome.duals, strict=True)
-        for expression, factor in ((formulation.model.objective, 1.0), *rows):
-            for variable, coefficient in expression.items():
-                costs[variable.name] += factor * coefficient
-    return costs
+    """Return c - A'y for each variable of a PuLP model, by name; all zero for other libraries."""
+    reduced_costs: dict[str, float] = defaultdict(float)
+    if formulation.library != "pulp":
+        return reduced_costs
+
+    for variable, cost in formulation.model.objective.items():
+        reduced_costs[variable.name] += cost
+
+    assert outcome.duals is not None
+    for row, dual in zip(rows_of(formulation), outcome.duals, strict=True):
+        for variable, coefficient in row.items():
+            reduced_costs[variable.name] -= dual * coefficient
+    return reduced_costs
 
 
 def _duals(formulation: Formulation, outcome: Outcome) -> Iterator[tuple[Any, str | None, Any]]:
-    """Yield each row, its label, and the gain of the model's objective per unit of slack."""
+    """Yield each row, its label, and the change in the model's objective per unit of slack."""
     if formulation.library == "pulp":
         from pulp import LpConstraintGE
 
+        # A dual value is per unit of right-hand side, and raising that tightens a >= row.
         assert outcome.duals is not None
         for row, dual in zip(rows_of(formulation), outcome.duals, strict=True):
             yield row, row.name, -dual if row.sense == LpConstraintGE else dual
         return
+
     import cvxpy as cp
 
+    # CVXPY's dual value is the improvement of the objective, which is a decrease when minimising.
     sign = 1 if isinstance(formulation.model.objective, cp.Maximize) else -1
     for row in rows_of(formulation):
         if isinstance(row, cp.constraints.Inequality | cp.constraints.Equality):

@@ -1,7 +1,8 @@
-"""Workers that wait for the next request, with the solver libraries loaded.
+"""A pool of idle worker processes, which keep their solver libraries loaded between requests.
 
-A start costs about a second and a small solve some hundredths. A worker waits for `IDLE` seconds
-at most, and ends with the process that started it.
+Starting a worker takes about a second, and a small solve only some hundredths. `worker` lends out
+an idle worker that was started with the same settings, or else a new one. An idle worker is ended
+after `IDLE` seconds, or with the process that started it.
 """
 
 import atexit
@@ -10,6 +11,7 @@ import sys
 import threading
 from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 
 from planner.solvers.child import Child
 
@@ -17,29 +19,44 @@ IDLE = 60.0
 """Seconds without work after which a worker is ended."""
 
 _READ_AT_START = ("PYTHON", "OMP_", "OPENBLAS_", "MKL_", "LD_", "DYLD_")
-"""Variables of the environment that a running process no longer heeds."""
+"""Prefixes of the environment variables that a process reads only when it starts."""
 
-# Whoever pops an entry owns the worker. That needs no lock, which a fork could inherit held.
-_waiting: dict[Child, tuple[Hashable, threading.Timer]] = {}
+
+class _PoolEntry(NamedTuple):
+    """The start-up settings of an idle worker, and the timer that will end it."""
+
+    settings: Hashable
+    timer: threading.Timer
+
+
+# The thread that pops an entry owns the worker. There is no lock, as a fork could inherit it held.
+_idle_workers: dict[Child, _PoolEntry] = {}
 _inherited: list[Child] = []
+"""In a forked process, the parent's workers; this list keeps them from being garbage-collected."""
 
 
 @contextmanager
 def worker(threads: int | None = None, *, fresh: bool = False) -> Iterator[Child]:
-    """Lend a worker; it is kept if it has answered and is fit for more, and ended otherwise.
+    """Lend a worker. Afterwards it returns to the pool if it is reusable, and is ended otherwise.
 
-    `threads` limits its linear algebra. A `fresh` one has done nothing before.
+    `threads` is its number of BLAS threads. If `fresh`, a new worker is started in any case.
     """
-    settings = sorted(item for item in os.environ.items() if item[0].startswith(_READ_AT_START))
-    kind = (threads, tuple(sys.path), tuple(settings))
-    child = (None if fresh else _take(kind)) or Child(threads)
+    variables = [
+        (name, value) for name, value in os.environ.items() if name.startswith(_READ_AT_START)
+    ]
+    settings = (threads, tuple(sys.path), tuple(sorted(variables)))
+
+    child = None if fresh else _take(settings)
+    if child is None:
+        child = Child(threads)
+
     try:
         yield child
     finally:
         if child.is_free():
             timer = threading.Timer(IDLE, _dismiss, [child])
             timer.daemon = True
-            _waiting[child] = kind, timer
+            _idle_workers[child] = _PoolEntry(settings, timer)
             timer.start()
         else:
             child.end()
@@ -47,25 +64,28 @@ def worker(threads: int | None = None, *, fresh: bool = False) -> Iterator[Child
 
 @atexit.register
 def dismiss_all() -> None:
-    """End every worker that waits."""
-    for child in list(_waiting):
+    """End every idle worker."""
+    for child in list(_idle_workers):
         _dismiss(child)
 
 
-def _take(kind: Hashable) -> Child | None:
-    for child, (its_kind, _) in reversed(_waiting.copy().items()):
-        if its_kind == kind and _claim(child):
+def _take(settings: Hashable) -> Child | None:
+    """Remove and return the most recently used idle worker with these settings, if there is one."""
+    for child, entry in reversed(_idle_workers.copy().items()):
+        if entry.settings == settings and _claim(child):
             if child.is_free():
                 return child
-            child.end()
+            child.end()  # It has become unusable while idle, as by dying.
     return None
 
 
 def _claim(child: Child) -> bool:
-    entry = _waiting.pop(child, None)
-    if entry is not None:
-        entry[1].cancel()
-    return entry is not None
+    """Remove a worker from the pool; return false if another thread has taken it first."""
+    entry = _idle_workers.pop(child, None)
+    if entry is None:
+        return False
+    entry.timer.cancel()
+    return True
 
 
 def _dismiss(child: Child) -> None:
@@ -74,9 +94,9 @@ def _dismiss(child: Child) -> None:
 
 
 def _disown() -> None:
-    """Leave the workers to the process that was forked; they are neither used nor finalised."""
-    _inherited.extend(_waiting)
-    _waiting.clear()
+    """Empty the pool in a forked process, since the idle workers belong to its parent."""
+    _inherited.extend(_idle_workers)
+    _idle_workers.clear()
 
 
 if hasattr(os, "register_at_fork"):
