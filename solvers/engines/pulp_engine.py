@@ -1,7 +1,7 @@
 """Solves PuLP models with HiGHS or CBC, after converting them to matrix form.
 
-The matrix form is always a minimisation, so a maximisation is negated on the way in, and its
-objective, bound and dual values are negated on the way out.
+The matrix form is always a minimisation, so a maximisation is negated before the solve, and its
+objective, bound and dual values are negated afterwards.
 
 PuLP's own solver classes are not used. They report `Optimal` at a time limit, and even without a
 solution after an interrupt. They also miss options that HiGHS rejects, and cannot end a CBC that

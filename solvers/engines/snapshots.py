@@ -15,9 +15,7 @@ def snapshot(library: str, model: Any) -> tuple[object, object]:
         return proto.has_objective() and str(proto.objective), hash(str(proto))
 
     rows = [(row.sense, _terms(row)) for row in model.constraints()]
-    columns = [
-        (variable.lowBound, variable.upBound, variable.cat) for variable in model.variables()
-    ]
+    columns = [(var.lowBound, var.upBound, var.cat) for var in model.variables()]
     cost = None if model.objective is None else _terms(model.objective)
     return (model.sense, cost), (rows, columns, bool(model.sos1 or model.sos2))
 
