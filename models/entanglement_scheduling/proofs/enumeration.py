@@ -84,7 +84,8 @@ def enumerate_all(instance: EntanglementScheduling) -> EnumeratedOptimum | None:
 def _has_few_choices(view: View) -> bool:
     """Return whether the choices are within `MAX_CHOICES`, without searching for the protocols."""
     if view.is_rigid:  # A task has only one alternative.
-        return 2 ** len(view.demands) <= MAX_CHOICES
+        choices: int = 2 ** len(view.demands)
+        return choices <= MAX_CHOICES
 
     alternatives = view.instance.protocols.most
     if view.instance.topology.qubit_budget:

@@ -177,8 +177,8 @@ def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> lis
     is_slower = np.stack([rate < np.roll(rate, 1), rate <= np.roll(rate, -1)], axis=1)
     can_store = has_storage_for_all | (is_unclaimed & is_slower)
 
-    is_early = precedes.any(axis=1)
-    return [precedes, precedes | (can_store & is_early[:, None]), precedes | can_store]
+    is_early = precedes.any(axis=1, keepdims=True)
+    return [precedes, precedes | (can_store & is_early), precedes | can_store]
 
 
 def _max_lanes(chain: Chain, precedes: BoolArray, stored: BoolArray) -> int:
@@ -333,7 +333,7 @@ def survey_swaps(chain: Chain, target: Target) -> Survey:
     slot = chain.physics.slot
     return Survey(
         success=samples.success[is_usable],
-        length=samples.length[is_usable] * slot,
+        length=np.asarray(samples.length[is_usable] * slot, dtype=np.float64),
         load=samples.load[is_usable].max(axis=1) * slot,
         lanes=lanes[is_usable].astype(np.float64),
     )
