@@ -108,6 +108,7 @@ class Hierarchy(Record):
             names.add(level.name)
             if not isinstance(level.efficiency, float):
                 yield from _check_curves(level.efficiency, (*loc, "efficiency"))
+
         fanouts = tuple(level.fanout for level in self.levels)
         yield from check_devices(fanouts, ("topology", "levels"))
 
@@ -127,10 +128,13 @@ class NamedCluster(NamedRecord):
         if "axes" in entry:
             axes = self.fanouts or tuple(entry["axes"])
             return Torus(kind="torus", axes=axes, link_bandwidth=entry["link_bandwidth"])
+
+        # The innermost links are those of the machine's GPU, unless the entry states a rate.
         levels = [dict(level) for level in entry["levels"]]
         if "gpu" in entry:
             gpu = look_up("gpus", entry["gpu"], self.edition)
             levels[0].setdefault("unit_bandwidth", gpu["link_bandwidth"])
+
         for level, fanout in zip(levels, self.fanouts or (), strict=False):
             level["fanout"] = fanout
         return Hierarchy.model_validate({"kind": "hierarchy", "levels": levels})
@@ -151,6 +155,7 @@ class NamedCluster(NamedRecord):
                 code="cluster-unknown", loc=("topology", "cluster"), message=message, fix=fix
             )
             return
+
         entry = known[self.cluster]
         levels = len(entry["levels"] if "levels" in entry else entry["axes"])
         if self.fanouts is not None and len(self.fanouts) != levels:
@@ -192,9 +197,7 @@ Machine = Annotated[Hierarchy | NamedCluster | Torus, Field(discriminator="kind"
 
 def check_devices(fanouts: tuple[int, ...], loc: tuple[str | int, ...]) -> Iterator[Issue]:
     """Yield a validation error if the product of the fanouts exceeds what plans are made for."""
-    devices = 1
-    for fanout in fanouts:
-        devices *= fanout
+    devices = math.prod(fanouts)
     if devices > MOST_DEVICES:
         message = f"the levels multiply to {devices} devices"
         fix = f"Plan for at most {MOST_DEVICES} devices."
@@ -209,6 +212,7 @@ def _check_curves(curves: tuple[Curve, ...], loc: tuple[str | int, ...]) -> Iter
             message = "the sizes of the curve do not increase"
             fix = "List the points by size, each size once."
             yield Issue(code="curve-order", loc=(*loc, place, "points"), message=message, fix=fix)
+
         key = (curve.operation, curve.group)
         if key in seen:
             message = "two curves are for the same collective and group"

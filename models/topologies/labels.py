@@ -1,4 +1,7 @@
-"""The Python objects that a user gave as nodes, kept beside an instance and outside its digest."""
+"""Maps the names of nodes back to the Python objects that a user gave, such as NetworkX nodes.
+
+An instance stores nodes by name. The user's objects are kept beside it, outside its digest.
+"""
 
 import re
 from collections.abc import Hashable, Mapping, Sequence
@@ -8,7 +11,7 @@ from planner.models.base.keyed import Keyed
 from planner.models.base.record import node_name
 
 NODE_OBJECTS = "_node_objects"
-"""The attribute of an instance, or of a typed topology, that holds them."""
+"""The attribute of an instance, or of a typed topology, that holds its `NodeObjects`."""
 
 
 class NodeObjects(dict[str, Hashable]):
@@ -20,20 +23,24 @@ class NodeObjects(dict[str, Hashable]):
 
 
 def _is_built_in(node: object) -> bool:
-    return all(map(_is_built_in, node)) if type(node) is tuple else type(node) in (str, int, float)
+    if type(node) is tuple:
+        return all(map(_is_built_in, node))
+    return type(node) in (str, int, float)
 
 
 def node_labels(instance: object, names: Sequence[str]) -> list[Hashable]:
     """Return the user's object for each name; without one, a numeral stands for its integer."""
-    given = vars(instance).get(NODE_OBJECTS, {})
-    return [
-        given.get(name, int(name) if re.fullmatch("0|-?[1-9][0-9]*", name) else name)
-        for name in names
-    ]
+    objects = vars(instance).get(NODE_OBJECTS, {})
+
+    labels = []
+    for name in names:
+        default = int(name) if re.fullmatch("0|-?[1-9][0-9]*", name) else name
+        labels.append(objects.get(name, default))
+    return labels
 
 
 class EdgeMapping(Keyed):
-    """Values by pair of names. A key may be node objects, or reversed if that is no other entry."""
+    """Values by pair of names. A key may hold node objects, and may name its ends in reverse."""
 
     def __init__(self, values: Mapping[Any, Any]) -> None:
         super().__init__((tuple(map(node_name, edge)), value) for edge, value in values.items())
@@ -42,8 +49,10 @@ class EdgeMapping(Keyed):
         if not isinstance(edge, tuple):
             return edge
         names = tuple(map(node_name, edge))
-        has = super().__contains__
-        return names[::-1] if has(names[::-1]) and not has(names) else names
+        reverse = names[::-1]
+        if super().__contains__(reverse) and not super().__contains__(names):
+            return reverse
+        return names
 
     def __getitem__(self, edge: object) -> Any:
         return super().__getitem__(self._key(edge))
@@ -57,6 +66,11 @@ class EdgeMapping(Keyed):
 
 
 def rank_order(names: Sequence[str]) -> list[int]:
-    """Return the position of the node of each rank: nodes 0 to n - 1 are these ranks."""
-    is_numbered = set(names) == set(map(str, range(len(names))))
-    return sorted(range(len(names)), key=lambda node: int(names[node]) if is_numbered else node)
+    """Return the position in `names` of each rank's node.
+
+    Nodes that are named 0 to n - 1 have these ranks. Others are ranked in the order of `names`.
+    """
+    positions = range(len(names))
+    if set(names) == set(map(str, positions)):
+        return sorted(positions, key=lambda position: int(names[position]))
+    return list(positions)

@@ -1,4 +1,4 @@
-"""Nodes given by number or by name."""
+"""The names of a group of nodes, which a user lists or only counts, and fixes for misspelt ones."""
 
 import difflib
 import re
@@ -15,7 +15,9 @@ from planner.models.base.errors import Issue
 from planner.models.base.record import Count, Index, NodeName
 
 _TRIED = 2_000
-"""Names compared at most; long lists of numbered names are covered by their number instead."""
+"""The most names of a group with which a misspelt name is compared."""
+_MAX_DIGITS = 18
+"""The longest number in a name that is converted; it still fits into 64 bits."""
 
 
 def _form(value: object) -> str:
@@ -32,7 +34,7 @@ AnyNodes = Annotated[Annotated[Index, Tag("count")] | _Names, Discriminator(_for
 class Naming(Sequence[str]):
     """The names of a group of nodes, without storing `leaf0` ... `leaf1023`.
 
-    `prefix` serves where `nodes` is a number.
+    If `nodes` is a number, the names are `prefix` followed by 0, 1 and so on.
     """
 
     def __init__(self, nodes: int | Sequence[str], prefix: str) -> None:
@@ -60,25 +62,30 @@ class Naming(Sequence[str]):
         """Return the position of a name, or `None`."""
         if self._names is not None:
             return self._index.get(name)
+
         digits = name.removeprefix(self._prefix)
-        if digits == name or not (digits.isascii() and digits.isdigit()):
+        is_numbered = digits != name and digits.isascii() and digits.isdigit()
+        if not is_numbered or len(digits) > _MAX_DIGITS:
             return None
-        index = int(digits) if len(digits) < 19 else self._size
+
+        # With leading zeros, such as `leaf07`, it is another name.
+        index = int(digits)
         return index if index < self._size and str(index) == digits else None
 
     def positions(self, column: NDArray[Any]) -> IntArray:
         """Return the position of each entry of a column of names or positions; -1 for others."""
         kind = column.dtype.kind
-        if kind in "US":
+        if kind in "US":  # Text or bytes. Each distinct name is looked up once.
             texts = np.char.decode(column, "utf-8") if kind == "S" else column.astype(str)
-            distinct, back = np.unique(texts, return_inverse=True)
+            distinct, inverse = np.unique(texts, return_inverse=True)
             found = [self.find(str(text)) for text in distinct]
-            places = [-1 if place is None else place for place in found]
-            return np.array(places, dtype=np.int64)[back]
-        if kind not in "iuf":
+            positions = [-1 if position is None else position for position in found]
+            return np.array(positions, dtype=np.int64)[inverse]
+
+        if kind not in "iuf":  # Not numbers either.
             return np.full(len(column), -1)
-        inside = (column >= 0) & (column < len(self)) & (column == np.floor(column))
-        return np.where(inside, column, -1).astype(np.int64)
+        is_position = (column >= 0) & (column < len(self)) & (column == np.floor(column))
+        return np.where(is_position, column, -1).astype(np.int64)
 
     def describe(self) -> str:
         """Return the names in few words, for error messages."""
@@ -120,19 +127,24 @@ def suggest(name: str, *groups: Naming) -> str:
     meant = next((names.numbered(name) for names in groups if len(names)), None)
     if meant is not None:
         return f"Did you mean `{meant}`?"
+
     tried = [candidate for names in groups for candidate in _candidates(name, names)]
     folded = {candidate.lower(): candidate for candidate in tried}
     near = difflib.get_close_matches(name.lower()[:200], list(folded), n=1, cutoff=0.7)
     if near:
         return f"Did you mean `{folded[near[0]]}`?"
+
     known = " and ".join(names.describe() for names in groups if len(names))
     return f"The names are {known}." if known else "Give the topology nodes first."
 
 
 def _candidates(name: str, names: Naming) -> Iterator[str]:
+    """Yield the names that `name` is compared with: the first ones, and that with its number."""
     yield from names[:_TRIED]
+
     number = re.search(r"([0-9]+)$", name)
     if len(names) and number is not None:
-        same_number = re.sub(r"[0-9]+$", "", names[0]) + str(int(number[1][-18:]))
+        prefix = re.sub(r"[0-9]+$", "", names[0])
+        same_number = prefix + str(int(number[1][-_MAX_DIGITS:]))
         if names.find(same_number) is not None:
             yield same_number

@@ -109,25 +109,33 @@ class Phase:
 
 def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
     """Return the phases that send anything, for a job whose groups divide its `nodes`."""
-    width = nodes // traffic.pipeline
-    senders = np.arange(nodes if traffic.interleaved and nodes > width else nodes - width)
-    receivers = (senders + width) % nodes
+    stage_nodes = nodes // traffic.pipeline
+
+    # Each node sends to the same position of the next stage; the last stage only if interleaved.
+    last_stage = nodes - stage_nodes
+    wraps_around = traffic.interleaved and nodes > stage_nodes
+    senders = np.arange(nodes if wraps_around else last_stage)
+    receivers = (senders + stage_nodes) % nodes
     activations = np.full(len(senders), traffic.pipeline_size)
-    activations[nodes - width :] = traffic.effective_wraparound_size
+    activations[last_stage:] = traffic.effective_wraparound_size
 
     def within_stages(
         name: str, pattern: Pattern, group: int, stride: int, size: StageSizes
     ) -> Phase:
+        """Return the flows of groups of `group` nodes whose positions are `stride` apart."""
+        # Member m sends to member m + shift, modulo the group: in a ring only to the next.
         shifts = np.arange(1, min(group, 2) if pattern == "ring" else group)
         source = np.repeat(np.arange(nodes), len(shifts))
         member = source // stride % group
         partner = (member + np.tile(shifts, nodes)) % group
-        by_stage = np.broadcast_to(np.asarray(size, dtype=float), traffic.pipeline)
-        per_flow = by_stage[source // width] / max(len(shifts), 1)
-        return Phase(name, source, source + (partner - member) * stride, per_flow)
+        target = source + (partner - member) * stride
 
-    found = [
-        within_stages("data", "ring", width, 1, traffic.data_size),
+        size_by_stage = np.broadcast_to(np.asarray(size, dtype=float), traffic.pipeline)
+        flow_size = size_by_stage[source // stage_nodes] / max(len(shifts), 1)
+        return Phase(name, source, target, flow_size)
+
+    listed = [
+        within_stages("data", "ring", stage_nodes, 1, traffic.data_size),
         Phase("forward", senders, receivers, activations),
         Phase("backward", receivers, senders, activations),
         within_stages("experts", "all_to_all", traffic.expert_group, 1, traffic.expert_size),
@@ -136,31 +144,40 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
     for name, flows in traffic.flows.items():
         source = np.array([flow.source for flow in flows])
         target = np.array([flow.target for flow in flows])
-        found.append(Phase(name, source, target, np.array([flow.size for flow in flows])))
+        listed.append(Phase(name, source, target, np.array([flow.size for flow in flows])))
+
     ports = {"context": traffic.context_ports}
-    return tuple(_sending(phase, ports.get(phase.name)) for phase in found if phase.size.any())
+    return tuple(_sending(phase, ports.get(phase.name)) for phase in listed if phase.size.any())
 
 
 def spread_rings(phase: Phase, domain: IntArray) -> Phase:
-    """Return rings whose hops between NVLink domains are shared by their members in both.
+    """Return a phase of rings in which each hop between two NVLink domains is spread over nodes.
 
-    NCCL runs one copy of a ring per NIC, and each leaves a domain[position] at another member.
+    NCCL runs one copy of a ring per NIC, and each copy leaves a domain at another of its nodes. So
+    a hop is divided among pairs of the ring's members in the two domains. `domain` is by position.
     """
     flows = list(zip(phase.source.tolist(), phase.target.tolist(), phase.size, strict=True))
+    spread = [
+        (source, target, size) for source, target, size in flows if domain[source] == domain[target]
+    ]
+
+    # For each position, find those of the same ring and domain, by joining the ends of each hop.
     members = [[position] for position in range(len(domain))]
-    rows = [flow for flow in flows if domain[flow[0]] == domain[flow[1]]]
-    for source, target, _ in rows:
+    for source, target, _ in spread:
         joined = sorted({*members[source], *members[target]})
         for position in joined:
             members[position] = joined
+
     for source, target, size in flows:
         if domain[source] != domain[target]:
             pairs = list(zip(members[source], members[target], strict=False))
-            rows += [(*pair, size / len(pairs)) for pair in pairs]
-    sources, targets, sizes = map(np.array, zip(*rows, strict=True))
+            spread += [(*pair, size / len(pairs)) for pair in pairs]
+
+    sources, targets, sizes = map(np.array, zip(*spread, strict=True))
     return Phase(phase.name, sources, targets, sizes)
 
 
 def _sending(phase: Phase, ports: int | None) -> Phase:
+    """Return the phase without its empty flows, on so many ports."""
     sends = phase.size > 0
     return Phase(phase.name, phase.source[sends], phase.target[sends], phase.size[sends], ports)

@@ -1,4 +1,9 @@
-"""The topology as arrays: what evaluators and methods compute with."""
+"""Compiles a topology into the arrays that evaluators and methods compute with.
+
+A leaf-spine fabric or fat-tree becomes a `Fabric`, and a general graph an `ArcNetwork`. A *lane* is
+one of the parallel links between a leaf and a spine. A *plane* is one of the copies of the fabric
+to which the ports of a multi-port NIC connect; where there are planes, each plane is one lane.
+"""
 
 import functools
 from dataclasses import dataclass
@@ -7,13 +12,13 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by
-from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.graph import Arc, Graph, Link
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
 
 @dataclass(frozen=True, eq=False)
 class Kinds:
-    """Leaves that are alike."""
+    """The partition of the leaves into kinds, within which all links have the same rates."""
 
     first: IntArray
     """The first leaf of each kind."""
@@ -36,7 +41,7 @@ class Fabric:
     latency: float
     """Seconds per link."""
     core: FloatArray | None = None
-    """Rate[pod, spine, core, plane] per direction in a fat-tree; joined planes are one."""
+    """Rate[pod, spine, core, plane] per direction in a fat-tree. Joined planes count as one."""
     port: FloatArray | None = None
     """Rate[host, plane] per direction where there are planes; these are the lanes then."""
     keeps_lane: bool = False
@@ -55,8 +60,9 @@ class Fabric:
         return self.core is not None or self.port is not None
 
     def pod(self, leaf: IntArray) -> IntArray:
-        """Return the pod of each leaf."""
-        return leaf * (1 if self.core is None else len(self.core)) // self.leaves
+        """Return the pod of each leaf; the pods hold equal runs of consecutive leaves."""
+        pods = 1 if self.core is None else len(self.core)
+        return leaf * pods // self.leaves
 
     @property
     def leaves(self) -> int:
@@ -122,14 +128,18 @@ def compile_fabric(topology: LeafSpine) -> Fabric:
     else:
         totals = [link_rates(topology, plane).sum(axis=3) for plane in range(planes.count)]
         up, down = np.stack(totals, axis=3)
+
+    # Planes that are not joined share no switches, so each has cores of its own.
     keeps_lane = planes is not None and not planes.joined
+    core_planes = up.shape[2] if keeps_lane else 1
+
     return Fabric(
         up=up,
         down=down,
         host_leaf=host_leaves(topology),
         nic=topology.nic_rate,
         latency=topology.latency,
-        core=_core_rates(topology, up.shape[2] if keeps_lane else 1),
+        core=_core_rates(topology, core_planes),
         port=_port_rates(topology),
         keeps_lane=keeps_lane,
         host_rate=_host_rates(topology) if topology.host_rates else None,
@@ -141,47 +151,66 @@ def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
 
     Failed parallel links are taken from the last of a bundle downwards.
     """
-    leaves, spines = topology.leaf_names(), topology.spine_names()
-    rate = np.zeros(len(spines) or 1)  # Without spines, the arrays have one column of absent links.
-    lanes = np.zeros((len(leaves), len(rate)), dtype=np.int64)
-    if topology.spine_groups:
-        counts = [group.count for group in topology.spine_groups]
-        rate[:] = np.repeat([group.link_rate for group in topology.spine_groups], counts)
-        lanes[:] = np.repeat([group.parallel_links for group in topology.spine_groups], counts)
-    elif spines:
-        rate[:] = topology.link_rate or 0.0
-        lanes[:] = topology.parallel_links
-    up_rate = np.broadcast_to(rate, lanes.shape).copy()
+    leaves = topology.leaf_names()
+    spines = topology.spine_names()
+    up_rate, link_count = _regular_links(topology)
     down_rate = up_rate.copy()
+
     for link in topology.link_overrides:
-        at = _position(leaves.find(link.leaf)), _position(spines.find(link.spine))
-        up_rate[at] = link.up_rate if link.up_rate is not None else up_rate[at]
-        down_rate[at] = link.down_rate if link.down_rate is not None else down_rate[at]
-        lanes[at] = link.parallel_links if link.parallel_links is not None else lanes[at]
-    width = int(lanes.max(initial=1))
+        pair = _position(leaves.find(link.leaf)), _position(spines.find(link.spine))
+        if link.up_rate is not None:
+            up_rate[pair] = link.up_rate
+        if link.down_rate is not None:
+            down_rate[pair] = link.down_rate
+        if link.parallel_links is not None:
+            link_count[pair] = link.parallel_links
+
+    # The number of lanes is fixed before the failures, so that these do not change the shape.
+    lanes = int(link_count.max(initial=1))
     for failed in topology.failed_links:
         if failed.plane in (None, plane):
-            at = _position(leaves.find(failed.leaf)), _position(spines.find(failed.spine))
-            lanes[at] = max(0, lanes[at] - (failed.links or width))
-    present = np.arange(width) < lanes[:, :, None]
-    return np.where(present, np.stack([up_rate, down_rate])[..., None], 0.0)
+            pair = _position(leaves.find(failed.leaf)), _position(spines.find(failed.spine))
+            link_count[pair] = max(0, link_count[pair] - (failed.links or lanes))
+
+    is_present = np.arange(lanes) < link_count[:, :, None]  # By [leaf, spine, lane].
+    return np.where(is_present, np.stack([up_rate, down_rate])[..., None], 0.0)
+
+
+def _regular_links(topology: LeafSpine) -> tuple[FloatArray, IntArray]:
+    """Return the rate and the number of links by [leaf, spine], before overrides and failures."""
+    spines = len(topology.spine_names())
+    rate = np.zeros(spines or 1)  # Without spines, the arrays have one column of absent links.
+    link_count = np.zeros((len(topology.leaf_names()), len(rate)), dtype=np.int64)
+
+    if groups := topology.spine_groups:
+        sizes = [group.count for group in groups]
+        rate[:] = np.repeat([group.link_rate for group in groups], sizes)
+        link_count[:] = np.repeat([group.parallel_links for group in groups], sizes)
+    elif spines:
+        rate[:] = topology.link_rate or 0.0
+        link_count[:] = topology.parallel_links
+
+    return np.broadcast_to(rate, link_count.shape).copy(), link_count
 
 
 def _host_rates(topology: LeafSpine) -> FloatArray:
+    """Return rate[host]: `nic_rate`, with the exceptions of `host_rates`."""
     hosts = topology.host_names()
     rate = np.full(len(hosts), topology.nic_rate or 0.0)
-    for host, own in topology.host_rates.items():
-        rate[_position(hosts.find(host))] = own
+    for host, host_rate in topology.host_rates.items():
+        rate[_position(hosts.find(host))] = host_rate
     return rate
 
 
 def _core_rates(topology: LeafSpine, planes: int) -> FloatArray | None:
+    """Return rate[pod, spine, core, plane] of a fat-tree; `None` for two tiers."""
     if not isinstance(topology, FatTree):
         return None
+
     spines = topology.spine_names()
-    rate = np.full(
-        (topology.pods, len(spines), topology.cores_per_spine, planes), topology.core_rate
-    )
+    shape = (topology.pods, len(spines), topology.cores_per_spine, planes)
+    rate = np.full(shape, topology.core_rate)
+
     for link in topology.failed_core_links:
         plane = slice(None) if link.plane is None else link.plane
         rate[link.pod, _position(spines.find(link.spine)), link.core, plane] = 0.0
@@ -189,9 +218,12 @@ def _core_rates(topology: LeafSpine, planes: int) -> FloatArray | None:
 
 
 def _port_rates(topology: LeafSpine) -> FloatArray | None:
-    planes, hosts = topology.planes, topology.host_names()
+    """Return rate[host, plane], an equal share of the NIC's rate; `None` without planes."""
+    planes = topology.planes
     if planes is None:
         return None
+
+    hosts = topology.host_names()
     rate = np.repeat(_host_rates(topology)[:, None] / planes.count, planes.count, axis=1)
     for port in planes.failed_ports:
         rate[_position(hosts.find(port.host)), port.plane] = 0.0
@@ -201,21 +233,27 @@ def _port_rates(topology: LeafSpine) -> FloatArray | None:
 def compile_network(topology: Graph) -> ArcNetwork:
     """Turn a graph into arc arrays: links first (a to b, then b to a), then one-way arcs."""
     names = topology.node_names()
-    rows: list[tuple[int, int, float, float]] = []
-    for link in (topology.links[at] for at in topology.working_links()):
-        a, b = _position(names.find(link.a)), _position(names.find(link.b))
-        rate = link.rate or topology.link_rate or 0.0
-        rows += [(a, b, rate, link.latency), (b, a, rate, link.latency)]
-    for arc in (topology.arcs[at] for at in topology.working_arcs()):
-        ends = _position(names.find(arc.source)), _position(names.find(arc.target))
-        rows.append((*ends, arc.rate or topology.link_rate or 0.0, arc.latency))
-    table = np.array(rows, dtype=float).reshape(-1, 4)
+    arcs: list[tuple[int, int, float, float]] = []
+
+    def add_arc(tail: str, head: str, connection: Link | Arc) -> None:
+        ends = _position(names.find(tail)), _position(names.find(head))
+        arcs.append((*ends, connection.rate or topology.link_rate or 0.0, connection.latency))
+
+    for index in topology.working_links():
+        link = topology.links[index]
+        add_arc(link.a, link.b, link)
+        add_arc(link.b, link.a, link)
+    for index in topology.working_arcs():
+        arc = topology.arcs[index]
+        add_arc(arc.source, arc.target, arc)
+
+    tail, head, rate, latency = np.array(arcs, dtype=float).reshape(-1, 4).T
     return ArcNetwork(
         nodes=len(names),
-        tail=table[:, 0].astype(np.int64),
-        head=table[:, 1].astype(np.int64),
-        rate=table[:, 2],
-        latency=table[:, 3],
+        tail=tail.astype(np.int64),
+        head=head.astype(np.int64),
+        rate=rate,
+        latency=latency,
     )
 
 
@@ -230,23 +268,32 @@ def host_leaves(topology: LeafSpine) -> IntArray:
     """Return leaf[host], in the order of the host names."""
     leaves = topology.leaf_names()
     if topology.has_irregular_rails:
-        below = (topology.hosts or {}).items()
-        leaf_of = {host: _position(leaves.find(leaf)) for leaf, hosts in below for host in hosts}
+        leaf_of = {}
+        for leaf, hosts in (topology.hosts or {}).items():
+            for host in hosts:
+                leaf_of[host] = _position(leaves.find(leaf))
         return np.array([leaf_of[host] for host in topology.host_names()], dtype=np.int64)
+
     if topology.rails is not None:
-        server, rail = np.divmod(np.arange(len(topology.host_names())), topology.rails.count)
-        if topology.hosts is None:
-            group = server // (topology.hosts_per_leaf or 1)
-        else:
-            servers = [len(below[0]) for below in topology.rail_groups()]
-            group = np.repeat(np.arange(len(servers)), servers)[server]
-        return np.asarray(group * topology.rails.count + rail)
+        return _leaves_on_rails(topology, topology.rails.count)
     if topology.hosts is None:
         return np.repeat(np.arange(len(leaves)), topology.hosts_per_leaf or 0)
     return np.repeat(np.arange(len(leaves)), [len(topology.hosts.get(leaf, ())) for leaf in leaves])
 
 
+def _leaves_on_rails(topology: LeafSpine, rails: int) -> IntArray:
+    """Return leaf[host] where each server has one host on each of a group of consecutive leaves."""
+    server, rail = np.divmod(np.arange(len(topology.host_names())), rails)
+    if topology.hosts is None:
+        group = server // (topology.hosts_per_leaf or 1)
+    else:
+        servers_per_group = [len(hosts_by_rail[0]) for hosts_by_rail in topology.rail_groups()]
+        group = np.repeat(np.arange(len(servers_per_group)), servers_per_group)[server]
+    return np.asarray(group * rails + rail)
+
+
 def _position(found: int | None) -> int:
+    """Return the result of `Naming.find` for a name that has been validated."""
     if found is None:
         raise ValueError("a link names a node that does not exist; run cross_check first")
     return found

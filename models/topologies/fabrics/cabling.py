@@ -1,9 +1,14 @@
-"""Any fabric with hosts as switches and cables, and the paths that its forwarding tables give."""
+"""A fabric as switches, links and hosts, and the paths that its forwarding tables give.
+
+Leaf-spine fabrics, fat-trees and graphs with hosts all compile to one `Cabling`. Parallel links
+between two switches are told apart by their *lane*, a number from 0.
+"""
 
 import functools
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
@@ -60,6 +65,7 @@ class Cabling:
         return np.where(keys[place] == wanted, links[place], -1)
 
     def _key(self, tail: IntArray, head: IntArray, lane: IntArray) -> IntArray:
+        """Return one integer for each triple, by which links are sorted and searched."""
         return (lane * len(self.switches) + tail) * len(self.switches) + head
 
     @functools.cached_property
@@ -75,11 +81,14 @@ def switch_names(topology: LeafSpine | Graph) -> Naming:
     if isinstance(topology, Graph):
         hosts = set(topology.hosts)
         return Naming([node for node in topology.node_names() if node not in hosts], "switch")
-    above = spines = list(topology.spine_names())
-    if isinstance(topology, FatTree):
-        above = [f"pod{pod}/{spine}" for pod in range(topology.pods) for spine in spines]
-        above += [f"{spine}/core{k}" for spine in spines for k in range(topology.cores_per_spine)]
-    return Naming([*topology.leaf_names(), *above], "switch")
+
+    spines = list(topology.spine_names())
+    if not isinstance(topology, FatTree):
+        return Naming([*topology.leaf_names(), *spines], "switch")
+
+    pod_spines = [f"pod{pod}/{spine}" for pod in range(topology.pods) for spine in spines]
+    cores = [f"{spine}/core{k}" for spine in spines for k in range(topology.cores_per_spine)]
+    return Naming([*topology.leaf_names(), *pod_spines, *cores], "switch")
 
 
 def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:
@@ -114,66 +123,90 @@ def compile_cabling(topology: LeafSpine | Graph) -> Cabling:
     return _of_graph(topology) if isinstance(topology, Graph) else _of_fabric(topology)
 
 
+class _Links(NamedTuple):
+    """One-way links between switches, one entry per link."""
+
+    tail: IntArray
+    head: IntArray
+    lane: IntArray
+    rate: FloatArray
+
+
 def _of_fabric(topology: LeafSpine) -> Cabling:
-    fabric, hosts = compile_fabric(topology), topology.host_names()
+    """Return the cabling of a leaf-spine fabric or fat-tree, numbered as in `switch_names`."""
+    fabric = compile_fabric(topology)
+    hosts = topology.host_names()
+
     leaf, spine, lane = np.nonzero(fabric.up)
-    above = fabric.leaves + fabric.pod(leaf) * fabric.spines + spine
-    # Each group of links is (tail, head, lane, rate).
-    groups = [
-        (leaf, above, lane, fabric.up[leaf, spine, lane]),
-        (above, leaf, lane, fabric.down[leaf, spine, lane]),
+    spine_switch = fabric.leaves + fabric.pod(leaf) * fabric.spines + spine
+    tiers = [
+        _Links(leaf, spine_switch, lane, fabric.up[leaf, spine, lane]),
+        _Links(spine_switch, leaf, lane, fabric.down[leaf, spine, lane]),
     ]
+
     if fabric.core is not None:
         pods, _, cores, _ = fabric.core.shape
         pod, spine, core, lane = np.nonzero(fabric.core)
-        below = fabric.leaves + pod * fabric.spines + spine
-        above = fabric.leaves + pods * fabric.spines + spine * cores + core
+        spine_switch = fabric.leaves + pod * fabric.spines + spine
+        core_switch = fabric.leaves + pods * fabric.spines + spine * cores + core
         rate = fabric.core[pod, spine, core, lane]
-        groups += [(below, above, lane, rate), (above, below, lane, rate)]
-    tail, head, lane, rate = map(np.concatenate, zip(*groups, strict=True))
-    usual = topology.nic_rate or np.inf
+        tiers.append(_Links(spine_switch, core_switch, lane, rate))
+        tiers.append(_Links(core_switch, spine_switch, lane, rate))
+
+    links = _Links._make(map(np.concatenate, zip(*tiers, strict=True)))
+    nic_rate = topology.nic_rate or np.inf
     return Cabling(
         switches=switch_names(topology),
-        tail=tail,
-        head=head,
-        lane=lane,
-        rate=rate,
+        tail=links.tail,
+        head=links.head,
+        lane=links.lane,
+        rate=links.rate,
         hosts=hosts,
         host_switch=fabric.host_leaf,
-        host_rate=np.array([topology.host_rates.get(host, usual) for host in hosts]),
+        host_rate=np.array([topology.host_rates.get(host, nic_rate) for host in hosts]),
         servers=server_ports(topology),
     )
 
 
 def _of_graph(graph: Graph) -> Cabling:
-    switches, hosts = switch_names(graph), host_names(graph)
-    # Every connection in each of its directions, those that are down included: they hold a lane.
-    given = [link for link in graph.links for _ in range(2)] + list(graph.arcs)
+    """Return the cabling of a graph, in which every node that is no host is a switch."""
+    switches = switch_names(graph)
+    hosts = host_names(graph)
+
+    # List both directions of every link, and then the arcs. Those that are down are included,
+    # since they keep their lane.
+    connections = [link for link in graph.links for _ in range(2)] + list(graph.arcs)
     ends = [pair for link in graph.links for pair in ((link.a, link.b), (link.b, link.a))]
     ends += [(arc.source, arc.target) for arc in graph.arcs]
     tail_name, head_name = np.array(ends, dtype=str).reshape(-1, 2).T
-    rate = np.array([each.rate or graph.link_rate for each in given], dtype=float)
-    works = np.concatenate(
-        [
-            np.isin(np.arange(2 * len(graph.links)) // 2, graph.working_links()),
-            np.isin(np.arange(len(graph.arcs)), graph.working_arcs()),
-        ]
-    )
-    tail, head = switches.positions(tail_name), switches.positions(head_name)
+    rate = np.array([each.rate or graph.link_rate for each in connections], dtype=float)
+
+    link_works = np.isin(np.arange(2 * len(graph.links)) // 2, graph.working_links())
+    arc_works = np.isin(np.arange(len(graph.arcs)), graph.working_arcs())
+    works = np.concatenate([link_works, arc_works])
+
+    # An end is -1 where it is not a switch, or not a host.
+    tail = switches.positions(tail_name)
+    head = switches.positions(head_name)
     sender = hosts.positions(tail_name)
+
     from_host = works & (sender >= 0)
-    host_switch, host_rate = np.full(len(hosts), -1), np.zeros(len(hosts))
+    host_switch = np.full(len(hosts), -1)
     host_switch[sender[from_host]] = head[from_host]
+    host_rate = np.zeros(len(hosts))
     host_rate[sender[from_host]] = rate[from_host]
-    inner = np.flatnonzero((tail >= 0) & (head >= 0))
-    lane = rank_by(tail[inner] * len(switches) + head[inner])
-    kept = inner[works[inner]]
+
+    # Lanes number the connections that have the same tail and head.
+    between_switches = np.flatnonzero((tail >= 0) & (head >= 0))
+    lane = rank_by(tail[between_switches] * len(switches) + head[between_switches])
+    working = between_switches[works[between_switches]]
+
     return Cabling(
         switches=switches,
-        tail=tail[kept],
-        head=head[kept],
-        lane=lane[works[inner]],
-        rate=rate[kept],
+        tail=tail[working],
+        head=head[working],
+        lane=lane[works[between_switches]],
+        rate=rate[working],
         hosts=hosts,
         host_switch=host_switch,
         host_rate=host_rate,
@@ -186,50 +219,67 @@ def table_paths(
 ) -> IntArray:
     """Return link[path, hop] from each switch to the switch of its target, padded with -1.
 
+    All paths advance by one hop at a time. A switch that is its own next hop delivers the traffic.
     Raises `CapabilityError` where a path meets a missing entry, a loop or a link that is down.
     """
+    # The tables have a row per switch and a column per target, in an order of their own.
     switch_of_row = cabling.switches.positions(np.array(forwarding.switches))
     row_of_switch = _inverse(switch_of_row, len(cabling.switches))
     host_of_column = cabling.hosts.positions(np.array(forwarding.targets))
     column_of_host = _inverse(host_of_column, len(cabling.hosts))
-    next_hop, lanes = forwarding.matrix("next_hop"), forwarding.matrix("lane")
+    next_hop = forwarding.matrix("next_hop")
+    lanes = forwarding.matrix("lane")
+
     # The paths that have not arrived, the switch that each has reached, and its target.
-    path, at, target = np.arange(len(source_switch)), source_switch, target_host
+    path = np.arange(len(source_switch))
+    switch = source_switch
+    target = target_host
 
-    def refuse(is_bad: BoolArray, what: str, onward: IntArray | None = None) -> None:
-        if is_bad.any():
-            first = int(is_bad.argmax())
-            over = "" if onward is None else f" to `{cabling.switches[onward[first]]}`"
-            raise CapabilityError(
-                f"the forwarding table of `{cabling.switches[at[first]]}` "
-                + what.format(target=f"`{cabling.hosts[target[first]]}`", over=over)
-                + ". Tables are valid only for the cabling with which they were dumped."
-            )
+    def refuse(is_bad: BoolArray, what: str, next_switch: IntArray | None = None) -> None:
+        """Raise an error that describes the first of these paths, if there is one."""
+        if not is_bad.any():
+            return
+        first = int(is_bad.argmax())
+        over = "" if next_switch is None else f" to `{cabling.switches[next_switch[first]]}`"
+        raise CapabilityError(
+            f"the forwarding table of `{cabling.switches[switch[first]]}` "
+            + what.format(target=f"`{cabling.hosts[target[first]]}`", over=over)
+            + ". Tables are valid only for the cabling with which they were dumped."
+        )
 
-    if (at < 0).any() or (cabling.host_switch[target] < 0).any():
+    if (switch < 0).any() or (cabling.host_switch[target] < 0).any():
         raise CapabilityError("a host that sends or receives has no working cable.")
+
     hops: list[IntArray] = []
-    # Brent's cycle detection: a path that loops returns to where it was after 2^k hops.
-    visited = np.full(len(path), -1)
+    checkpoint = np.full(len(path), -1)
     while True:
-        refuse(at == visited[path], "sends traffic for {target} around a loop")
+        # Brent's cycle detection: a path that loops returns to where it was after 2^k hops.
+        refuse(switch == checkpoint[path], "sends traffic for {target} around a loop")
         if len(hops).bit_count() <= 1:
-            visited[path] = at
-        row, column = row_of_switch[at], column_of_host[target]
+            checkpoint[path] = switch
+
+        row = row_of_switch[switch]
+        column = column_of_host[target]
         entry = next_hop[row, column]
         refuse((row < 0) | (column < 0) | (entry < 0), "has no entry for {target}")
-        onward = switch_of_row[entry]
-        goes_on = onward != at
-        is_elsewhere = cabling.host_switch[target] != at
+
+        next_switch = switch_of_row[entry]
+        goes_on = next_switch != switch
+        is_elsewhere = cabling.host_switch[target] != switch
         refuse(~goes_on & is_elsewhere, "delivers to {target}, which is cabled to another switch")
-        link = cabling.find_links(at, onward, lanes[row, column].astype(np.int64))
+
+        link = cabling.find_links(switch, next_switch, lanes[row, column].astype(np.int64))
         down = "sends traffic for {target} over a link{over} that is down or absent"
-        refuse(goes_on & (link < 0), down, onward)
+        refuse(goes_on & (link < 0), down, next_switch)
+
         if not goes_on.any():
             return np.array(hops, dtype=np.int64).reshape(len(hops), len(source_switch)).T
         hops.append(np.full(len(source_switch), -1))
         hops[-1][path] = link
-        path, at, target = path[goes_on], onward[goes_on], target[goes_on]
+
+        path = path[goes_on]
+        switch = next_switch[goes_on]
+        target = target[goes_on]
 
 
 def _inverse(positions: IntArray, size: int) -> IntArray:

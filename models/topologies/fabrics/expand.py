@@ -1,4 +1,12 @@
-"""The `topology` from a fabric of the shared `cluster`; every NIC of the job is a host."""
+"""Derives the field `topology` from the user's `cluster`.
+
+A `cluster` lists pools of nodes with their NICs, and the fabrics that these connect to. The job
+runs on the fastest fabric that all its nodes share, and each of its NICs becomes a host of the
+topology. Line rates are multiplied by the NICs' efficiency, so the topology holds payload rates.
+
+The derived fields are added to an `Expansion`, with notes for the user and, for error messages, the
+field of `cluster` that each comes from. `given` is what the user wrote in the instance.
+"""
 
 import functools
 import itertools
@@ -29,7 +37,9 @@ from planner.models.descriptions.routes import (
 from planner.models.topologies.fabrics.wiring import hosts_by_leaf, nic_on
 
 _LINK_RATES = ("link_rate", "core_rate", "up_rate", "down_rate", "rate", "nic_rate")
+"""The fields of a fabric that hold a line rate."""
 _WITHOUT_RATES = ("hosts", "servers", "nodes", "forwarding")
+"""Long fields whose keys are the user's names, and which are not searched for rates."""
 _RATE = TypeAdapter[float](LinkRate)
 _ALTERNATIVES = {
     "hosts": ("hosts", "servers", "host_rates"),
@@ -66,22 +76,30 @@ def topology_of(
     pools = working_pools(cluster)
     nic = _common_nic(expansion, cluster, pools)
     fabric = cluster.fabrics.get(nic.fabric) or _non_blocking(expansion, nic)
+
     efficiency = payload_share(cluster)
     topology = _achieved(fabric.model_dump(mode="json", exclude_defaults=True), efficiency)
-    topology |= {"protocol": "ib"} if nic.protocol == "ib" else {}
+    if nic.protocol == "ib":
+        topology["protocol"] = "ib"
     if efficiency < 1 and notes_rate:
         expansion.notes.append(
             f"NICs and links of `{nic.fabric}` carry {efficiency:.0%} of their line "
             "rate: the NICs' `efficiency` for large transfers."
         )
+
+    # Rails in the user's own `topology` decide how the hosts are wired.
     if isinstance(rails := given_at(given, "topology.rails"), dict):
         fabric = fabric.model_copy(update={"rails": rails})
         topology.setdefault("rails", {})
+
     training = given_at(given, "workload.training")
     is_training = isinstance(training, Mapping)
     nodes = job_nodes(cluster)
+
+    # A fabric that lists its hosts is used as it is cabled; otherwise the pools fill its leaves.
     servers: dict[str, tuple[str, ...]] = {}
-    if (cabled := fabric.cabled) is not None:
+    cabled = fabric.cabled
+    if cabled is not None:
         servers = {node: cabled.ports[node] for node in nodes}
         if fabric.kind != "graph" and topology.get("nic_rate") is None:
             topology |= _pool_rates(cluster, nic, servers, efficiency, topology)
@@ -100,16 +118,24 @@ def topology_of(
             topology["servers"] = {node: list(ports) for node, ports in servers.items()}
         _add_servers(expansion, topology, pools, nic, nic.count, given)
         _drop_foreign_ports(topology, cluster, nic)
-    for own, excluded in _ALTERNATIVES.items():
-        if given_at(given, f"topology.{own}") is not None:
-            topology = {key: value for key, value in topology.items() if key not in excluded}
+
+    topology = _without_excluded(topology, given)
     expansion.fields["topology"] = topology
     if is_training and "hosts" in topology and "hosts" not in training:
         expansion.fields["workload"] = {"training": {"hosts": nodes}}
+
     _add_sources(expansion, cluster, nic)
     expansion.efficiencies |= {"topology.links": efficiency, "topology.arcs": efficiency}
     expansion.uses.add("cluster")
     return JobFabric(servers, is_cabled=cabled is not None)
+
+
+def _without_excluded(topology: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the derived topology without the fields that the user's own ones exclude."""
+    for written, excluded in _ALTERNATIVES.items():
+        if given_at(given, f"topology.{written}") is not None:
+            topology = {key: value for key, value in topology.items() if key not in excluded}
+    return topology
 
 
 def _add_sources(expansion: Expansion, cluster: Cluster, nic: PoolNic) -> None:
@@ -149,13 +175,17 @@ def payload_share(cluster: Cluster) -> float:
 def job_domains(cluster: Cluster) -> dict[str, list[str]]:
     """Return the job's nodes in each NVLink domain in which it has several."""
     domains: dict[str, list[str]] = {}
-    for part in cluster.selected:
-        pool = next(each for each in cluster.pools if each.name == part.name)
-        used = set(part.host_names)
-        for position, host in enumerate(pool.host_names if cluster.hosts else part.host_names):
-            if host in used:
+    for selection in cluster.selected:
+        pool = next(each for each in cluster.pools if each.name == selection.name)
+        job_hosts = set(selection.host_names)
+
+        # Nodes that the job names lie in the domain that their position in the whole pool gives.
+        in_order = pool.host_names if cluster.hosts else selection.host_names
+        for position, host in enumerate(in_order):
+            if host in job_hosts:
                 name = f"{pool.name}-domain{position // pool.nodes_per_domain}"
                 domains.setdefault(name, []).append(host)
+
     return {name: hosts for name, hosts in domains.items() if len(hosts) > 1}
 
 
@@ -167,12 +197,12 @@ def _pool_rates(
     topology: Mapping[str, Any],
 ) -> dict[str, Any]:
     """Return `nic_rate` and `host_rates` from the pools, for a fabric that has no `nic_rate`."""
-    differing = {
-        port: quantity(own.bandwidth * efficiency, RATE)
-        for node, own in cluster.nics_on(nic.fabric).items()
-        if own.bandwidth != nic.bandwidth
-        for port in servers[node]
-    }
+    differing: dict[str, Any] = {}
+    for node, node_nic in cluster.nics_on(nic.fabric).items():
+        if node_nic.bandwidth != nic.bandwidth:
+            rate = quantity(node_nic.bandwidth * efficiency, RATE)
+            differing |= dict.fromkeys(servers[node], rate)
+
     return {
         "nic_rate": quantity(nic.bandwidth * efficiency, RATE),
         "host_rates": differing | topology.get("host_rates", {}),
@@ -187,18 +217,22 @@ def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...])
         fix = "Add NICs, for example `nics: [{fabric: ib, profile: NDR, count: 8}]`."
         message = "no fabric connects all nodes of the job"
         raise ExpansionError("cluster.pools", message, select if len(pools) > 1 else fix)
+
     nic = max(common, key=lambda each: each.node_bandwidth * each.large_efficiency)
     if len(common) > 1:
         expansion.notes.append(
             f"The plan is for `{nic.fabric}`, the fastest fabric. To plan for another, give these "
             "NICs `count: 0`."
         )
+
+    # Only a fabric that lists its hosts can give them different NICs.
     nics = filter(None, (nic_on(pool, nic.fabric) for pool in pools))
     kinds = {(each.count, each.bandwidth, each.large_efficiency) for each in nics}
     is_cabled = nic.fabric in cluster.fabrics and cluster.fabrics[nic.fabric].lists_hosts
     if len(kinds) > 1 and not is_cabled:
         message = f"this problem needs identical NICs, and the pools differ on `{nic.fabric}`"
         raise ExpansionError("cluster.pools", message, select)
+
     for one, other in itertools.combinations(pools, 2):
         if any(link.down or link.trunk for link in links_between(cluster, one, other, nic.fabric)):
             message = f"a fabric cannot express the link between `{one.name}` and `{other.name}`"
@@ -220,13 +254,12 @@ def _non_blocking(expansion: Expansion, nic: PoolNic) -> Fabric:
 
 def _with_own_leaves(fabric: Fabric, given: Mapping[str, Any]) -> Fabric:
     """Return the fabric with the user's `topology.leaves`, so that the hosts are wired to those."""
+    fields = {"kind": fabric.kind, "leaves": given_at(given, "topology.leaves")}
     try:
-        own = Fabric.model_validate(
-            {"kind": fabric.kind, "leaves": given_at(given, "topology.leaves")}
-        )
+        leaves = Fabric.model_validate(fields).leaves
     except ValidationError:
         return fabric  # The validation of `topology` reports it, with its line.
-    return fabric.model_copy(update={"leaves": own.leaves or fabric.leaves})
+    return fabric.model_copy(update={"leaves": leaves or fabric.leaves})
 
 
 def _achieved(fields: dict[str, Any], efficiency: float) -> dict[str, Any]:
@@ -240,6 +273,7 @@ def _achieved(fields: dict[str, Any], efficiency: float) -> dict[str, Any]:
             return rate  # The validation of `topology` reports it, with its line.
 
     def walk(value: Any, key: str) -> Any:
+        """Return the value of the field `key` with the rates in it scaled."""
         if key in _WITHOUT_RATES:
             return value
         if isinstance(value, dict):
@@ -260,23 +294,20 @@ def _add_servers(
     rail_count: int,
     given: Mapping[str, Any],
 ) -> None:
-    """Add the rate within a node to the rails, and note what of the nodes is not modelled.
-
-    A training job gives its bytes per port and has no traffic within a node.
-    """
+    """Add the rate within a node to the rails, and note what of the nodes is not modelled."""
+    rails = topology.get("rails")
+    has_collectives = given_at(given, "workload.collective") or given_at(given, "workload.jobs")
     notes = []
-    if isinstance(rails := topology.get("rails"), dict):
+    if isinstance(rails, dict):
         topology["rails"] = {"count": rail_count} | scale_up_of(pools) | rails
         notes += [note for pool in pools for note in link_notes(pool)]
-    elif (
-        nic.count > 1
-        and pools[0].nodes_per_domain == 1
-        and not any(given_at(given, f"workload.{x}") for x in ("collective", "jobs"))
-    ):
+    elif nic.count > 1 and pools[0].nodes_per_domain == 1 and not has_collectives:
         notes.append(
             "Without `rails`, intra-node traffic is charged to the NICs, so times may be "
             "overestimated."
         )
+
+    # A training job gives its bytes per port, and has no traffic within a node.
     if not isinstance(given_at(given, "workload.training"), Mapping):
         expansion.notes += notes
 
@@ -292,8 +323,10 @@ def _drop_foreign_ports(topology: dict[str, Any], cluster: Cluster, nic: PoolNic
     ports = given_at(topology, "planes.failed_ports")
     if not isinstance(ports, list):
         return
+
     foreign = {host for pool in cluster.pools for host in pool.host_names}
     foreign -= {host for pool in cluster.selected for host in pool.host_names}
     names = set(device_names(list(foreign), nic.count))
-    kept = [port for port in ports if str(given_at(port, "host")) not in names]
-    topology["planes"]["failed_ports"] = kept
+
+    of_job = [port for port in ports if str(given_at(port, "host")) not in names]
+    topology["planes"]["failed_ports"] = of_job

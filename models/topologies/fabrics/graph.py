@@ -94,15 +94,20 @@ class Graph(Record):
 
     def working_links(self) -> list[int]:
         """Return the positions in `links` of those that are not down."""
-        bundles: dict[frozenset[str], list[int]] = {}
-        for at, link in enumerate(self.links):
-            bundles.setdefault(frozenset((link.a, link.b)), []).append(at)
+        parallel: dict[frozenset[str], list[int]] = {}
+        for index, link in enumerate(self.links):
+            parallel.setdefault(frozenset((link.a, link.b)), []).append(index)
+
+        def rate_of(index: int) -> float:
+            return self.links[index].rate or self.link_rate or 0.0
+
         down: set[int] = set()
-        for edge in self.failed_links:
-            bundle = bundles.get(frozenset((edge.a, edge.b)), [])
-            by_rate = sorted(bundle, key=lambda at: self.links[at].rate or self.link_rate or 0.0)
-            down.update(by_rate[::-1][: edge.links])
-        return [at for at in range(len(self.links)) if at not in down]
+        for failed in self.failed_links:
+            bundle = parallel.get(frozenset((failed.a, failed.b)), [])
+            fastest_first = sorted(bundle, key=rate_of)[::-1]
+            down.update(fastest_first[: failed.links])  # Without a count, that is all of them.
+
+        return [index for index in range(len(self.links)) if index not in down]
 
     def working_arcs(self) -> list[int]:
         """Return the positions in `arcs` of those that are not down."""

@@ -36,34 +36,37 @@ class HostNetwork:
 
 def compile_hosts(topology: Graph, *, fold: bool = True) -> HostNetwork:
     """Return the network of a valid graph; without `fold` it has the arcs of `compile_network`."""
-    whole = compile_network(topology)
+    graph = compile_network(topology)
     names = topology.node_names()
     node = np.array([names.find(host) for host in topology.hosts], dtype=np.int64)
-    is_host = np.zeros(whole.nodes, dtype=bool)
+    is_host = np.zeros(graph.nodes, dtype=bool)
     is_host[node] = True
 
-    switch, out_rate, out_arcs = _first_arcs(whole, whole.tail, whole.head)
-    in_switch, in_rate, in_arcs = _first_arcs(whole, whole.head, whole.tail)
+    # A host is folded if its only arcs are one to a switch and one back, at the same rate.
+    switch, out_rate, out_arcs = _first_arcs(graph, graph.tail, graph.head)
+    in_switch, in_rate, in_arcs = _first_arcs(graph, graph.head, graph.tail)
     has_one_cable = (out_arcs == 1) & (in_arcs == 1) & (switch == in_switch) & (out_rate == in_rate)
     is_folded = is_host & has_one_cable & ~is_host[switch] & fold
 
-    kept = np.flatnonzero(~is_folded)
+    # Number the vertices: the nodes that remain, then a second one for each host that remains.
+    remaining = np.flatnonzero(~is_folded)
     halved = np.flatnonzero(is_host & ~is_folded)
     start = np.cumsum(~is_folded) - 1
     start[is_folded] = start[switch[is_folded]]
     end = start.copy()
-    end[halved] = len(kept) + np.arange(len(halved))
-    arcs = ~is_folded[whole.tail] & ~is_folded[whole.head]
+    end[halved] = len(remaining) + np.arange(len(halved))
+
+    arcs = ~is_folded[graph.tail] & ~is_folded[graph.head]
     network = ArcNetwork(
-        nodes=len(kept) + len(halved),
-        tail=start[whole.tail[arcs]],
-        head=end[whole.head[arcs]],
-        rate=whole.rate[arcs],
-        latency=whole.latency[arcs],
+        nodes=len(remaining) + len(halved),
+        tail=start[graph.tail[arcs]],
+        head=end[graph.head[arcs]],
+        rate=graph.rate[arcs],
+        latency=graph.latency[arcs],
     )
     return HostNetwork(
         network=network,
-        origin=np.concatenate([kept, halved]),
+        origin=np.concatenate([remaining, halved]),
         start=start,
         end=end,
         node=node,

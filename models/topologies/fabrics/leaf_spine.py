@@ -190,19 +190,24 @@ class LeafSpine(Record):
 
     def host_names(self) -> Naming:
         """Return the names of the hosts, in leaf order; on rails server by server."""
-        if self.hosts is not None and self.rails is not None and not self.servers:
-            servers = (
-                server for group in self.rail_groups() for server in zip(*group, strict=False)
-            )
-            return Naming([host for server in servers for host in server], "host")
-        if self.hosts is not None:
-            names = [host for leaf in self.leaf_names() for host in self.hosts.get(leaf, ())]
-            if self.has_irregular_rails:
-                ports = (port for ports in self.servers.values() for port in ports)
-                position = {port: at for at, port in enumerate(ports)}
-                names.sort(key=lambda host: position.get(host, math.inf))
+        if self.hosts is None:
+            return Naming((self.hosts_per_leaf or 0) * len(self.leaf_names()), "host")
+
+        if self.rails is not None and not self.servers:
+            # The k-th hosts of a group of leaves form one server.
+            names: list[str] = []
+            for group in self.rail_groups():
+                for server in zip(*group, strict=False):
+                    names += server
             return Naming(names, "host")
-        return Naming((self.hosts_per_leaf or 0) * len(self.leaf_names()), "host")
+
+        names = [host for leaf in self.leaf_names() for host in self.hosts.get(leaf, ())]
+        if self.has_irregular_rails:
+            # Hosts follow the order of `servers`, and those of no server come last.
+            ports = (port for ports in self.servers.values() for port in ports)
+            position = {port: index for index, port in enumerate(ports)}
+            names.sort(key=lambda host: position.get(host, math.inf))
+        return Naming(names, "host")
 
 
 class FailedCoreLink(Record):

@@ -29,11 +29,15 @@ def unfold_planes(topology: LeafSpine) -> Fabric:
     assert folded.nic is not None
     copies = leaf_copies(topology)
     count = len(copies)
+
+    # The planes' leaves are laid end to end, and then put in the order of their unfolded numbers.
     rates = np.concatenate([link_rates(topology, plane) for plane in range(count)], axis=1)
     up, down = rates.take(np.argsort(copies, axis=None), axis=1)
+
     core = folded.core
     if core is not None:  # The pods of separate planes follow each other.
         core = np.concatenate(np.split(core, core.shape[3], axis=3))
+
     return replace(
         folded,
         up=up,

@@ -1,4 +1,9 @@
-"""The rails of a fabric as arrays, and the port through which a server sends to each rail."""
+"""The rails of a fabric as arrays, and the port through which a server sends to each rail.
+
+In rail-optimised wiring, the k-th NIC port (host) of every server is on rail k, and a leaf serves
+one rail. A server can hand a flow over NVLink to its port on the target's rail (NCCL's PXN), so
+that the flow need not cross rails in the fabric.
+"""
 
 from dataclasses import dataclass
 
@@ -29,6 +34,7 @@ class RailMap:
     port: IntArray
     """Host[server, rail]; -1 where a server has none, and in a last column for rail -1."""
     forward: bool
+    """Whether servers hand flows to their port on the target's rail."""
 
     def relays(self, source: IntArray, target: IntArray, target_leaf: IntArray) -> IntArray:
         """Return the host of the sending server that each flow is handed to first.
@@ -38,44 +44,63 @@ class RailMap:
         """
         relay = source
         if self.forward:
-            rail = np.where(target >= 0, self.rail[target], self.leaf_rail[target_leaf])
-            on_rail = self.port[self.server[source], rail]
-            relay = np.where(on_rail >= 0, on_rail, source)
+            target_rail = np.where(target >= 0, self.rail[target], self.leaf_rail[target_leaf])
+            port_on_rail = self.port[self.server[source], target_rail]
+            relay = np.where(port_on_rail >= 0, port_on_rail, source)
+
         is_inside = (target >= 0) & (self.domain[source] == self.domain[target])
-        return np.where(source >= 0, np.where(is_inside, target, relay), source)
+        relay = np.where(is_inside, target, relay)
+        return np.where(source >= 0, relay, source)
 
 
 def compile_rails(topology: LeafSpine | Graph, hosts: HostNetwork | None = None) -> RailMap:
-    """Compile a valid topology that has `rails`; a graph needs its compiled `hosts`.
+    """Compile a valid topology that has `rails`; a graph needs its compiled `hosts`."""
+    assert topology.rails is not None
+    count = topology.rails.count
+    if isinstance(topology, LeafSpine):
+        leaf = host_leaves(topology)
+        leaves = len(topology.leaf_names())
+    else:
+        assert hosts is not None
+        leaf = hosts.start[hosts.node]
+        leaves = hosts.network.nodes
+
+    if topology.servers:
+        server, rail, leaf_rail = _listed_servers(topology, count, leaf, leaves)
+    else:
+        server, rail = np.divmod(np.arange(len(leaf)), count)
+        leaf_rail = np.arange(leaves) % count
+
+    port = np.full((server.max() + 1, count + 1), -1)
+    on_rail = np.flatnonzero(rail >= 0)
+    port[server[on_rail], rail[on_rail]] = on_rail
+
+    domain = host_domains(topology) if topology.domains else server
+    return RailMap(leaf, server, domain, rail, leaf_rail, port, topology.rails.forward)
+
+
+def _listed_servers(
+    topology: LeafSpine | Graph, rails: int, leaf: IntArray, leaves: int
+) -> tuple[IntArray, IntArray, IntArray]:
+    """Return server[host], rail[host] and rail[leaf] of a topology that lists its `servers`.
 
     The k-th port of a complete server is on rail k, whichever leaf it is cabled to. The list of a
     server with fewer ports does not say which are missing, so these take the rail of their leaf.
     """
-    assert topology.rails is not None
-    count = topology.rails.count
-    if isinstance(topology, LeafSpine):
-        leaf, leaves = host_leaves(topology), len(topology.leaf_names())
-    else:
-        assert hosts is not None
-        leaf, leaves = hosts.start[hosts.node], hosts.network.nodes
-    if not topology.servers:
-        server, rail = np.divmod(np.arange(len(leaf)), count)
-        leaf_rail = np.arange(leaves) % count
-    else:
-        server, rail = np.empty_like(leaf), np.full(len(leaf), -1)
-        is_partial = np.zeros(len(leaf), dtype=bool)
-        for number, (name, ports) in enumerate(server_ports(topology).items()):
-            server[ports] = number
-            if len(ports) == count:
-                rail[ports] = np.arange(count)
-            else:
-                is_partial[ports] = name in topology.servers
-        votes = np.zeros((leaves, count), dtype=np.int64)
-        np.add.at(votes, (leaf[rail >= 0], rail[rail >= 0]), 1)
-        leaf_rail = np.where(votes.any(axis=1), votes.argmax(axis=1), -1)
-        rail[is_partial] = leaf_rail[leaf[is_partial]]
-    port = np.full((server.max() + 1, count + 1), -1)
-    on_rail = np.flatnonzero(rail >= 0)
-    port[server[on_rail], rail[on_rail]] = on_rail
-    domain = host_domains(topology) if topology.domains else server
-    return RailMap(leaf, server, domain, rail, leaf_rail, port, topology.rails.forward)
+    server = np.empty_like(leaf)
+    rail = np.full(len(leaf), -1)
+    is_partial = np.zeros(len(leaf), dtype=bool)
+    for number, (name, ports) in enumerate(server_ports(topology).items()):
+        server[ports] = number
+        if len(ports) == rails:
+            rail[ports] = np.arange(rails)
+        else:
+            is_partial[ports] = name in topology.servers
+
+    # A leaf belongs to the rail that most of its ports are on.
+    ports_on_rail = np.zeros((leaves, rails), dtype=np.int64)
+    np.add.at(ports_on_rail, (leaf[rail >= 0], rail[rail >= 0]), 1)
+    leaf_rail = np.where(ports_on_rail.any(axis=1), ports_on_rail.argmax(axis=1), -1)
+
+    rail[is_partial] = leaf_rail[leaf[is_partial]]
+    return server, rail, leaf_rail

@@ -31,6 +31,7 @@ def server_ports(topology: LeafSpine | Graph) -> dict[str, IntArray]:
         named = {ports[0].removesuffix("/0"): ports for ports in groups}
         if count > 1 and not all(ports[0].endswith("/0") for ports in groups):
             named = {f"server{number}": ports for number, ports in enumerate(groups)}
+
     listed = {port for ports in named.values() for port in ports}
     named |= {host: (host,) for host in hosts if host not in listed}
     return {name: np.array([hosts.find(port) for port in ports]) for name, ports in named.items()}
@@ -53,8 +54,9 @@ def host_domains(topology: LeafSpine | Graph) -> IntArray:
 
 def scale_up_rate(topology: LeafSpine | Graph) -> float:
     """Return the bytes per second of a GPU within its server; infinite if not given."""
-    rails = topology.rails
-    return (rails and rails.scale_up_rate) or topology.scale_up_rate or np.inf
+    if topology.rails is not None and topology.rails.scale_up_rate:
+        return topology.rails.scale_up_rate
+    return topology.scale_up_rate or np.inf
 
 
 def usual_ports(servers: Mapping[str, Sized]) -> int:

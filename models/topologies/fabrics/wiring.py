@@ -29,9 +29,11 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
     """
     place = f'cluster.fabrics["{nic.fabric}"]'
     extra = fabric.model_extra or {}
-    for key in sorted(extra.keys() & {"hosts", "nic_rate"}):
+    if derived := extra.keys() & {"hosts", "nic_rate"}:
+        key = min(derived)
         fix = f"Remove it, or write it in the instance as `topology.{key}`."
         raise ExpansionError(f"{place}.{key}", f"`{key}` comes from the pools", fix, code="one-of")
+
     leaves = Naming(fabric.leaves or 0, "leaf")
     has_rails = extra.get("rails") is not None
     rails = nic.count if has_rails else 1
@@ -40,43 +42,49 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
         raise ExpansionError(f"{place}.rails", message, f"Write `count: {nic.count}`.")
     if len(leaves) % rails:
         message = f"{len(leaves)} leaves cannot be divided evenly among {rails} rails"
-        raise ExpansionError(
-            f"{place}.leaves", message, "Set `leaves` to the total over all rails."
-        )
+        fix = "Set `leaves` to the total over all rails."
+        raise ExpansionError(f"{place}.leaves", message, fix)
 
     # A pool that is not wired to listed switches may have grown, so only the job's nodes count.
     pools = cluster.pools if nic.fabric in cluster.fabrics else cluster.selected
-    group_of = _groups(_ports(pools, nic.fabric, has_rails), len(leaves) // rails, fabric, place)
-    below: dict[int, list[str]] = defaultdict(list)
+    ports = _ports(pools, nic.fabric, has_rails)
+    group_of = _groups(ports, len(leaves) // rails, fabric, place)
+
+    names_by_leaf: dict[int, list[str]] = defaultdict(list)
     for pool in cluster.selected:
         for host in pool.host_names:
             for number, name in enumerate(device_names([host], nic.count)):
-                below[group_of[host] * rails + number % rails].append(name)
-    return {leaves[leaf]: below[leaf] for leaf in sorted(below)}
+                names_by_leaf[group_of[host] * rails + number % rails].append(name)
+    return {leaves[leaf]: names_by_leaf[leaf] for leaf in sorted(names_by_leaf)}
 
 
 def _ports(pools: tuple[Pool, ...], fabric: str, has_rails: bool) -> dict[str, int]:
-    """Return the ports that each node on the fabric takes on a leaf, also with NICs down."""
+    """Return how many ports of a leaf each node on the fabric takes."""
     wired = [(pool, nic) for pool in pools for nic in pool.nics if nic.fabric == fabric]
-    if (nics := sum(pool.nodes * max(nic.count, 1) for pool, nic in wired)) > MOST_HOSTS:
+    nics = sum(pool.nodes * max(nic.count, 1) for pool, nic in wired)
+    if nics > MOST_HOSTS:
         message = f"`{fabric}` has {nics:,} NICs, and the limit is {MOST_HOSTS:,}"
         fix = "Write `topology` with `hosts_per_leaf` in place of `cluster`."
         raise ExpansionError("cluster.pools", message, fix, code="out-of-range")
-    usual = max(nic.count for _, nic in wired)
-    return {
-        host: 1 if has_rails else nic.count or usual
-        for pool, nic in wired
-        for host in pool.host_names
-    }
+
+    # A node whose NICs are all down (`count: 0`) is still cabled, so it keeps its ports.
+    most_nics = max(nic.count for _, nic in wired)
+    ports: dict[str, int] = {}
+    for pool, nic in wired:
+        per_leaf = 1 if has_rails else (nic.count or most_nics)
+        ports |= dict.fromkeys(pool.host_names, per_leaf)
+    return ports
 
 
 def _groups(ports: dict[str, int], groups: int, fabric: Fabric, place: str) -> dict[str, int]:
     """Return the leaf, or with rails the group of leaves, of each node."""
     capacity = _count(fabric.model_extra or {}, "hosts_per_leaf", place)
-    if capacity is None:
+    if capacity is None:  # The nodes are spread evenly.
         nodes_per_group = -(-len(ports) // groups)
         return {host: at // nodes_per_group for at, host in enumerate(ports)}
-    found = {}
+
+    # Otherwise each leaf is filled before the next, and no node is split over two.
+    group_of = {}
     group = 0
     used = 0
     for host, needed in ports.items():
@@ -88,8 +96,8 @@ def _groups(ports: dict[str, int], groups: int, fabric: Fabric, place: str) -> d
             message = f"the leaves have no ports left for the node `{host}`"
             fix = "Add leaves, or raise `hosts_per_leaf`, which counts NICs."
             raise ExpansionError(f"{place}.hosts_per_leaf", message, fix, code="out-of-range")
-        found[host] = group
-    return found
+        group_of[host] = group
+    return group_of
 
 
 def _count(extra: dict[str, object], path: str, place: str) -> int | None:

@@ -15,6 +15,7 @@ from planner.models.topologies.naming import Naming, unknown_node
 
 _LOC = ("topology", "forwarding")
 _MOST_LANES = 2**16
+"""Parallel links between two switches; far more than any switch has."""
 
 
 def check_forwarding(topology: LeafSpine | Graph) -> Iterator[Issue]:
@@ -23,6 +24,7 @@ def check_forwarding(topology: LeafSpine | Graph) -> Iterator[Issue]:
     if tables is None:
         return
     yield from check_cabling(topology)
+
     for field, kind, listed, known in (
         ("switches", "switch", tables.switches, switch_names(topology)),
         ("targets", "host", tables.targets, host_names(topology)),
@@ -34,6 +36,7 @@ def check_forwarding(topology: LeafSpine | Graph) -> Iterator[Issue]:
         for name in Naming(listed, kind).repeated()[:1]:
             message, fix = f"`{name}` is listed twice", f"List each {kind} once."
             yield Issue(code="name-repeated", loc=(*_LOC, field), message=message, fix=fix)
+
     yield from _check_matrix(tables, "next_hop", len(tables.switches))
     if tables.lane is not None:
         yield from _check_matrix(tables, "lane", _MOST_LANES)
@@ -43,8 +46,11 @@ def _check_matrix(
     tables: Forwarding, field: Literal["next_hop", "lane"], end: int
 ) -> Iterator[Issue]:
     """Check that a matrix has a row per switch, a column per target, and entries below `end`."""
-    given, loc = getattr(tables, field), (*_LOC, field)
-    rows, columns = len(tables.switches), len(tables.targets)
+    given = getattr(tables, field)
+    loc = (*_LOC, field)
+    rows = len(tables.switches)
+    columns = len(tables.targets)
+
     if isinstance(given, TableFile):
         array = given.content.arrays.get(given.array)
         if array is None or array.dtype.kind not in "iu":
@@ -60,6 +66,7 @@ def _check_matrix(
         fix = f"Give {rows} rows of {columns} entries."
         yield Issue(code="matrix-shape", loc=loc, message=message, fix=fix)
         return
+
     matrix = tables.matrix(field)
     for row, column in np.argwhere((matrix < -1) | (matrix >= end))[:1]:
         message = (

@@ -28,6 +28,7 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
     """Yield references to nodes and links that do not exist, loops and missing rates."""
     loc: Loc = ("topology",)
     yield from check_rates(graph, loc)
+
     names = graph.node_names()
     for name in names.repeated():
         yield Issue(
@@ -36,6 +37,7 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
             message=f"two nodes are named `{name}`",
             fix="Give every node a unique name.",
         )
+
     for field, ends in (
         ("links", ("a", "b")),
         ("arcs", ("from", "to")),
@@ -43,6 +45,7 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
     ):
         for position, edge in enumerate(getattr(graph, field)):
             yield from _check_edge(graph, edge, (*loc, field, position), ends, names)
+
     down = ((frozenset((edge.a, edge.b)), f"{edge.a}-{edge.b}") for edge in graph.failed_links)
     yield from check_repeats(down, (*loc, "failed_links"))
     yield from _check_failures(graph, (*loc, "failed_links"), names)
@@ -63,20 +66,23 @@ def _check_hosts(graph: Graph, nodes: Naming) -> Iterator[Issue]:
 
 
 def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:
-    """Check that what is down was there; ends that are no nodes are reported elsewhere."""
+    """Check that each failed link exists, and that no more of them are down than there are."""
     parallel = Counter(frozenset((link.a, link.b)) for link in graph.links)
     joined = parallel.keys() | {frozenset((arc.source, arc.target)) for arc in graph.arcs}
+
     for position, edge in enumerate(graph.failed_links):
         ends = frozenset((edge.a, edge.b))
-        is_pair = len(ends) == 2 and all(names.find(end) is not None for end in ends)
-        if is_pair and ends not in joined:
+        if len(ends) < 2 or any(names.find(end) is None for end in ends):
+            continue  # `_check_edge` reports loops and unknown nodes.
+
+        if ends not in joined:
             yield Issue(
                 code="unknown-link",
                 loc=(*loc, position),
                 message=f"no link or arc joins `{edge.a}` and `{edge.b}`",
                 fix="Name two nodes that are joined, or remove the entry.",
             )
-        elif is_pair and (edge.links or 0) > parallel[ends]:
+        elif (edge.links or 0) > parallel[ends]:
             yield Issue(
                 code="out-of-range",
                 loc=(*loc, position, "links"),
@@ -93,6 +99,7 @@ def _check_edge(
     keys: tuple[str, str],
     names: Naming,
 ) -> Iterator[Issue]:
+    """Check the ends and the rate of an entry; `keys` are the user's fields for its two ends."""
     ends = (edge.source, edge.target) if isinstance(edge, Arc) else (edge.a, edge.b)
     for key, name in zip(keys, ends, strict=True):
         if names.find(name) is None:

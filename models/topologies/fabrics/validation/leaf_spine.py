@@ -23,50 +23,58 @@ def check_fabric(fabric: LeafSpine) -> Iterator[Issue]:
 def _check_links(
     fabric: LeafSpine, links: Sequence[LinkOverride | FailedLink], loc: Loc
 ) -> Iterator[Issue]:
-    groups = {"leaf": fabric.leaf_names(), "spine": fabric.spine_names()}
+    """Check that each entry names an existing leaf and spine, and that none is repeated."""
+    names_by_end = {"leaf": fabric.leaf_names(), "spine": fabric.spine_names()}
     for position, link in enumerate(links):
-        for end, names in groups.items():
-            if names.find(name := getattr(link, end)) is None:
-                clear = f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in --vary)."
-                yield Issue(
-                    code="unknown-node",
-                    loc=(*loc, position, end),
-                    message=f"there is no {end} `{name}`",
-                    fix=names.suggested_fix(name, end) + ("" if str(name).isdigit() else clear),
-                )
-    named = (
+        for end, names in names_by_end.items():
+            name = getattr(link, end)
+            if names.find(name) is not None:
+                continue
+
+            fix = names.suggested_fix(name, end)
+            if not str(name).isdigit():
+                fix += f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in --vary)."
+            message = f"there is no {end} `{name}`"
+            yield Issue(code="unknown-node", loc=(*loc, position, end), message=message, fix=fix)
+
+    identified = (
         ((link.leaf, link.spine, getattr(link, "plane", None)), f"{link.leaf}-{link.spine}")
         for link in links
     )
-    yield from check_repeats(named, loc)
+    yield from check_repeats(identified, loc)
 
 
 def _check_failures(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
     """Check that no more parallel links are down than there are."""
     spines = fabric.spine_names()
-    own = {(link.leaf, link.spine): link.parallel_links for link in fabric.link_overrides}
-    ends = list(itertools.accumulate(group.count for group in fabric.spine_groups))
+    overridden = {(link.leaf, link.spine): link.parallel_links for link in fabric.link_overrides}
+    group_ends = list(itertools.accumulate(group.count for group in fabric.spine_groups))
+
     for position, failed in enumerate(fabric.failed_links):
         spine = spines.find(failed.spine)
         if failed.links is None or spine is None:
             continue
-        there = own.get((failed.leaf, failed.spine)) or (
-            fabric.spine_groups[bisect.bisect(ends, spine)].parallel_links
-            if ends
-            else fabric.parallel_links
-        )
-        if failed.links > there:
+
+        regular = fabric.parallel_links
+        if fabric.spine_groups:
+            regular = fabric.spine_groups[bisect.bisect(group_ends, spine)].parallel_links
+        existing = overridden.get((failed.leaf, failed.spine)) or regular
+
+        if failed.links > existing:
             yield Issue(
                 code="out-of-range",
                 loc=(*loc, position, "links"),
                 message=f"{failed.links} links are down between `{failed.leaf}` and "
-                f"`{failed.spine}`, where there are {there}",
-                fix=f"Give at most {there}, or leave `links` out if all are down.",
+                f"`{failed.spine}`, where there are {existing}",
+                fix=f"Give at most {existing}, or leave `links` out if all are down.",
             )
 
 
 def _check_fields(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
-    if (fabric.spines is None) == (not fabric.spine_groups):
+    """Check the fields that exclude or require each other."""
+    has_spines = fabric.spines is not None
+    has_groups = bool(fabric.spine_groups)
+    if has_spines == has_groups:
         yield Issue(
             code="one-of",
             loc=(*loc, "spines"),
@@ -80,15 +88,17 @@ def _check_fields(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
             message="`link_rate` is missing",
             fix="Give the rate of one leaf-spine link, for example `link_rate: 400 Gbit/s`.",
         )
-    given = fabric.model_fields_set if fabric.spine_groups and fabric.spines is None else set[str]()
+
     for field in ("link_rate", "parallel_links"):
-        if field in given and getattr(fabric, field) is not None:
+        is_written = field in fabric.model_fields_set and getattr(fabric, field) is not None
+        if is_written and has_groups and not has_spines:
             yield Issue(
                 code="one-of",
                 loc=(*loc, field),
                 message=f"each of the `spine_groups` has its own `{field}`",
                 fix=f"Remove this line, and give `{field}` in the groups.",
             )
+
     if fabric.hosts_per_leaf is not None and fabric.hosts is not None:
         yield Issue(
             code="one-of",
@@ -99,6 +109,7 @@ def _check_fields(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
 
 
 def _check_names(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
+    """Check that names are unique, and that `hosts` lists only leaves."""
     groups = {
         "leaves": fabric.leaf_names(),
         "spines": fabric.spine_names(),
@@ -112,10 +123,13 @@ def _check_names(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
                 message=f"two nodes are named `{name}`",
                 fix="Give every node a unique name.",
             )
+
     for leaf in fabric.hosts or {}:
         if groups["leaves"].find(leaf) is not None:
             continue
-        message, fix = f"there is no leaf `{leaf}`", groups["leaves"].suggested_fix(leaf, "leaf")
+
+        message = f"there is no leaf `{leaf}`"
+        fix = groups["leaves"].suggested_fix(leaf, "leaf")
         if groups["spines"].find(leaf) is not None:
             message = f"`{leaf}` is a spine, and a `{fabric.kind}` has hosts only on its leaves"
             fix = (

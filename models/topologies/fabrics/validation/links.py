@@ -23,17 +23,22 @@ Loc = tuple[str | int, ...]
 def check_rates(topology: BaseModel, loc: Loc) -> Iterator[Issue]:
     """Yield an issue where the slowest and the fastest rate below `topology` are too far apart.
 
-    Such files hold a unit by mistake, and no plan could be trusted to the last digit.
+    Such a file has a wrong unit somewhere, and its plan would be lost in rounding errors.
     """
     rates = sorted(_rates(topology, loc), key=lambda found: found[1])
-    if len(rates) > 1 and rates[-1][1] > MOST_APART * rates[0][1]:
-        (slow_at, slow), (fast_at, fast) = rates[0], rates[-1]
-        other = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in fast_at)
+    if len(rates) < 2:
+        return
+
+    slowest_loc, slowest = rates[0]
+    fastest_loc, fastest = rates[-1]
+    if fastest > MOST_APART * slowest:
+        steps = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in fastest_loc)
+        path = "".join(steps).removeprefix(".")
         yield Issue(
             code="rates-apart",
-            loc=slow_at,
+            loc=slowest_loc,
             message=(
-                f"this rate is {fast / slow:.3g} times slower than `{other[1:]}`; the largest "
+                f"this rate is {fastest / slowest:.3g} times slower than `{path}`; the largest "
                 f"supported ratio is {MOST_APART:g}"
             ),
             fix="Check the units of both; leave out links that carry nothing.",
@@ -44,7 +49,8 @@ def _rates(value: object, loc: Loc) -> Iterator[tuple[Loc, float]]:
     """Yield every rate with its place, by the names of the fields."""
     if isinstance(value, BaseModel):
         for name, field in type(value).model_fields.items():
-            item, at = getattr(value, name), (*loc, field.alias or name)
+            item = getattr(value, name)
+            at = (*loc, field.alias or name)
             if isinstance(item, float) and name.endswith("rate"):
                 yield at, item
             elif name == "host_rates":
@@ -59,7 +65,7 @@ def _rates(value: object, loc: Loc) -> Iterator[tuple[Loc, float]]:
 def check_repeats(links: Iterable[tuple[Hashable, str]], loc: Loc) -> Iterator[Issue]:
     """Yield an issue for each entry of the list at `loc` that names a link of an earlier entry.
 
-    `links` gives for each entry what tells its link from others, and the name of the link.
+    `links` gives for each entry a key that identifies its link, and the link's name.
     """
     seen: dict[Hashable, int] = {}
     for position, (link, name) in enumerate(links):

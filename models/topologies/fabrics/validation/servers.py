@@ -27,7 +27,9 @@ def check_servers(topology: LeafSpine | Graph) -> Iterator[Issue]:
 
 
 def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
-    rails, usual = topology.rails, usual_ports(topology.servers)
+    """Check that each server has ports, which are hosts and belong to no other server."""
+    rails = topology.rails
+    usual = usual_ports(topology.servers)
     owner: dict[str, str] = {}
     for server, ports in topology.servers.items():
         loc = ("topology", "servers", server)
@@ -37,10 +39,13 @@ def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
         elif hosts.find(server) is not None and server not in ports:
             message = f"`{server}` names both a server and a host that is not one of its ports"
             yield Issue(code="name-repeated", loc=loc, message=message, fix="Rename one of them.")
+
+        # Extra ports are an error only if the usual server has them too.
         if rails is not None and min(len(ports), usual) > rails.count:
             message = f"`{server}` has {len(ports)} ports, but `rails.count` is {rails.count}"
             fix = "Raise `rails.count`, or leave storage ports out of the server."
             yield Issue(code="out-of-range", loc=loc, message=message, fix=fix)
+
         for at, port in enumerate(ports):
             if hosts.find(port) is None:
                 yield unknown_node((*loc, at), port, "host", hosts)
@@ -52,16 +57,23 @@ def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
 
 
 def _check_domains(topology: LeafSpine | Graph) -> Iterator[Issue]:
-    loc, servers = ("topology", "domains"), Naming(list(server_ports(topology)), "server")
+    """Check that the domains list known servers, each of them once."""
+    loc = ("topology", "domains")
+    servers = Naming(list(server_ports(topology)), "server")
     listed = Naming(list(itertools.chain(*topology.domains.values())), "server")
-    yield from (unknown_node(loc, x, "server", servers) for x in listed if servers.find(x) is None)
+
+    for name in listed:
+        if servers.find(name) is None:
+            yield unknown_node(loc, name, "server", servers)
     for name in listed.repeated():
         message, fix = f"`{name}` is listed twice", "List each server in one domain."
         yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
 
 
 def _check_rates(fabric: LeafSpine) -> Iterator[Issue]:
-    loc, hosts = ("topology", "host_rates"), fabric.host_names()
+    """Check that `host_rates` has its default, and names only hosts."""
+    loc = ("topology", "host_rates")
+    hosts = fabric.host_names()
     if fabric.nic_rate is None:
         message = "`host_rates` lists the exceptions to `nic_rate`, which is missing"
         fix = "Give the rate of the other hosts, for example `nic_rate: 400 Gbit/s`."

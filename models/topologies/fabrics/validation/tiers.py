@@ -15,30 +15,51 @@ MOST_PLANE_LEAVES = 16_384
 
 def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
     """Yield what does not fit together among pods, planes and rails."""
-    planes, routes = fabric.planes, len(fabric.spine_names()) * fabric.parallel_links**2
+    planes = fabric.planes
     for at, link in enumerate(fabric.failed_links):
         yield from _among(("failed_links", at, "plane"), link.plane, planes.count if planes else 0)
-    if fabric.rails is not None and not fabric.has_irregular_rails:
-        yield from _divides(("rails", "count"), fabric.rails.count, fabric)
-        if fabric.hosts_per_leaf is None and fabric.hosts is None:
-            fix = "Give `hosts_per_leaf` or `hosts`."
-            yield _issue("missing-key", ("hosts_per_leaf",), "rails need hosts", fix)
-        elif fabric.hosts and any(len({*map(len, group)}) > 1 for group in fabric.rail_groups()):
-            message = "the leaves that serve the same servers have different numbers of hosts"
-            fix = (
-                f"Give every server one host on each of {fabric.rails.count} neighbouring leaves, "
-                "or list the ports of each server in `servers`."
-            )
-            yield _issue("out-of-range", ("hosts",), message, fix)
+
+    if not fabric.has_irregular_rails:
+        yield from _check_rails(fabric)
     if planes is not None:
-        routes *= planes.count ** (1 + planes.joined)
         yield from _check_planes(fabric)
     if isinstance(fabric, FatTree):
-        routes *= fabric.cores_per_spine
         yield from _check_core(fabric)
+
+    routes = _route_count(fabric)
     if routes > MOST_ROUTES and (planes or isinstance(fabric, FatTree)):
         message = f"two hosts have {routes:,} paths, and the limit is {MOST_ROUTES:,}"
         yield _issue("out-of-range", (), message, "Count the spines of one pod and plane only.")
+
+
+def _route_count(fabric: LeafSpine) -> int:
+    """Return the number of paths between two hosts."""
+    routes = len(fabric.spine_names()) * fabric.parallel_links**2
+    if fabric.planes is not None:
+        routes *= fabric.planes.count
+        if fabric.planes.joined:  # A path may come down in another plane than it went up.
+            routes *= fabric.planes.count
+    if isinstance(fabric, FatTree):
+        routes *= fabric.cores_per_spine
+    return routes
+
+
+def _check_rails(fabric: LeafSpine) -> Iterator[Issue]:
+    """Check that the leaves form groups of one per rail, with equally many hosts in a group."""
+    if fabric.rails is None:
+        return
+    yield from _divides(("rails", "count"), fabric.rails.count, fabric)
+
+    if fabric.hosts_per_leaf is None and fabric.hosts is None:
+        fix = "Give `hosts_per_leaf` or `hosts`."
+        yield _issue("missing-key", ("hosts_per_leaf",), "rails need hosts", fix)
+    elif fabric.hosts and any(len({*map(len, group)}) > 1 for group in fabric.rail_groups()):
+        message = "the leaves that serve the same servers have different numbers of hosts"
+        fix = (
+            f"Give every server one host on each of {fabric.rails.count} neighbouring leaves, "
+            "or list the ports of each server in `servers`."
+        )
+        yield _issue("out-of-range", ("hosts",), message, fix)
 
 
 def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
@@ -47,10 +68,12 @@ def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
         message = f"the planes have {leaves:,} leaves, and the limit is {MOST_PLANE_LEAVES:,}"
         fix = "Count the `leaves` of one plane only, or plan a part of the fabric."
         yield _issue("out-of-range", ("planes",), message, fix)
+
     hosts = fabric.host_names()
     if fabric.nic_rate is None or not len(hosts):
         fix = "Give `hosts_per_leaf` and `nic_rate`, the rate of all ports of a NIC together."
         yield _issue("missing-key", ("planes",), "planes need hosts with a NIC rate", fix)
+
     for at, port in enumerate(fabric.planes.failed_ports):
         loc = ("planes", "failed_ports", at)
         yield from _among((*loc, "plane"), port.plane, fabric.planes.count)
@@ -62,6 +85,8 @@ def _check_core(tree: FatTree) -> Iterator[Issue]:
     yield from _divides(("pods",), tree.pods, tree)
     if tree.spines == 0:
         yield _issue("out-of-range", ("spines",), "a fat-tree needs spines", "Use a `leaf_spine`.")
+
+    # Joined planes share their cores, so a failed core link has no plane there.
     planes = tree.planes.count if tree.planes and not tree.planes.joined else 0
     for at, link in enumerate(tree.failed_core_links):
         loc = ("failed_core_links", at)
@@ -72,12 +97,14 @@ def _check_core(tree: FatTree) -> Iterator[Issue]:
 
 
 def _among(loc: Loc, number: int | None, count: int) -> Iterator[Issue]:
+    """Check that a number, if it is given, is below `count`."""
     if number is not None and number >= count:
         fix = f"Give 0 to {count - 1}." if count else f"Remove `{loc[-1]}`."
         yield _issue("out-of-range", loc, f"there is no {loc[-1]} {number} here", fix)
 
 
 def _divides(loc: Loc, count: int, fabric: LeafSpine) -> Iterator[Issue]:
+    """Check that `count` divides the number of leaves."""
     if (leaves := len(fabric.leaf_names())) % count:
         message = f"{leaves} leaves cannot be divided evenly among {count} {loc[0]}"
         yield _issue("out-of-range", loc, message, f"Set `leaves` to the total over all {loc[0]}.")
