@@ -26,7 +26,8 @@ _SECONDS_PER_UNIT = {
     "week": 604_800,
 }
 _DATA = re.compile(
-    r"(kilo|mega|giga|tera|peta|exa|kibi|mebi|gibi|tebi|[kmgtpe]i?|)(bits?|bytes?|b)", re.IGNORECASE
+    r"(kilo|mega|giga|tera|peta|exa|kibi|mebi|gibi|tebi|[kmgtpe]i?|)(bits?|bytes?|b)",
+    re.IGNORECASE | re.ASCII,
 )
 """A unit of data, as its prefix and the word or letter for bits or bytes."""
 _BITS = re.compile(r".*[bB][iI][tT][sS]?|[KMGTPE]i?b")

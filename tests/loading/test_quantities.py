@@ -88,6 +88,7 @@ def test_two_meanings_are_spelled_out(
         ("9" * 5_000 + ",", "quantity-syntax"),
         ("400", "quantity-unit-missing"),
         ("400 ubit/s", "quantity-unit-unknown"),
+        ("1 \N{KELVIN SIGN}B/s", "quantity-unit-unknown"),
         ("400 parsec", "quantity-unit-unknown"),
         ("400 GHz", "quantity-dimension"),
         ("400 GB", "quantity-dimension"),
