@@ -265,7 +265,7 @@ def _check_cliques(view: View, cliques: tuple[tuple[int, ...], ...]) -> CheckedB
     oracle = ConflictOracle(view)
     for members in cliques:
         if not _are_distinct_demands(view, members):
-            return refused("certificate-shape", "a clique is empty or names a demand twice")
+            return refused("certificate-shape", "a clique names an unknown demand, or one twice")
 
         for index, first in enumerate(members):
             for second in members[:index]:

@@ -172,6 +172,12 @@ def test_prices_never_show_an_overload_that_is_none(one_qubit, price):
     assert refused.violations
 
 
+def test_a_clique_with_an_unknown_demand_is_refused_as_such(pair):
+    certificate = utilisation(30.0, [0.0] * len(pair.view.pools), ((9,),), [1.0])
+    (violation,) = check_certificate(pair, certificate).violations
+    assert "unknown demand" in violation.where
+
+
 def test_bounds_survive_numbers_beyond_floats():
     """No grid rounds what is not finite."""
     assert round_down(np.inf, np.array([1.0])) == np.inf
