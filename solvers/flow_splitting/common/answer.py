@@ -1,8 +1,8 @@
 """Assembles a method's `Answer` from the plans and lower-bound proofs of its steps.
 
-The objective is the sum over steps of repeats times duration, and the certificate sums the bounds
-of the steps in the same way. An instance in which some flow has no path is answered with a
-certificate of infeasibility.
+A step is a set of concurrent flows, which the workload may repeat. The objective is the sum over
+steps of repeats times duration, and the certificate sums the bounds of the steps in the same way.
+An instance in which some flow has no path is answered with a certificate of infeasibility.
 """
 
 import math
@@ -63,16 +63,20 @@ def answer_for(
 def certificate_for(
     view: View, proofs: Sequence[StepProof], *, at: float | None = None
 ) -> BoundsCertificate:
-    """Return the bound on the objective, and that on the subflows of plans as fast as `at`.
+    """Return the certificate that bounds the objective, from one proof per step.
 
-    Only a plan that violates the limits can beat the bound; its subflows are not bounded.
+    If `at` is the objective of a plan, the certificate also bounds the number of subflows (`parts`)
+    of any plan that is as fast.
     """
     repeats = [step.repeat for step in view.steps]
-    total = math.fsum(repeat * proof.value for repeat, proof in zip(repeats, proofs, strict=True))
-    if at is not None and at < total and not agrees(at, total):
+    bound = math.fsum(repeat * proof.value for repeat, proof in zip(repeats, proofs, strict=True))
+
+    # Only a plan that violates the limits can beat the bound. Its subflows are not bounded.
+    if at is not None and at < bound and not agrees(at, bound):
         at = None
+
     return BoundsCertificate(
-        value=lower(total, 2),
+        value=lower(bound, 2),
         steps=tuple(proofs),
         parts=None if at is None else subflow_bound(view, at),
         parts_at=at,
@@ -129,7 +133,7 @@ def _unreachable(view: View) -> tuple[int, int] | None:
 
 
 def is_listable(step: Step) -> bool:
-    """Return whether the flows of a step may be listed one by one."""
+    """Return whether the flows of a step may be listed one by one, unlike a huge all-to-all."""
     return not isinstance(step.traffic, AllPairs) or len(step.traffic) <= LISTABLE
 
 
@@ -155,16 +159,21 @@ def plan_by_step(
     `refusal` is the result of the method's `refuses`, and is raised as a `CapabilityError`.
     `fields` are further fields of the answer.
     """
-    view, fabric = instance.view, instance.view.fabric
+    view = instance.view
+    fabric = view.fabric
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
     if refusal is not None or fabric is None:
         raise CapabilityError(refusal)
-    steps, link_times = [], []
+
+    subflows_by_step = []
+    link_times = []
     for step in view.steps:
         run.report(f"planning step `{step.label}`")
         subflows = plan_step(view, fabric, step)
-        steps.append(subflows)
+        subflows_by_step.append(subflows)
         link_times.append(max_link_time(fabric, step.flows, subflows))
-    plan, objective = explicit_plan(fabric, steps), completion_time(view, link_times)
+
+    plan = explicit_plan(fabric, subflows_by_step)
+    objective = completion_time(view, link_times)
     return answer_for(instance, plan, simple_proofs(view), objective=objective, **fields)

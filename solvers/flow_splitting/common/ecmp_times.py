@@ -15,24 +15,35 @@ from planner.solvers.flow_splitting.common.answer import answer_for, simple_proo
 def hashed_answer(instance: FlowSplitting, plan: ExplicitPlan) -> Answer:
     """Return a plan that leaves flows to ECMP, with its mean time and the spread of the samples."""
     spread = statistics(instance, link_times(instance.view, plan), seed=0)["completion_time"]
-    proofs, spreads = simple_proofs(instance.view), {"completion_time": spread}
+    proofs = simple_proofs(instance.view)
+    spreads = {"completion_time": spread}
     return answer_for(instance, plan, proofs, objective=spread.mean, statistics=spreads)
 
 
 def statistics(
-    instance: FlowSplitting, thetas: FloatArray, seed: int, *, with_startup: bool = False
+    instance: FlowSplitting, link_time: FloatArray, seed: int, *, with_startup: bool = False
 ) -> dict[str, Spread]:
-    """Summarise completion time and, with NIC rates, load ratio from thetas[sample, step]."""
+    """Return the spread of each metric over the samples, by the metric's name.
+
+    `link_time[sample, step]` is the time of the busiest link. The metrics are the completion time,
+    the total time if `with_startup`, and the ratio of link time to NIC time if NICs have rates.
+    """
     view = instance.view
     repeat = np.array([step.repeat for step in view.steps], dtype=np.float64)
     nic = np.array([nic_time(view, step) or 0.0 for step in view.steps])
-    times = np.maximum(thetas, nic) @ repeat
+    total_nic_time = nic @ repeat
+
+    times = np.maximum(link_time, nic) @ repeat
     spreads = {"completion_time": _spread(times, seed)}
+
     # Without this, a study would set one sample with start-up beside the mean without it.
-    if with_startup and (startup := startup_time(instance, float(nic @ repeat))) is not None:
-        spreads["alpha_beta_time"] = _spread(times + startup, seed)
-    if (nic @ repeat) > 0:
-        spreads["load_ratio"] = _spread(thetas @ repeat / (nic @ repeat), seed)
+    if with_startup:
+        startup = startup_time(instance, float(total_nic_time))
+        if startup is not None:
+            spreads["alpha_beta_time"] = _spread(times + startup, seed)
+
+    if total_nic_time > 0:
+        spreads["load_ratio"] = _spread(link_time @ repeat / total_nic_time, seed)
     return spreads
 
 

@@ -12,8 +12,11 @@ MAX_QUICK_CHOICES = 1_000_000
 MAX_SEQUENTIAL_FLOWS = 10_000
 """The same limit, in flows, for methods that route one flow after another."""
 
-SECONDS_PER_SUBFLOW, SECONDS_PER_SIMULATED_FLOW = 3.5e-7, 7e-5
-"""Time to evaluate and write one subflow, and to run one flow through the fluid simulation."""
+SECONDS_PER_SUBFLOW = 3.5e-7
+"""Time to evaluate and write one subflow."""
+
+SECONDS_PER_SIMULATED_FLOW = 7e-5
+"""Time to run one flow through the max-min fair (fluid) simulation."""
 
 
 def is_quick(instance: FlowSplitting) -> bool:
@@ -37,14 +40,20 @@ def count_path_choices(view: View) -> int:
 
 def verification_seconds(instance: FlowSplitting, answer: Answer) -> float:
     """Estimate the time to verify and write a plan, which is linear in its subflows."""
-    subflows, workload = len(getattr(answer.plan, "size", ())), instance.workload
-    simulated = sum(
-        len(step.traffic)
-        for step in instance.view.steps
-        if len(step.traffic) <= MAX_SIMULATED_FLOWS
-    )
-    subflows *= 2 if instance.view.per_target else 1  # The next hops are compared as well.
-    if instance.view.may_hash:  # A sampled subflow costs about a tenth of a listed one.
+    view = instance.view
+    subflows = len(getattr(answer.plan, "size", ()))
+    if view.per_target:  # The next hops are compared as well.
+        subflows *= 2
+    if view.may_hash:  # A sampled subflow costs about a tenth of a listed one.
         subflows += SAMPLING_WORK // 10
-    simulations = 2 if workload.jobs else int(workload.fluid)
+
+    simulated = sum(
+        len(step.traffic) for step in view.steps if len(step.traffic) <= MAX_SIMULATED_FLOWS
+    )
+    simulations = 0
+    if instance.workload.jobs:  # Jobs are simulated together, and then each alone.
+        simulations = 2
+    elif instance.workload.fluid:
+        simulations = 1
+
     return SECONDS_PER_SUBFLOW * subflows + SECONDS_PER_SIMULATED_FLOW * simulated * simulations

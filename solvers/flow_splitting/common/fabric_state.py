@@ -1,4 +1,8 @@
-"""The search state of one step on a switched fabric: its best subflows and its best bound."""
+"""The search state of one step on a switched fabric: its best subflows and its best bound.
+
+A step is a set of concurrent flows. Its solution is a `Routed`: the flow, the route and the size of
+every subflow.
+"""
 
 import functools
 from collections.abc import Sequence
@@ -41,11 +45,14 @@ class FabricState(StepState[Routed]):
         return Routes(self.fabric, self.flows, keeps_pins=True)
 
     def subflow_counts(self, solution: Routed) -> tuple[float, ...]:
-        """Return the subflows, the split flows and the most subflows of a flow."""
+        """Return the numbers of subflows and of split flows, and the most subflows of a flow."""
         return count_subflows(solution.flow)
 
     def submit_subflows(self, subflows: Routed | None) -> bool:
-        """Evaluate and submit the result of a two-tier heuristic, which is `None` if it failed."""
+        """Evaluate and submit subflows on a two-tier fabric; return whether they were kept.
+
+        `None` stands for a heuristic that found no solution.
+        """
         if subflows is None:
             return False
         return self.submit(subflows, max_link_time(self.fabric, self.flows, subflows))
@@ -64,7 +71,7 @@ class FabricState(StepState[Routed]):
 
 
 def submit_plan(states: Sequence[FabricState], plan: Plan | None) -> None:
-    """Submit each step of a feasible plan, if that lists its subflows."""
+    """Submit each step of a feasible plan to its state; ignore plans that list no subflows."""
     if isinstance(plan, ExplicitPlan):
         for state, listing in zip(states, list_subflows(states[0].view, plan), strict=True):
             state.submit_subflows(listing.routed(state.routes))

@@ -1,7 +1,8 @@
 """Symmetry reduction: one integer variable per class of identical unsplittable flows.
 
 Flows with the same ends and size are interchangeable, so an integer program only counts how many of
-them take each spine. This module forms the classes, and converts between counts and subflows.
+them take each spine. A choice is a class together with a spine that the class can use, and becomes
+one variable. This module forms classes and choices, and converts between counts and subflows.
 """
 
 from collections.abc import Sequence
@@ -28,7 +29,7 @@ class FlowClasses:
     size: FloatArray
     count: IntArray
     flow: IntArray
-    """The flows, class after class."""
+    """The numbers of the flows: the count[0] flows of the first class, then the next class."""
     pinned: IntArray | None = None
     """The spine that a class is pinned to, or -1; `None` without pins."""
 
@@ -47,29 +48,34 @@ class SpineChoices:
 def group_flows(flows: Flows, limit: int | None = None) -> FlowClasses:
     """Group the flows that leave their leaf, or only the first `limit` of them."""
     crossing = flows.crosses[:limit]
-    source, target = flows.source[crossing], flows.target[crossing]
-    size = flows.size[crossing]
-    order = order_by(size, target, source)
-    is_pinned = np.isin(crossing[order], [] if flows.pins is None else list(flows.pins.key))
-    source, target, size = source[order], target[order], size[order]
-    if not len(order):
-        return FlowClasses(source, target, size, source, source)
-    change = (np.diff(source) != 0) | (np.diff(target) != 0) | (np.diff(size) != 0)
-    change |= is_pinned[1:] | is_pinned[:-1]  # A pinned flow is a class of its own.
-    first = np.concatenate([[0], np.flatnonzero(change) + 1])
-    count = np.diff(first, append=len(order))
+    order = order_by(flows.size[crossing], flows.target[crossing], flows.source[crossing])
+
+    # The flows are now sorted by source, then by target, then by size.
     flow = crossing[order]
+    source, target, size = flows.source[flow], flows.target[flow], flows.size[flow]
+    if not len(flow):
+        return FlowClasses(source, target, size, count=source, flow=source)  # All are empty.
+
+    # A class begins wherever a flow differs from the one before. A pinned flow is a class alone.
+    is_pinned = np.isin(flow, [] if flows.pins is None else list(flows.pins.key))
+    begins_class = (np.diff(source) != 0) | (np.diff(target) != 0) | (np.diff(size) != 0)
+    begins_class |= is_pinned[1:] | is_pinned[:-1]
+    first = np.concatenate([[0], np.flatnonzero(begins_class) + 1])
+
+    count = np.diff(first, append=len(flow))
     pinned = None if flows.pins is None else flows.pins.spine[flow[first]]
     return FlowClasses(source[first], target[first], size[first], count, flow, pinned)
 
 
 def spine_choices(classes: FlowClasses, fabric: Fabric) -> SpineChoices:
-    """Return the spines each class can use, by class."""
-    usable = np.minimum(fabric.up_total[classes.source], fabric.down_total[classes.target])
+    """Return the spines that each class can use, sorted by class."""
+    path_rate = np.minimum(fabric.up_total[classes.source], fabric.down_total[classes.target])
+    is_usable = path_rate != 0  # By [class, spine].
     if classes.pinned is not None:
         pinned = classes.pinned[:, None]
-        usable *= (pinned < 0) | (pinned == np.arange(fabric.spines))
-    flow_class, spine = np.nonzero(usable)
+        is_usable &= (pinned < 0) | (pinned == np.arange(fabric.spines))
+
+    flow_class, spine = np.nonzero(is_usable)
     return SpineChoices(flow_class, spine)
 
 
@@ -94,13 +100,18 @@ def _common_spines(fabric: Fabric) -> NDArray[np.float32]:
 
 
 def interchangeable_spines(fabric: Fabric, pinned: IntArray | None = None) -> list[IntArray]:
-    """Return the groups of two or more spines with identical links, except `pinned` ones."""
-    table = np.concatenate([fabric.up, fabric.down]).swapaxes(0, 1).reshape(fabric.spines, -1)
-    _, kind = np.unique(table, axis=0, return_inverse=True)
+    """Return the groups of two or more spines with identical links.
+
+    `pinned` is the spine of each class, or -1. A spine with a pinned class belongs to no group.
+    """
+    # One row per spine, with the rates of all its links. Equal rows are of one kind.
+    rates = np.concatenate([fabric.up, fabric.down]).swapaxes(0, 1).reshape(fabric.spines, -1)
+    _, kind = np.unique(rates, axis=0, return_inverse=True)
     if pinned is not None:
         kind[pinned[pinned >= 0]] = -1
-    members = [np.flatnonzero(kind == number) for number in range(int(kind.max()) + 1)]
-    return [spines for spines in members if len(spines) > 1]
+
+    groups = [np.flatnonzero(kind == number) for number in range(int(kind.max()) + 1)]
+    return [spines for spines in groups if len(spines) > 1]
 
 
 def subflows_of_counts(
@@ -110,7 +121,11 @@ def subflows_of_counts(
     counts: IntArray,
     lanes: Sequence[IntArray],
 ) -> Routed:
-    """Assign counts[choice] flows to each choice; `lanes` are those of each flow, up and down."""
+    """Return one unsplit subflow per flow, with counts[choice] flows on each choice.
+
+    `lanes` holds two arrays in the order of `classes.flow`: which of the parallel links each flow
+    takes up to its spine, and which down from it.
+    """
     choice = np.repeat(np.arange(len(counts)), counts)
     if len(choice) != len(classes.flow):
         raise ValueError("the counts do not sum to the flows")
@@ -128,6 +143,7 @@ def counts_of_subflows(classes: FlowClasses, fabric: Fabric, subflows: Routed) -
     class_of = np.empty(int(classes.flow.max()) + 1, dtype=np.int64)
     class_of[classes.flow] = np.repeat(np.arange(len(classes)), classes.count)
     _, spine, _, _ = Routes(fabric).choices(subflows.route)
-    cell = class_of[subflows.flow] * fabric.spines + spine
-    taken = np.bincount(cell, minlength=len(classes) * fabric.spines)
-    return taken.reshape(len(classes), fabric.spines)
+
+    class_and_spine = class_of[subflows.flow] * fabric.spines + spine
+    count = np.bincount(class_and_spine, minlength=len(classes) * fabric.spines)
+    return count.reshape(len(classes), fabric.spines)

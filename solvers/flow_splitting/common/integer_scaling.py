@@ -19,16 +19,17 @@ MAX_SCALED_VALUE = 2**40
 MAX_LINEAR_SUM = 2**60
 """CP-SAT computes with 64-bit integers."""
 _MAX_DENOMINATOR = 10**6
+"""Largest denominator of the fraction that a float may stand for; a tuning value."""
 
 
 @dataclass(frozen=True, eq=False)
 class ScaledValues:
-    """`number * unit` is the value: exactly, or to a relative `error` below it."""
+    """Values as integers: each is `number * unit`, exactly or rounded down."""
 
     number: IntArray
     unit: Fraction
     error: float
-    """How far below its value a `number * unit` may lie, relative to it; 0 if exact."""
+    """Largest relative error of the rounding; 0 if all values are exact."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -38,7 +39,7 @@ class IntegerScale:
     size: IntArray
     """Size of the flows of each class."""
     up: IntArray
-    """Rate[leaf, spine, lane]; 0 where there is no link."""
+    """Rate[leaf, spine, lane] of the uplinks, and likewise `down`; 0 where there is no link."""
     down: IntArray
     multiple: int
     """A common multiple of all rates: `load * multiple / rate` is a time in `unit`."""
@@ -62,31 +63,40 @@ def to_integers(values: FloatArray) -> ScaledValues:
         if max(rational, default=Fraction(0)) / unit <= MAX_SCALED_VALUE:
             number = np.array([int(value / unit) for value in rational], dtype=np.int64)
             return ScaledValues(number[inverse], unit, 0.0)
+
+    # The largest value becomes `MAX_SCALED_VALUE`, and the smallest has the largest relative error.
+    # The factor below 1 keeps the division from rounding up to an integer.
     unit = Fraction(float(distinct[-1])) / MAX_SCALED_VALUE
     number = np.floor(distinct / float(unit) * (1 - 1e-15)).astype(np.int64)
     return ScaledValues(number[inverse], unit, 1.0 / max(int(number[0]), 1))
 
 
 def find_scale(classes: FlowClasses, fabric: Fabric) -> IntegerScale | None:
-    """Return the instance in integers, or `None` where they grow too large."""
+    """Return the instance in integers; `None` if a rate rounds to zero or a sum could overflow."""
     rates = np.concatenate([fabric.up.ravel(), fabric.down.ravel()])
-    present = rates > 0
-    rate, size = to_integers(rates[present]), to_integers(classes.size)
+    is_working = rates > 0
+    rate = to_integers(rates[is_working])
+    size = to_integers(classes.size)
     if not rate.number.all():
         return None
-    numbers = np.zeros(len(rates), dtype=np.int64)
-    numbers[present] = rate.number
-    up, down = (side.reshape(fabric.up.shape) for side in np.split(numbers, 2))
+
+    integer_rates = np.zeros(len(rates), dtype=np.int64)
+    integer_rates[is_working] = rate.number
+    up, down = (side.reshape(fabric.up.shape) for side in np.split(integer_rates, 2))
+
     multiple = math.lcm(*np.unique(rate.number).tolist())
-    total = sum(
+    total_size = sum(
         count * number
         for count, number in zip(classes.count.tolist(), size.number.tolist(), strict=True)
     )
-    if total * multiple >= MAX_LINEAR_SUM:
+    if total_size * multiple >= MAX_LINEAR_SUM:
         return None
+
     unit = float(size.unit / (rate.unit * multiple))
-    # Rounding sizes down keeps bounds valid. Rounding rates down does not, hence the factor.
-    return IntegerScale(size.number, up, down, multiple, unit, 1.0 / (1.0 + 2.0 * rate.error))
+    # Rounding sizes down keeps bounds valid. Rounding rates down lengthens times by a factor of up
+    # to 1 + error, so bounds are shrunk; the error is doubled as a margin.
+    shrink = 1.0 / (1.0 + 2.0 * rate.error)
+    return IntegerScale(size.number, up, down, multiple, unit, shrink)
 
 
 def _fraction(value: float) -> Fraction | None:
@@ -96,6 +106,7 @@ def _fraction(value: float) -> Fraction | None:
 
 
 def _common_unit(values: Iterable[Fraction]) -> Fraction:
+    """Return the largest fraction of which all values are integer multiples."""
     listed = list(values)
     denominator = math.lcm(*(value.denominator for value in listed))
     numerator = math.gcd(*(int(value * denominator) for value in listed))

@@ -14,15 +14,21 @@ job_startups = cached_per_view(startup.job_startups)  # Each call compiles a vie
 
 
 def usable_counts(instance: FlowSplitting) -> tuple[tuple[int, ...], str]:
-    """Return the counts of queue pairs worth trying, and why there are no larger ones."""
+    """Return the counts of queue pairs per connection that are worth trying.
+
+    The text says why larger counts are left out. It is empty if none are, and on InfiniBand.
+    """
     if instance.is_infiniband:
         return QUEUE_PAIR_COUNTS[:1], ""
+
     steps = instance.view.steps
     largest_flow = max(np.max(step.traffic.size, initial=0.0) for step in steps)
-    message = largest_flow / max(np.max(step.connections) for step in steps)
-    for at, count in enumerate(QUEUE_PAIR_COUNTS):
-        if count > (instance.limits.parts_per_flow or count):
-            return QUEUE_PAIR_COUNTS[:at], "`limits.parts_per_flow` allows no more"
-        if count > 1 and not instance.is_normalised and message / count < PACKET_BYTES:
-            return QUEUE_PAIR_COUNTS[:at], "more would split messages into less than a packet"
+    message_size = largest_flow / max(np.max(step.connections) for step in steps)
+    max_subflows = instance.limits.parts_per_flow
+
+    for index, count in enumerate(QUEUE_PAIR_COUNTS):
+        if max_subflows and count > max_subflows:
+            return QUEUE_PAIR_COUNTS[:index], "`limits.parts_per_flow` allows no more"
+        if count > 1 and not instance.is_normalised and message_size / count < PACKET_BYTES:
+            return QUEUE_PAIR_COUNTS[:index], "more would split messages into less than a packet"
     return QUEUE_PAIR_COUNTS, ""

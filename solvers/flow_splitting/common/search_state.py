@@ -1,8 +1,11 @@
 """The incumbent of one step, and the loop that runs search stages over all steps.
 
-The steps of a workload are routed independently, and the objective is the sum of their times. A
-stage is a function that reads the state of one step and submits solutions or bounds to it. A method
-is a sequence of stages. `FabricState` and `GraphState` add the solution type of each topology.
+A step is a set of concurrent flows. The steps of a workload are routed independently, and the
+objective is the sum of their times. A stage is a function that reads the state of one step and
+submits solutions or bounds to it. A method is a sequence of stages. A step is closed once its best
+time is within the allowed gap of its bound.
+
+`FabricState` and `GraphState` add the solution type of each topology.
 """
 
 import math
@@ -45,7 +48,9 @@ class StepState(Incumbent[SolutionT]):
 
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
         super().__init__(tolerance=COMBINATORIAL)
-        self.view, self.step, self.run = view, step, run
+        self.view = view
+        self.step = step
+        self.run = run
         self.proof = proof
         self.bound = max(proof.value, nic_time(view, step) or 0.0)
         self.solutions_found = 0
@@ -73,14 +78,20 @@ class StepState(Incumbent[SolutionT]):
         raise NotImplementedError
 
     def submit(self, solution: SolutionT, objective: float) -> bool:
-        """Keep a solution that is faster, or as fast with fewer subflows; return whether it is."""
+        """Keep a solution that is faster, or as fast with fewer subflows.
+
+        `objective` is the time of its busiest link. Returns whether the solution was kept.
+        """
         time = max(objective, self.bound)
         if time > self.time * (1 + self.tolerance):
             return False
+
         is_tie = time * (1 + self.tolerance) >= self.time
         if is_tie and self.subflow_counts(solution) >= self.subflow_counts(self.best):
             return False
-        self.solution, self.objective = solution, objective
+
+        self.solution = solution
+        self.objective = objective
         self.solutions_found += 1
         self._report()
         return True
@@ -108,13 +119,17 @@ class StepState(Incumbent[SolutionT]):
 
     def apply(self, stage: Callable[[Self], None], on_improvement: Callable[[], None]) -> None:
         """Run a stage, calling `on_improvement` for each better solution or bound."""
-        silent, self._report = self._report, on_improvement
+        previous_callback = self._report
+        self._report = on_improvement
         stage(self)
-        self._report = silent
+        self._report = previous_callback
 
 
 def count_subflows(flow: IntArray) -> tuple[int, int, int]:
-    """Return the subflows, the split flows and the most subflows of a flow, from flow[subflow]."""
+    """Return the number of subflows, the number of split flows, and the most subflows of a flow.
+
+    `flow` gives the flow to which each subflow belongs.
+    """
     per_flow = np.bincount(flow, minlength=1)
     return len(flow), int((per_flow > 1).sum()), int(per_flow.max())
 
@@ -135,11 +150,16 @@ class StagedSearch(Generic[StateT]):
         states: Sequence[StateT],
         build_plan: Callable[[Sequence[StateT]], Plan],
     ) -> None:
-        self.view, self.run, self.states = view, run, states
+        self.view = view
+        self.run = run
+        self.states = states
         self._build_plan = build_plan
+
         self._phase = "first plan"
         self._reported: list[tuple[int, float]] = []
+        """The number of solutions and the bound of each step at the last report."""
         self._next_report = 0.0
+        """The elapsed seconds before which a running stage reports no further improvement."""
 
     def open_steps(self) -> list[StateT]:
         """Return the states whose gap is not closed."""
@@ -151,11 +171,20 @@ class StagedSearch(Generic[StateT]):
         where: Callable[[StateT], bool] = lambda state: not state.is_closed,
         among: Sequence[StateT] | None = None,
     ) -> None:
-        """Run each stage in turn on the steps that `where` selects `among` some, or among all."""
+        """Run the first stage on all selected steps, then the second, and so on.
+
+        Parameters
+        ----------
+        where
+            Selects the steps anew before each stage; by default, those that are not closed.
+        among
+            The states to select from; by default, all.
+        """
         for stage in stages:
             waiting = list(filter(where, among or self.states))
             if waiting and self.run.stopping() is None:
                 self.report()
+
             self._phase = " ".join(ACRONYMS.get(word, word) for word in stage.__name__.split("_"))
             for done, state in enumerate(waiting):
                 # Even after the deadline, every step needs a solution.
@@ -173,34 +202,51 @@ class StagedSearch(Generic[StateT]):
         progress = [(state.solutions_found, state.bound) for state in self.states]
         if progress == self._reported or any(state.solution is None for state in self.states):
             return
+
         start = self.run.elapsed()
         self.run.report(self._phase, answer=self.answer(is_final=False), bound=self._bound())
         self._reported = progress
         self._next_report = start + (self.run.elapsed() - start) / MAX_REPORTING_SHARE
 
     def _bound(self) -> float:
+        """Return the bound on the objective, including bounds that solvers report without proof."""
         steps = zip(self.view.steps, self.states, strict=True)
         return lower(math.fsum(step.repeat * state.bound for step, state in steps), 2)
 
     def answer(self, *, is_final: bool = True) -> Answer:
-        """Return the plan and its certificate; the costly bound on subflows only if `is_final`."""
+        """Return the best plan and its certificate.
+
+        The bound on the number of subflows is costly, and is computed only if `is_final`.
+        """
         states = self.states
         objective = completion_time(self.view, [state.objective for state in states])
         proofs = [state.proof for state in states]
         certificate = certificate_for(self.view, proofs, at=objective if is_final else None)
-        stops = (state.stopped_by or self.run.stopping() for state in self.open_steps())
+
+        backends: dict[str, str] = {}
+        for state in states:
+            backends |= state.backends
+
         answer = Answer(
             plan=self._build_plan(states),
             objective=objective,
             certificate=certificate,
-            stopped_by=next(filter(None, stops), None),
+            stopped_by=self._stop_reason(),
             deterministic=not self.run.stopping()
             and all(state.is_deterministic for state in states),
-            backends={
-                name: version for state in states for name, version in state.backends.items()
-            },
+            backends=backends,
         )
+
+        # A solver's unproven bound is added only if it is stronger than the certificate.
         solver = next((state.solver for state in states if state.solver), None)
         if solver is None or self._bound() <= certificate.value * (1 + COMBINATORIAL):
             return answer
         return replace(answer, solver_bound=min(self._bound(), objective), solver=solver)
+
+    def _stop_reason(self) -> StopReason | None:
+        """Return the limit that stopped the search of a step that is still open, if any."""
+        for state in self.open_steps():
+            reason = state.stopped_by or self.run.stopping()
+            if reason:
+                return reason
+        return None

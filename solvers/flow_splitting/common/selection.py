@@ -27,17 +27,26 @@ def is_equal(instance: FlowSplitting) -> bool:
 
 def refuses_routing(instance: FlowSplitting) -> str | None:
     """Return why the method `routing` does not support the instance, or `None`."""
-    if instance.view.per_target:
-        reason = None if is_infeasible(instance) else cannot_list(instance)
-        return reason and f"{reason}; use at most 2000 ranks, or `workload.routes: per_flow`"
-    return cannot_list(instance)
+    if not instance.view.per_target:
+        return cannot_list(instance)
+    if is_infeasible(instance):
+        return None
+
+    reason = cannot_list(instance)
+    if reason is None:
+        return None
+    return f"{reason}; use at most 2000 ranks, or `workload.routes: per_flow`"
 
 
 def fits_routing(instance: FlowSplitting) -> str | None:
     """Return why `auto` takes the method `routing`."""
-    why = "the fabric has no closed form"
-    if instance.view.has_route_lengths or instance.view.limits is not None:
-        why = "paths choose core switches or planes, or subflows have a budget"
-    if instance.view.pins is not None:
+    view = instance.view
+    if view.per_target:
+        why = "routes are per target"
+    elif view.pins is not None:
         why = "some flows are pinned to spines"
-    return fits_where("routes are per target" if instance.view.per_target else why)(instance)
+    elif view.has_route_lengths or view.limits is not None:
+        why = "paths choose core switches or planes, or subflows have a budget"
+    else:
+        why = "the fabric has no closed form"
+    return fits_where(why)(instance)

@@ -1,8 +1,12 @@
 """Conversions between the subflows of a step (`Routed`), their paths, and explicit plans.
 
 On two tiers, a path is an uplink lane, a spine and a downlink lane; lanes are parallel links. Its
-route number is that of `Routes`, and equals the spine if there is only one lane. The functions here
-exploit that, because they are called on millions of subflows.
+route number is that of `Routes`:
+
+    route = (up_lane * spines + spine) * lanes + down_lane
+
+With only one lane, the route equals the spine. The functions here exploit that, because they are
+called on millions of subflows.
 """
 
 from collections.abc import Sequence
@@ -41,7 +45,8 @@ def link_slots(fabric: Fabric, route: IntArray) -> tuple[IntArray, IntArray]:
     if fabric.lanes == 1:
         return route, route
     up_lane, downlink = np.divmod(route, fabric.spines * fabric.lanes)
-    return downlink - downlink % fabric.lanes + up_lane, downlink
+    down_lane = downlink % fabric.lanes
+    return downlink - down_lane + up_lane, downlink
 
 
 def no_subflows() -> Routed:
@@ -62,21 +67,24 @@ def explicit_plan(fabric: Fabric, steps: Sequence[Routed]) -> ExplicitPlan:
     step = np.repeat(np.arange(len(steps)), [len(subflows.flow) for subflows in steps])
     if fabric.lanes == 1 and not fabric.is_tiered:
         return ExplicitPlan(step=step, flow=flow, spine=route, size=size)
+
     up_lane, spine, core, down_lane = Routes(fabric).choices(route)
     columns = {"step": step, "flow": flow, "spine": spine, "size": size}
     if fabric.lanes > 1:
         columns |= {"up_lane": up_lane, "down_lane": down_lane}
-    return TieredPlan(**columns, core=core) if fabric.is_tiered else ExplicitPlan(**columns)
+    if fabric.is_tiered:
+        return TieredPlan(**columns, core=core)
+    return ExplicitPlan(**columns)
 
 
 def max_link_time(fabric: Fabric, flows: Flows, subflows: Routed) -> float:
     """Return the largest load over rate of any link of a two-tier fabric."""
     uplink, downlink = link_slots(fabric, subflows.route)
+    directions = (flows.source, uplink, fabric.up), (flows.target, downlink, fabric.down)
+
     times = [0.0]
-    for leaf, slot, rate in (
-        (flows.source, uplink, fabric.up),
-        (flows.target, downlink, fabric.down),
-    ):
+    for leaf, slot, rate in directions:
+        # The flat index of each subflow's link in rate[leaf, spine, lane].
         link = leaf[subflows.flow] * (fabric.spines * fabric.lanes) + slot
         load = np.bincount(link, subflows.size, rate.size)
         used = np.flatnonzero(load)

@@ -1,6 +1,8 @@
 """Shortest-path trees of many sources, and lists of paths, as flat arrays.
 
-Distances and arc flows are propagated through all trees at once, one depth level at a time.
+`Paths` stores any number of paths in two arrays. `Trees` stores one shortest-path tree per source,
+and propagates distances and traffic through all trees at once, one depth level at a time. This
+avoids Python loops over sources and nodes in the searches on graphs.
 """
 
 import functools
@@ -36,23 +38,25 @@ class Paths:
 
     @property
     def owner(self) -> IntArray:
-        """Path[entry of `arcs`]."""
+        """The path to which each entry of `arcs` belongs."""
         return np.repeat(np.arange(len(self)), np.diff(self.start))
 
     def lists(self) -> list[tuple[int, ...]]:
         """Return the arcs of each path."""
-        arcs, start = self.arcs.tolist(), self.start.tolist()
-        return [tuple(arcs[a:b]) for a, b in itertools.pairwise(start)]
+        arcs = self.arcs.tolist()
+        return [tuple(arcs[begin:end]) for begin, end in itertools.pairwise(self.start.tolist())]
 
     def take(self, selected: IntArray) -> "Paths":
         """Return some of the paths, in the order given."""
         lengths = np.diff(self.start)[selected]
         start = np.concatenate([[0], np.cumsum(lengths)]).astype(np.int64)
-        cell = np.arange(start[-1]) - np.repeat(start[:-1] - self.start[selected], lengths)
-        return Paths(start, self.arcs[cell])
+
+        # All arcs of a path move by the distance between its new and its old start.
+        shift = np.repeat(start[:-1] - self.start[selected], lengths)
+        return Paths(start, self.arcs[np.arange(start[-1]) - shift])
 
     def lengths(self, length: FloatArray) -> FloatArray:
-        """Return the length of each path, for length[arc]; no path is empty."""
+        """Return the sum of length[arc] over the arcs of each path; no path may be empty."""
         return np.add.reduceat(length[self.arcs], self.start[:-1])
 
     def plan(self, flow: IntArray, size: FloatArray) -> ExplicitPathsPlan:
@@ -65,9 +69,14 @@ class Paths:
 
 
 def spans(first: IntArray, count: IntArray) -> tuple[IntArray, IntArray]:
-    """Return (i, first[i] + k) for each i and each k below count[i], as two arrays."""
+    """Concatenate ranges of integers, where range i has count[i] numbers from first[i].
+
+    Returns the range of each number, and the numbers. For first = [5, 2] and count = [2, 3], these
+    are [0, 0, 1, 1, 1] and [5, 6, 2, 3, 4].
+    """
     span = np.repeat(np.arange(len(count)), count)
-    return span, np.arange(len(span)) + (first - np.cumsum(count) + count)[span]
+    position_of_first = np.cumsum(count) - count
+    return span, np.arange(len(span)) + (first - position_of_first)[span]
 
 
 def concatenate_paths(pieces: Sequence[Paths]) -> Paths:
@@ -79,73 +88,99 @@ def concatenate_paths(pieces: Sequence[Paths]) -> Paths:
 
 @dataclass(frozen=True, eq=False)
 class Trees:
-    """One shortest-path tree per source, each in a row. A cell is row * nodes + node."""
+    """One shortest-path tree per source.
+
+    A cell is one node of one tree. Its number, tree * nodes + node, indexes flattened arrays of the
+    shape [tree, node].
+    """
 
     network: ArcNetwork
     into: IntArray
-    """Arc[row, node] by which the tree enters a node; -1 at the source and where it ends."""
+    """Arc[tree, node] by which the tree enters a node; -1 at the source and at unreached nodes."""
 
     @functools.cached_property
     def parent(self) -> IntArray:
-        """The parent of each cell; a root is its own parent."""
-        rows, nodes = self.into.shape
-        tail = np.where(self.into >= 0, self.network.tail[self.into], np.arange(nodes))
-        cell: IntArray = (np.arange(rows)[:, None] * nodes + tail).ravel()
+        """The parent cell of each cell; a cell without an entering arc is its own parent."""
+        trees, nodes = self.into.shape
+        parent_node = np.where(self.into >= 0, self.network.tail[self.into], np.arange(nodes))
+        cell: IntArray = (np.arange(trees)[:, None] * nodes + parent_node).ravel()
         return cell
 
     @functools.cached_property
     def levels(self) -> tuple[IntArray, ...]:
-        """The cells at depth 1, 2, and so on; depths are found by pointer jumping."""
-        depth, jump = (self.into.ravel() >= 0).astype(np.int64), self.parent
-        while (further := depth[jump]).any():
-            depth, jump = depth + further, jump[jump]
-        order = np.argsort(depth, kind="stable")
-        boundaries = np.searchsorted(depth[order], np.arange(1, int(depth.max(initial=0)) + 2))
-        return tuple(order[a:b] for a, b in itertools.pairwise(boundaries.tolist()))
+        """The cells at depth 1, those at depth 2, and so on."""
+        # Pointer jumping: `depth` counts the arcs up to `ancestor`, which each round moves twice as
+        # far up, until it is the root.
+        depth = (self.into.ravel() >= 0).astype(np.int64)
+        ancestor = self.parent
+        while (ancestor_depth := depth[ancestor]).any():
+            depth = depth + ancestor_depth
+            ancestor = ancestor[ancestor]
+
+        by_depth = np.argsort(depth, kind="stable")
+        max_depth = int(depth.max(initial=0))
+        boundaries = np.searchsorted(depth[by_depth], np.arange(1, max_depth + 2))
+        return tuple(by_depth[begin:end] for begin, end in itertools.pairwise(boundaries.tolist()))
 
     def lengths(self, length: FloatArray) -> FloatArray:
-        """Return the length[place] of the path from the source, for length[arc]."""
-        total, into = np.zeros(self.into.size), self.into.ravel()
+        """Return distance[cell] from the source along the tree, given length[arc]."""
+        distance = np.zeros(self.into.size)
+        into = self.into.ravel()
         for level in self.levels:
-            total[level] = total[self.parent[level]] + length[into[level]]
-        return total
+            distance[level] = distance[self.parent[level]] + length[into[level]]
+        return distance
 
     def entering(self, amount: FloatArray) -> FloatArray:
-        """Return the traffic[place] on the arc into each node if amount[place] is sent there."""
+        """Return traffic[cell] on the arc into each cell, if the sources send amount[tree, node].
+
+        That is the sum of the amounts in the cell's subtree.
+        """
         traffic = amount.ravel().copy()
         for level in reversed(self.levels):
             np.add.at(traffic, self.parent[level], traffic[level])
         return traffic
 
     def flow(self, amount: FloatArray) -> FloatArray:
-        """Return the traffic[row, arc] if amount[row, node] is sent down the trees."""
-        rows, nodes = self.into.shape
+        """Return traffic[tree, arc], if the sources send amount[tree, node] down their trees."""
+        trees, nodes = self.into.shape
         arcs = len(self.network.rate)
-        cell = np.flatnonzero(self.into.ravel() >= 0)
-        entry = cell // nodes * arcs + self.into.ravel()[cell]
-        return sum_by(entry, self.entering(amount)[cell], rows, arcs)
+        into = self.into.ravel()
+
+        cell = np.flatnonzero(into >= 0)
+        tree = cell // nodes
+        return sum_by(tree * arcs + into[cell], self.entering(amount)[cell], trees, arcs)
 
     def paths(self, cell: IntArray) -> Paths:
-        """Return the path from the root to each of the given cells."""
-        into, current, path = self.into.ravel(), cell, np.arange(len(cell))
-        owner, arcs = [np.zeros(0, np.int64)], [np.zeros(0, np.int64)]
+        """Return the path from the source to each of the given cells."""
+        into = self.into.ravel()
+
+        # Walk up from all cells at once. Each round notes one arc of every unfinished path.
+        current = cell
+        path = np.arange(len(cell))
+        paths_by_round = [np.zeros(0, np.int64)]
+        arcs_by_round = [np.zeros(0, np.int64)]
         while len(current):
-            inside = into[current] >= 0
-            current, path = current[inside], path[inside]
-            owner.append(path)
-            arcs.append(into[current])
+            is_below_root = into[current] >= 0
+            current = current[is_below_root]
+            path = path[is_below_root]
+            paths_by_round.append(path)
+            arcs_by_round.append(into[current])
             current = self.parent[current]
-        step = np.repeat(np.arange(len(arcs)), [len(piece) for piece in arcs])
-        owners = np.concatenate(owner)
-        order = np.lexsort((-step, owners))
-        start = np.concatenate([[0], np.cumsum(np.bincount(owners, minlength=len(cell)))])
-        return Paths(start.astype(np.int64), np.concatenate(arcs)[order])
+
+        # Sort the arcs by path, and within a path from the last round to the first.
+        round_of_arc = np.repeat(np.arange(len(arcs_by_round)), list(map(len, arcs_by_round)))
+        path_of_arc = np.concatenate(paths_by_round)
+        order = np.lexsort((-round_of_arc, path_of_arc))
+
+        arc_count = np.bincount(path_of_arc, minlength=len(cell))
+        start = np.concatenate([[0], np.cumsum(arc_count)])
+        return Paths(start.astype(np.int64), np.concatenate(arcs_by_round)[order])
 
 
 def shortest_trees(
     network: ArcNetwork, sources: IntArray, length: FloatArray
 ) -> tuple[FloatArray, Trees]:
-    """Return distance[row, node], infinite if unreachable, and the trees (Dijkstra 1959).
+    """Return distance[tree, node], infinite if unreachable, and the trees (Dijkstra 1959).
 
     Lengths are raised to a billionth of the largest, which rules out cycles and needless detours
     over arcs of length zero.

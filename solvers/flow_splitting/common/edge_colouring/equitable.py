@@ -1,9 +1,12 @@
 """Equitable edge colouring of bipartite multigraphs by recursive Euler splits.
 
-With S colours a vertex of degree d gets floor(d/S) or ceil(d/S) edges of every colour (de Werra
-1971): cut every vertex into blocks of S edges, the last one possibly smaller; the blocks form a
-bipartite multigraph of degree S at most, which has a proper colouring with S colours (Koenig 1916).
-No colouring is better: some colour has at least ceil(d/S) edges of the vertex.
+In an equitable colouring with S colours, a vertex of degree d has floor(d/S) or ceil(d/S) edges of
+every colour. Every bipartite multigraph has one (de Werra 1971). With leaves as vertices, equal
+flows as edges and spines as colours, it is a routing with the least possible load on every link.
+
+`colour` divides the colours into two sets and the edges in the same ratio at every vertex, and
+recurses on both parts. An even number of colours needs one Euler split (`halve`), and an odd number
+needs `take_share`. `take_remainder` uses the same splits to remove a subgraph of a given degree.
 """
 
 from dataclasses import dataclass
@@ -33,7 +36,7 @@ class Multigraph:
 
 @dataclass(frozen=True, eq=False)
 class Colouring:
-    """`count` edges of `entry` have `colour`; sorted by entry, then by colour."""
+    """Columns: `count` edges of the graph's `entry` have `colour`. Sorted by entry, then colour."""
 
     entry: IntArray
     colour: IntArray
@@ -45,16 +48,17 @@ def colour(graph: Multigraph, colours: int) -> Colouring:
 
     Multiples of `colours` parallel edges are spread evenly; Euler splits colour the remainder.
     """
-    full = np.flatnonzero(graph.count >= colours)
+    thick = np.flatnonzero(graph.count >= colours)
     spread = _Subgraphs(
-        entry=np.repeat(full, colours),
-        first=np.tile(np.arange(colours), len(full)),
-        count=np.repeat(graph.count[full] // colours, colours),
+        entry=np.repeat(thick, colours),
+        first_colour=np.tile(np.arange(colours), len(thick)),
+        count=np.repeat(graph.count[thick] // colours, colours),
     )
-    rest = graph.count % colours
-    entry = np.flatnonzero(rest)
+
+    leftover = graph.count % colours
+    entry = np.flatnonzero(leftover)
     remainder = _Subgraphs(
-        entry=entry, first=np.zeros(len(entry), dtype=np.int64), count=rest[entry]
+        entry=entry, first_colour=np.zeros(len(entry), dtype=np.int64), count=leftover[entry]
     )
     return _merge([spread, *_split_recursively(graph, remainder, colours)])
 
@@ -63,25 +67,24 @@ def colour(graph: Multigraph, colours: int) -> Colouring:
 class _Subgraphs:
     """Edge-disjoint subgraphs that are split together, each with its own range of colours.
 
-    `count` edges of the graph's `entry` belong to the subgraph whose colours start at `first`.
+    The arrays are columns: `count` edges of the graph's `entry` belong to the subgraph whose range
+    of colours starts at `first_colour`.
     """
 
     entry: IntArray
-    first: IntArray
+    first_colour: IntArray
     count: IntArray
 
     def ends(self, graph: Multigraph) -> tuple[IntArray, IntArray]:
         """Return the ends of the entries, numbered so that subgraphs share no vertex."""
-        width = int(max(graph.left.max(initial=0), graph.right.max(initial=0))) + 1
-        return (
-            self.first * width + graph.left[self.entry],
-            self.first * width + graph.right[self.entry],
-        )
+        vertices = int(max(graph.left.max(initial=0), graph.right.max(initial=0))) + 1
+        offset = self.first_colour * vertices
+        return offset + graph.left[self.entry], offset + graph.right[self.entry]
 
     def with_counts(self, count: IntArray, shift: int = 0) -> "_Subgraphs":
         """Return a copy with new counts and colours shifted by `shift`, without empty entries."""
-        keep = np.flatnonzero(count)
-        return _Subgraphs(entry=self.entry[keep], first=self.first[keep] + shift, count=count[keep])
+        used = np.flatnonzero(count)
+        return _Subgraphs(self.entry[used], self.first_colour[used] + shift, count[used])
 
 
 def _split_recursively(graph: Multigraph, subgraphs: _Subgraphs, colours: int) -> list[_Subgraphs]:
@@ -95,98 +98,121 @@ def _split_recursively(graph: Multigraph, subgraphs: _Subgraphs, colours: int) -
         return [subgraphs]
     if colours % 2 == 0:
         return _split_recursively(graph, _halves(graph, subgraphs, colours // 2), colours // 2)
-    share = 1 << (colours.bit_length() - 1)
-    taken = take_share(*subgraphs.ends(graph), subgraphs.count, colours, share)
+
+    power_of_two = 1 << (colours.bit_length() - 1)
+    taken = take_share(*subgraphs.ends(graph), subgraphs.count, colours, power_of_two)
+    lower = subgraphs.with_counts(taken)
+    upper = subgraphs.with_counts(subgraphs.count - taken, shift=power_of_two)
     return [
-        *_split_recursively(graph, subgraphs.with_counts(taken), share),
-        *_split_recursively(
-            graph, subgraphs.with_counts(subgraphs.count - taken, share), colours - share
-        ),
+        *_split_recursively(graph, lower, power_of_two),
+        *_split_recursively(graph, upper, colours - power_of_two),
     ]
 
 
 def _halves(graph: Multigraph, subgraphs: _Subgraphs, colours: int) -> _Subgraphs:
     """Halve every subgraph by an Euler split, into two with `colours` colours each."""
-    odd = np.flatnonzero(subgraphs.count % 2)
-    left, right = subgraphs.ends(graph)
-    half = halve(left[odd], right[odd])
-    lower = subgraphs.count // 2
-    lower[odd[half]] += 1
-    a, b = subgraphs.with_counts(lower), subgraphs.with_counts(subgraphs.count - lower, colours)
+    lower_count = _half_of_edges(*subgraphs.ends(graph), subgraphs.count)
+    lower = subgraphs.with_counts(lower_count)
+    upper = subgraphs.with_counts(subgraphs.count - lower_count, shift=colours)
     return _Subgraphs(
-        entry=np.concatenate([a.entry, b.entry]),
-        first=np.concatenate([a.first, b.first]),
-        count=np.concatenate([a.count, b.count]),
+        entry=np.concatenate([lower.entry, upper.entry]),
+        first_colour=np.concatenate([lower.first_colour, upper.first_colour]),
+        count=np.concatenate([lower.count, upper.count]),
     )
+
+
+def _half_of_edges(left: IntArray, right: IntArray, count: IntArray) -> IntArray:
+    """Return how many of the parallel edges of each entry are in one half of an Euler split."""
+    # Pairs of parallel edges divide evenly, so only the odd edges need the split.
+    odd = np.flatnonzero(count % 2)
+    is_in_half = halve(left[odd], right[odd])
+    half = count // 2
+    half[odd[is_in_half]] += 1
+    return half
 
 
 def _merge(subgraphs: list[_Subgraphs]) -> Colouring:
     """Return the colouring of single-colour subgraphs, summing the counts per entry and colour."""
     entry = np.concatenate([subgraph.entry for subgraph in subgraphs])
-    colours = np.concatenate([subgraph.first for subgraph in subgraphs])
+    colours = np.concatenate([subgraph.first_colour for subgraph in subgraphs])
     count = np.concatenate([subgraph.count for subgraph in subgraphs])
-    width = int(colours.max(initial=0)) + 1
-    key, group = np.unique(entry * width + colours, return_inverse=True)
+
+    colour_count = int(colours.max(initial=0)) + 1
+    key, group = np.unique(entry * colour_count + colours, return_inverse=True)
     total = np.bincount(group, count, len(key)).astype(np.int64)
-    return Colouring(entry=key // width, colour=key % width, count=total)
+    return Colouring(entry=key // colour_count, colour=key % colour_count, count=total)
 
 
-def take_remainder(graph: Multigraph, degree: int, part: int) -> IntArray:
-    """Return how many edges of each entry to take, at most `part` at any vertex.
+def take_remainder(graph: Multigraph, degree: int, max_taken: int) -> IntArray:
+    """Return how many edges to remove from each entry to lower the degree by `max_taken`.
 
-    `degree` is at least the highest degree of the graph; what is left has at most `degree - part`
-    edges at any vertex. Edges that no vertex needs to lose are left. In a regular graph exactly
-    `part` edges are taken at every vertex, which is the least possible.
+    `degree` is at least the highest degree of the graph. Every vertex loses at most `max_taken`
+    edges, and keeps at most `degree - max_taken`. An edge stays if neither end needs to lose it. In
+    a regular graph every vertex loses exactly `max_taken` edges, which is the least possible.
     """
     taken = np.zeros(len(graph), dtype=np.int64)
-    count, size, wanted = graph.count, degree, part
-    while 0 < wanted < size:
-        # Cut the edges in two shares of known degree; at most one of them is cut further.
-        share = size // 2 if size % 2 == 0 else 1 << (size.bit_length() - 1)
-        chosen = _share(graph, count, size, share)
-        if wanted >= share:
-            taken += chosen
-            count, size, wanted = count - chosen, size - share, wanted - share
+
+    # As in a binary search, divide the undecided edges into two parts of known degree. One part is
+    # taken or kept as a whole, and the other stays undecided.
+    undecided = graph.count
+    undecided_degree = degree
+    missing_degree = max_taken
+    while 0 < missing_degree < undecided_degree:
+        if undecided_degree % 2 == 0:
+            part_degree = undecided_degree // 2
         else:
-            count, size = chosen, share
-    if wanted:
-        taken += count
-    return _release_surplus(graph, taken, degree - part)
+            part_degree = 1 << (undecided_degree.bit_length() - 1)  # The largest power of two.
+        part = _split_off(graph, undecided, undecided_degree, part_degree)
+
+        if missing_degree >= part_degree:
+            taken += part
+            missing_degree -= part_degree
+            undecided = undecided - part
+            undecided_degree -= part_degree
+        else:
+            undecided = part
+            undecided_degree = part_degree
+
+    if missing_degree:
+        taken += undecided
+    return _release_surplus(graph, taken, degree - max_taken)
 
 
-def _share(graph: Multigraph, count: IntArray, size: int, share: int) -> IntArray:
-    """Return edges with at most `share` at any vertex and at most `size - share` left."""
-    chosen = np.zeros(len(count), dtype=np.int64)
+def _split_off(graph: Multigraph, count: IntArray, degree: int, part_degree: int) -> IntArray:
+    """Return the edges per entry of one part of a subgraph, which has count[entry] edges.
+
+    The part has at most `part_degree` edges at a vertex, and leaves at most `degree - part_degree`.
+    """
+    part = np.zeros(len(count), dtype=np.int64)
     used = np.flatnonzero(count)
     if not len(used):
-        return chosen
-    left, right, edges = graph.left[used], graph.right[used], count[used]
-    if 2 * share != size:
-        chosen[used] = take_share(left, right, edges, size, share)
-        return chosen
-    odd = np.flatnonzero(edges % 2)
-    half = halve(left[odd], right[odd])
-    chosen[used] = edges // 2
-    chosen[used[odd[half]]] += 1
-    return chosen
+        return part
+
+    left, right = graph.left[used], graph.right[used]
+    if 2 * part_degree == degree:
+        part[used] = _half_of_edges(left, right, count[used])
+    else:
+        part[used] = take_share(left, right, count[used], degree, part_degree)
+    return part
 
 
 def _release_surplus(graph: Multigraph, taken: IntArray, max_degree: int) -> IntArray:
-    """Return `taken` reduced greedily, while the edges not taken keep within `max_degree`."""
+    """Put taken edges back greedily while both ends stay within `max_degree`; return the others."""
     taken = taken.copy()
-    spare_left, spare_right = [
-        max_degree - np.bincount(end, graph.count - taken).astype(np.int64)
-        for end in (graph.left, graph.right)
-    ]
+    spare_left = max_degree - np.bincount(graph.left, graph.count - taken).astype(np.int64)
+    spare_right = max_degree - np.bincount(graph.right, graph.count - taken).astype(np.int64)
+
     while True:
-        surplus = np.flatnonzero(
-            (taken > 0) & (spare_left[graph.left] > 0) & (spare_right[graph.right] > 0)
-        )
+        has_spare_ends = (spare_left[graph.left] > 0) & (spare_right[graph.right] > 0)
+        surplus = np.flatnonzero((taken > 0) & has_spare_ends)
         if not len(surplus):
             return taken
+
         # One entry per vertex and round, so that no vertex gets back more than it may.
-        surplus = surplus[np.unique(graph.left[surplus], return_index=True)[1]]
-        surplus = surplus[np.unique(graph.right[surplus], return_index=True)[1]]
+        for end in (graph.left, graph.right):
+            _, first_at_vertex = np.unique(end[surplus], return_index=True)
+            surplus = surplus[first_at_vertex]
+
         left, right = graph.left[surplus], graph.right[surplus]
         released = np.minimum(taken[surplus], np.minimum(spare_left[left], spare_right[right]))
         taken[surplus] -= released

@@ -2,6 +2,9 @@
 
 `halve` takes one half. Repeated halving gives an approximate fraction of weighted edges
 (`take_fraction`), or an exact ratio of unweighted ones (`take_share`).
+
+A graph is given by the arrays `left` and `right` of the ends of its edges. If it also has a
+`count`, each entry of these arrays stands for that many parallel edges.
 """
 
 import numpy as np
@@ -24,27 +27,36 @@ def halve(left: IntArray, right: IntArray) -> NDArray[np.bool_]:
     of every pair into each half (Euler partition, Gabow 1976). Only one edge per vertex of odd
     degree is paired with an edge of another vertex.
     """
+    # With an odd number of edges, one left and one right end stay unpaired. A dummy edge is the
+    # mate of both.
     edges = len(left)
-    odd = edges % 2
-    # With an odd number of edges one left and one right end stay over; an extra edge joins them.
-    left_mate, right_mate = _pair_edges(left, odd), _pair_edges(right, odd)
+    dummy_edges = edges % 2
+    left_mate = _pair_edges(left, dummy_edges)
+    right_mate = _pair_edges(right, dummy_edges)
+
+    # Stepping two edges at a time divides each cycle into its even and its odd edges. Of these two
+    # sets, the one with the smallest edge number is taken.
     cycle = _cycle_minima(right_mate[left_mate])
     return np.asarray((cycle < cycle[left_mate])[:edges])
 
 
-def _pair_edges(vertex: IntArray, extra: int) -> IntArray:
-    """Return the mate of each edge; `extra` (0 or 1) edges without a vertex are put at the end."""
+def _pair_edges(vertex: IntArray, dummy_edges: int) -> IntArray:
+    """Return the mate of each edge, given its vertex on one side; dummy edges are numbered last."""
     edges = len(vertex)
     # Numbers of few bits are sorted by radix, several times as fast.
     order = np.argsort(vertex.astype(np.min_scalar_type(vertex.max(initial=0))), kind="stable")
+
+    # The last edge of a vertex of odd degree finds no mate at that vertex.
     first = np.flatnonzero(np.diff(vertex[order], prepend=-1))
     degree = np.diff(first, append=edges)
-    last = (first + degree - 1)[degree % 2 == 1]
-    inner = np.ones(edges, dtype=bool)
-    inner[last] = False
-    # Consecutive edges are mates: first within each vertex, then the leftovers of odd degrees.
-    sequence = np.concatenate([order[inner], order[last], np.arange(edges, edges + extra)])
-    mate = np.empty(edges + extra, dtype=np.int64)
+    leftover = (first + degree - 1)[degree % 2 == 1]
+    has_local_mate = np.ones(edges, dtype=bool)
+    has_local_mate[leftover] = False
+
+    # Consecutive edges are mates: first within each vertex, then among the leftovers.
+    dummy = np.arange(edges, edges + dummy_edges)
+    sequence = np.concatenate([order[has_local_mate], order[leftover], dummy])
+    mate = np.empty(edges + dummy_edges, dtype=np.int64)
     mate[sequence[0::2]] = sequence[1::2]
     mate[sequence[1::2]] = sequence[0::2]
     return mate
@@ -60,35 +72,41 @@ def _cycle_minima(successor: IntArray) -> IntArray:
         smaller = np.minimum(minimum, minimum[successor])
         if np.array_equal(smaller, minimum):
             return minimum
-        minimum, successor = smaller, successor[successor]
+        minimum = smaller
+        successor = successor[successor]
 
 
 def take_fraction(
     left: IntArray, right: IntArray, weight: FloatArray, share: float
 ) -> NDArray[np.bool_]:
-    """Return edges that make up about `share` of the weight at every vertex; no edge is cut.
+    """Return a mask of edges that make up about `share` of the weight at every vertex.
 
     The edges are halved by Euler splits, once for every binary digit of the share. Edges of similar
     weight are paired, so the halves at a vertex differ by at most the weight of one edge, and
     usually by much less.
     """
     chosen = np.zeros(len(left), dtype=bool)
-    rest = np.argsort(-weight, kind="stable")
+    undecided = np.argsort(-weight, kind="stable")
     for _ in range(DIGITS):
-        if share <= 0.0 or not len(rest):
+        if share <= 0.0 or not len(undecided):
             return chosen
-        half = halve(left[rest], right[rest])
+
+        half = halve(left[undecided], right[undecided])
         share *= 2
-        if share >= 1.0:
-            chosen[rest[half]] = True
-            rest, share = rest[~half], share - 1.0
+        if share >= 1.0:  # The digit is 1: choose this half, and go on with the other.
+            chosen[undecided[half]] = True
+            undecided = undecided[~half]
+            share -= 1.0
         else:
-            rest = rest[half]
+            undecided = undecided[half]
     return chosen
 
 
 def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part: int) -> IntArray:
     """Choose `part` edges out of every `size` edges of each vertex.
+
+    Halving alone can only divide by powers of two. The graph is therefore inflated to such a degree
+    first (after Alon 2003, "A simple algorithm for edge-coloring bipartite multigraphs").
 
     Parameters
     ----------
@@ -105,36 +123,38 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
         How many edges of each entry are chosen. Of a vertex of degree q * size + r (r < size)
         between q * part and q * part + min(r, part) edges are chosen, and between
         q * (size - part) and q * (size - part) + min(r, size - part) are left.
-
-    The edges of a vertex are cut into blocks of `size`, each a vertex of its own (de Werra 1971),
-    and short blocks are filled up. In the regular graph that results, every edge is repeated
-    alpha times and every block gets beta extra edges, so that the degree is a power of two; then
-    the graph is halved until `part` edges per block are left, always keeping the half with fewer
-    extra edges, until there are none (after Alon 2003, "A simple algorithm for edge-coloring
-    bipartite multigraphs").
     """
     if part == size:
         return count
-    entry, row, amount = _cut_blocks(left, count, size)
-    piece, column, amount = _cut_blocks(right[entry], amount, size)
-    entry, row = entry[piece], row[piece]
-    real = len(row)
-    row, column, amount = _make_regular(row, column, amount, size)
-    blocks = int(row.max()) + 1
+
+    # Divide the edges of every vertex into blocks of `size`, each a new vertex (de Werra 1971).
+    # An entry that spans several blocks becomes several pieces.
+    entry, left_block, edges = _cut_blocks(left, count, size)
+    piece, right_block, edges = _cut_blocks(right[entry], edges, size)
+    entry, left_block = entry[piece], left_block[piece]
+    real_pieces = len(left_block)
+
+    left_block, right_block, edges = _make_regular(left_block, right_block, edges, size)
+    blocks = int(left_block.max()) + 1
+
+    # Repeat every edge alpha times, and join left block i to right block i by beta dummy edges.
+    # Every block then has the degree part * 2^rounds.
     alpha, beta, rounds = _repetition(size, part, blocks)
-    row = np.concatenate([row, np.arange(blocks)])
-    column = np.concatenate([column, np.arange(blocks)])
-    extra_from = len(amount)
-    amount = np.concatenate([alpha * amount, np.full(blocks, beta)])
+    first_dummy = len(edges)
+    left_block = np.concatenate([left_block, np.arange(blocks)])
+    right_block = np.concatenate([right_block, np.arange(blocks)])
+    edges = np.concatenate([alpha * edges, np.full(blocks, beta)])
+
+    # Each round at least halves the dummy edges, so none is left in the end.
     for _ in range(rounds):
-        amount = _better_half(row, column, amount, extra_from)
-    return np.bincount(entry, amount[:real], len(left)).astype(np.int64)
+        edges = _half_with_fewer_dummies(left_block, right_block, edges, first_dummy)
+    return np.bincount(entry, edges[:real_pieces], len(left)).astype(np.int64)
 
 
 def _repetition(size: int, part: int, blocks: int) -> tuple[int, int, int]:
     """Return (alpha, beta, rounds) with alpha size + beta = part 2^rounds, beta blocks < 2^rounds.
 
-    Then halving `rounds` times leaves `part` edges per block, and less than one extra edge.
+    Then halving `rounds` times leaves `part` edges per block, and less than one dummy edge.
     """
     rounds = 0
     while True:
@@ -144,52 +164,70 @@ def _repetition(size: int, part: int, blocks: int) -> tuple[int, int, int]:
         rounds += 1
 
 
-def _better_half(row: IntArray, column: IntArray, amount: IntArray, extra_from: int) -> IntArray:
-    """Return the amounts of the half that has fewer of the extra edges, which stand at the end."""
-    odd = np.flatnonzero(amount % 2)
-    half = halve(row[odd], column[odd])
+def _half_with_fewer_dummies(
+    left: IntArray, right: IntArray, count: IntArray, first_dummy: int
+) -> IntArray:
+    """Return the counts of the half that has fewer edges in the entries from `first_dummy` on."""
+    # Pairs of parallel edges divide evenly, so only the odd edges need an Euler split.
+    odd = np.flatnonzero(count % 2)
+    is_in_first = halve(left[odd], right[odd])
+
     halves = []
-    for taken in (odd[half], odd[~half]):
-        share = amount // 2
-        share[taken] += 1
-        halves.append(share)
-    return min(halves, key=lambda share: int(share[extra_from:].sum()))
+    for rounded_up in (odd[is_in_first], odd[~is_in_first]):
+        half = count // 2
+        half[rounded_up] += 1
+        halves.append(half)
+    return min(halves, key=lambda half: int(half[first_dummy:].sum()))
 
 
 def _cut_blocks(
     vertex: IntArray, count: IntArray, size: int
 ) -> tuple[IntArray, IntArray, IntArray]:
-    """Cut the edges of each vertex into blocks; return (entry, block, count) of each piece."""
+    """Divide the edges of each vertex into blocks of `size`, of which the last may be smaller.
+
+    A piece is the part of an entry that lies in one block. Returns the entry, the block and the
+    number of edges of each piece.
+    """
     order = np.argsort(vertex, kind="stable")
-    first = np.flatnonzero(np.diff(vertex[order], prepend=-1))
-    length = np.diff(first, append=len(vertex))
+    first_entry = np.flatnonzero(np.diff(vertex[order], prepend=-1))
+    entries_per_vertex = np.diff(first_entry, append=len(vertex))
+
+    # Number the edges of each vertex from 0. An entry has those from `begin` up to `end`.
     end = np.cumsum(count[order])
     begin = end - count[order]
-    offset = np.repeat(begin[first], length)
-    begin, end = begin - offset, end - offset
-    first_block, last_block = begin // size, (end - 1) // size
-    # Number the blocks consecutively across vertices.
-    blocks = last_block[first + length - 1] + 1
-    base = np.repeat(np.cumsum(blocks) - blocks, length)
+    earlier_edges = np.repeat(begin[first_entry], entries_per_vertex)
+    begin, end = begin - earlier_edges, end - earlier_edges
+    first_block = begin // size
+    last_block = (end - 1) // size
+
+    # An entry has one piece in each block from its first to its last.
     pieces = last_block - first_block + 1
-    piece = np.repeat(np.arange(len(order)), pieces)
-    step = np.arange(len(piece)) - np.repeat(np.cumsum(pieces) - pieces, pieces)
-    block = first_block[piece] + step
-    amount = np.minimum(end[piece], (block + 1) * size) - np.maximum(begin[piece], block * size)
-    return order[piece], base[piece] + block, amount
+    entry = np.repeat(np.arange(len(order)), pieces)
+    rank_in_entry = np.arange(len(entry)) - np.repeat(np.cumsum(pieces) - pieces, pieces)
+    block = first_block[entry] + rank_in_entry
+    edges = np.minimum(end[entry], (block + 1) * size) - np.maximum(begin[entry], block * size)
+
+    # Number the blocks consecutively across vertices.
+    blocks_per_vertex = last_block[first_entry + entries_per_vertex - 1] + 1
+    earlier_blocks = np.repeat(np.cumsum(blocks_per_vertex) - blocks_per_vertex, entries_per_vertex)
+    return order[entry], earlier_blocks[entry] + block, edges
 
 
 def _make_regular(
-    row: IntArray, column: IntArray, amount: IntArray, size: int
+    left: IntArray, right: IntArray, count: IntArray, degree: int
 ) -> tuple[IntArray, IntArray, IntArray]:
-    """Add edges until every block on either side has `size` edges."""
-    blocks = max(int(row.max()), int(column.max())) + 1
-    # North-west corner rule: overlaps of the two sides' cumulative deficits become edges.
-    ends = [np.cumsum(size - np.bincount(side, amount, blocks)) for side in (row, column)]
-    cuts = np.unique(np.concatenate([[0.0], *ends])).astype(np.int64)
-    fill_row, fill_column = (np.searchsorted(end, cuts[:-1], side="right") for end in ends)
+    """Return the graph with entries appended, so that every vertex has `degree` edges."""
+    vertices = max(int(left.max()), int(right.max())) + 1
+
+    # North-west corner rule: lay the missing edges of each side end to end. Where the intervals of
+    # a left and a right vertex overlap, that many edges join the two.
+    left_end = np.cumsum(degree - np.bincount(left, count, vertices))
+    right_end = np.cumsum(degree - np.bincount(right, count, vertices))
+    boundaries = np.unique(np.concatenate([[0.0], left_end, right_end])).astype(np.int64)
+    new_left = np.searchsorted(left_end, boundaries[:-1], side="right")
+    new_right = np.searchsorted(right_end, boundaries[:-1], side="right")
     return (
-        np.concatenate([row, fill_row]),
-        np.concatenate([column, fill_column]),
-        np.concatenate([amount, np.diff(cuts)]),
+        np.concatenate([left, new_left]),
+        np.concatenate([right, new_right]),
+        np.concatenate([count, np.diff(boundaries)]),
     )

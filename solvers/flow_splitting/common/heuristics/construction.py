@@ -1,7 +1,11 @@
 """Initial routes on a multi-tier fabric, by hierarchical edge colouring or by random hashing.
 
-A route chooses a plane or lane, a spine and a core switch. Colouring balances all three choices but
-ignores failures; `rehash_broken` then moves subflows off the links that are down.
+A route chooses a lane (a parallel link, or a plane), a spine and a core switch. `colour_routes`
+balances all three choices but ignores failures; `rehash_broken` then moves subflows off the links
+that are down. `random_routes` places subflows as ECMP does.
+
+A tier is one direction of one layer of links. `routes.ends[tier][flow]` is the host, leaf or pod
+at which a flow uses that tier, or -1 if the flow skips it.
 """
 
 import numpy as np
@@ -17,16 +21,17 @@ from planner.solvers.flow_splitting.common.edge_colouring.euler_splits import ha
 FIT_FACTOR = 1 + 1e-9
 """Factor by which rounding error may exceed a target time."""
 
-_LEAF_TIER, _POD_TIER = 0, 2
-"""Indices in `Routes.ends` of the sending side; the receiving side follows each."""
+_LEAF_TIER = 0
+_POD_TIER = 2
+"""Indices in `Routes.ends` of the upward tiers. The matching downward tier has the next index."""
 
 
 def merge_subflows(*pieces: Routed) -> Routed:
     """Concatenate subflows and sort them by flow, merging those of one flow on one route."""
     flow, route, size = map(np.concatenate, zip(*pieces, strict=True))
-    key = flow * (route.max(initial=0) + 1) + route
-    _, first, place = np.unique(key, return_index=True, return_inverse=True)
-    return Routed(flow[first], route[first], sum_by(place, size, len(first)))
+    flow_and_route = flow * (route.max(initial=0) + 1) + route
+    _, first, merged = np.unique(flow_and_route, return_index=True, return_inverse=True)
+    return Routed(flow[first], route[first], sum_by(merged, size, len(first)))
 
 
 def serves_every_flow(routes: Routes, subflows: Routed) -> bool:
@@ -38,69 +43,116 @@ def serves_every_flow(routes: Routes, subflows: Routed) -> bool:
 def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     """Split each flow into pieces[flow] equal subflows, and balance them as if no link were down.
 
-    Each choice is made one prime factor p at a time, by an equitable edge colouring with p colours.
-    Its vertices are blocks of p similar subflows: of one host, then of the remainders at one leaf,
-    then at one pod. As these nest, halving equal flows between pods balances every tier at once.
+    The subflows choose a lane, then a spine, then a core switch. A choice among n options is made
+    one prime factor of n at a time: for 6 spines, first among 2 halves, then among 3 spines of the
+    half. Each of these decisions is one edge colouring (see `_colour_subflows`).
     """
+    # Sorting by size puts subflows of similar size into the same block.
     flow = np.repeat(routes.routed, pieces[routes.routed])
     size = routes.flows.size[flow] / pieces[flow]
-    order = np.argsort(-size, kind="stable")
-    flow, size, fabric = flow[order], size[order], routes.fabric
-    pods = [] if fabric.core is None else [_POD_TIER]
-    ports = [] if fabric.port is None else [len(routes.ends) - 2]
-    group, chosen = np.zeros_like(flow), []
-    # The tiers whose links depend on the choice of lane, of spine and of core.
-    affected = [*ports, _LEAF_TIER, *pods], [_LEAF_TIER, *pods], pods
-    for tiers, count in zip(affected, routes.shape, strict=False):
+    largest_first = np.argsort(-size, kind="stable")
+    flow = flow[largest_first]
+    size = size[largest_first]
+
+    # The upward tiers whose links depend on each choice, from the hosts towards the core.
+    core_tiers = [] if routes.fabric.core is None else [_POD_TIER]
+    spine_tiers = [_LEAF_TIER, *core_tiers]
+    port_tiers = [] if routes.fabric.port is None else [len(routes.ends) - 2]
+    lane_tiers = [*port_tiers, *spine_tiers]
+    lanes, spines, cores, _ = routes.shape
+
+    # Subflows are in the same group while all their decisions agree.
+    group = np.zeros_like(flow)
+    choices = []
+    for tiers, options in (lane_tiers, lanes), (spine_tiers, spines), (core_tiers, cores):
         choice = np.zeros_like(flow)
-        for prime in _prime_factors(count):
-            active = np.flatnonzero(np.maximum(*routes.ends[tiers[0] : tiers[0] + 2])[flow] >= 0)
-            flow_key = [flow[active]] if len(flow) > len(routes.routed) else []
-            keys = (
-                [routes.ends[tier + side][flow[active]] + 1 for tier in tiers] for side in (0, 1)
-            )
-            left, right = (
-                _blocks(group[active], flow_key + side_keys, prime) for side_keys in keys
-            )
-            edge_colour = np.zeros_like(flow)
-            edge_colour[active] = _colour_edges(left, right, prime) if len(active) else 0
-            choice, group = choice * prime + edge_colour, group * prime + edge_colour
-        chosen.append(choice)
-    lane, spine, core = chosen
+        for prime in _prime_factors(options):
+            decision = _colour_subflows(routes, flow, group, tiers, prime)
+            choice = choice * prime + decision
+            group = group * prime + decision
+        choices.append(choice)
+
+    lane, spine, core = choices
     return Routed(flow, routes.number(lane, spine, core, lane), size)
 
 
+def _colour_subflows(
+    routes: Routes, flow: IntArray, group: IntArray, tiers: list[int], colours: int
+) -> IntArray:
+    """Return a colour for each subflow, such that the links of `tiers` carry all colours evenly.
+
+    On the sending side, the subflows of each group are put into blocks of `colours`: first those of
+    one flow, then the leftovers of one host, of one leaf and of one pod. The receiving side does
+    the same. Each subflow is then an edge between two blocks, and an equitable edge colouring gives
+    the subflows of a block different colours. As the blocks nest, this balances all tiers at once.
+    """
+    # Subflows that skip the lowest tier have no choice to make, and keep colour 0.
+    lowest = tiers[0]
+    uses_tier = np.maximum(routes.ends[lowest], routes.ends[lowest + 1]) >= 0
+    active = np.flatnonzero(uses_tier[flow])
+    active_flow = flow[active]
+
+    has_split_flows = len(flow) > len(routes.routed)
+    flow_keys = [active_flow] if has_split_flows else []
+    sender_keys = [routes.ends[tier][active_flow] + 1 for tier in tiers]
+    receiver_keys = [routes.ends[tier + 1][active_flow] + 1 for tier in tiers]
+    sender_block = _blocks(group[active], flow_keys + sender_keys, colours)
+    receiver_block = _blocks(group[active], flow_keys + receiver_keys, colours)
+
+    subflow_colour = np.zeros_like(flow)
+    if len(active):
+        subflow_colour[active] = _colour_edges(sender_block, receiver_block, colours)
+    return subflow_colour
+
+
 def _prime_factors(number: int) -> list[int]:
-    prime = next((divisor for divisor in range(2, number + 1) if number % divisor == 0), None)
-    return [] if prime is None else [prime, *_prime_factors(number // prime)]
+    """Return the prime factors in ascending order, with repetitions."""
+    for divisor in range(2, number + 1):
+        if number % divisor == 0:
+            return [divisor, *_prime_factors(number // divisor)]
+    return []
 
 
 def _blocks(group: IntArray, keys: list[IntArray], size: int) -> IntArray:
-    """Return block[subflow]: blocks of `size` with equal group and key.
+    """Return block[subflow], where a block has up to `size` subflows with equal group and key.
 
-    Subflows that do not fill a block under one key are grouped again under the next.
+    Subflows that fill no block under one key are grouped again under the next. A switch's key is 0
+    if the subflow skips its tier. A block is numbered by its first subflow.
     """
-    block, rest = np.empty_like(group), np.arange(len(group))
+    block = np.empty_like(group)
+    leftover = np.arange(len(group))
     for level, key in enumerate(keys):
-        owner = group[rest] * (key.max(initial=0) + 1) + key[rest]
-        goes_higher = keys[min(level + 1, len(keys) - 1)][rest] > 0
-        order = np.argsort(2 * owner + goes_higher, kind="stable")
-        rest, first = rest[order], np.flatnonzero(np.diff(owner[order], prepend=-1))
-        count = np.diff(first, append=len(rest))
-        rank = np.arange(len(rest)) - np.repeat(first, count)
-        block[rest] = rest[np.arange(len(rest)) - rank % size]
-        rest = rest[rank >= np.repeat(count - count % size, count)]
+        # Sort into buckets of equal group and key. Subflows that also use the next tier come last
+        # in their bucket, so that they are the ones that are left over.
+        bucket = group[leftover] * (key.max(initial=0) + 1) + key[leftover]
+        next_key = keys[min(level + 1, len(keys) - 1)]
+        uses_next_tier = next_key[leftover] > 0
+        order = np.argsort(2 * bucket + uses_next_tier, kind="stable")
+        leftover = leftover[order]
+
+        bucket_start = np.flatnonzero(np.diff(bucket[order], prepend=-1))
+        bucket_size = np.diff(bucket_start, append=len(leftover))
+        position = np.arange(len(leftover))
+        rank_in_bucket = position - np.repeat(bucket_start, bucket_size)
+        block[leftover] = leftover[position - rank_in_bucket % size]
+
+        in_full_blocks = bucket_size - bucket_size % size
+        leftover = leftover[rank_in_bucket >= np.repeat(in_full_blocks, bucket_size)]
     return block
 
 
 def _colour_edges(left: IntArray, right: IntArray, colours: int) -> IntArray:
+    """Return colour[edge] of an equitable colouring, given the two ends of each edge."""
     if colours == 2:
         return halve(left, right).astype(np.int64)
-    key = left * len(right) + right
-    _, first, count = np.unique(key, return_index=True, return_counts=True)
+
+    # `colour` takes parallel edges as one entry with a count.
+    ends = left * len(right) + right
+    _, first, count = np.unique(ends, return_index=True, return_counts=True)
     colouring = colour(Multigraph(left[first], right[first], count), colours)
-    edge_colour = np.empty_like(key)
-    edge_colour[np.argsort(key, kind="stable")] = np.repeat(colouring.colour, colouring.count)
+
+    edge_colour = np.empty_like(ends)
+    edge_colour[np.argsort(ends, kind="stable")] = np.repeat(colouring.colour, colouring.count)
     return edge_colour
 
 
@@ -112,19 +164,29 @@ def random_routes(routes: Routes, rng: np.random.Generator, pieces: PerFlow = 1)
 
 
 def rehash_broken(routes: Routes, subflows: Routed, rng: np.random.Generator) -> Routed:
-    """Give each subflow whose path is down a random working path."""
-    route, broken = subflows.route.copy(), np.arange(len(subflows.flow))
-    while len(broken := broken[routes.width(subflows.flow[broken], route[broken]) == 0]):
-        route[broken] = _draw_route(routes, subflows.flow[broken], rng)
-    return subflows._replace(route=route)
+    """Give each subflow whose path is down a random working path, by rejection sampling."""
+    route = subflows.route.copy()
+    unchecked = np.arange(len(subflows.flow))
+    while True:
+        is_down = routes.width(subflows.flow[unchecked], route[unchecked]) == 0
+        if not is_down.any():
+            return subflows._replace(route=route)
+
+        unchecked = unchecked[is_down]
+        route[unchecked] = _draw_route(routes, subflows.flow[unchecked], rng)
 
 
 def _draw_route(routes: Routes, flow: IntArray, rng: np.random.Generator) -> IntArray:
     """Return a random route for each flow, whether or not it works."""
     up, spine, core, down = routes.choices(rng.integers(routes.count, size=len(flow)))
+
+    # A route has the number 0 for each switch that it skips.
     if routes.fabric.core is not None:
-        core[routes.ends[_POD_TIER][flow] < 0] = 0
-    is_local = routes.ends[_LEAF_TIER][flow] < 0
+        stays_in_pod = routes.ends[_POD_TIER][flow] < 0
+        core[stays_in_pod] = 0
+
     # A flow within one leaf uses a spine only to get around a port that is down.
-    is_local &= routes.width(flow, routes.number(up, np.zeros_like(spine), core, up)) > 0
-    return routes.number(up, np.where(is_local, 0, spine), core, np.where(is_local, up, down))
+    stays_in_leaf = routes.ends[_LEAF_TIER][flow] < 0
+    direct_route = routes.number(up, np.zeros_like(spine), core, up)
+    is_direct = stays_in_leaf & (routes.width(flow, direct_route) > 0)
+    return routes.number(up, np.where(is_direct, 0, spine), core, np.where(is_direct, up, down))

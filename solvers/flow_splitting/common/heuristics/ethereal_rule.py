@@ -6,6 +6,8 @@ assigned to the paths round-robin, regardless of rates. A leaf that is itself a 
 host.
 """
 
+from typing import NamedTuple
+
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -16,20 +18,36 @@ from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.common.answer import cannot_list
 from planner.solvers.flow_splitting.common.subflows import no_subflows, on_slots
+from planner.solvers.flow_splitting.common.trees import spans
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import LeafPairs, pair_rates
+
+
+class _Groups(NamedTuple):
+    """The flows that leave their leaf, in groups with the same sender and destination leaf."""
+
+    flow: IntArray
+    """The numbers of the flows, sorted by group."""
+    size: FloatArray
+    """The size of each of these flows."""
+    first: IntArray
+    """The position in `flow` at which each group begins."""
+    count: IntArray
+    """The number of flows in each group."""
 
 
 def why_not_covered(instance: FlowSplitting) -> str | None:
     """Return why the published rule does not cover the instance, or `None`."""
     fabric = instance.view.fabric
-    if (reason := cannot_list(instance)) is not None or fabric is None:
+    reason = cannot_list(instance)
+    if reason is not None or fabric is None:
         return reason
     for step in instance.view.steps:
         if isinstance(step.traffic, AllPairs) or step.traffic.equal_size is not None:
             continue
-        flows = step.traffic
-        _, size, first, count = _groups(fabric, flows)
-        if len(size) and (size != np.repeat(size[first], count)).any():
+
+        groups = _group_flows(fabric, step.traffic)
+        size_of_first = np.repeat(groups.size[groups.first], groups.count)
+        if (groups.size != size_of_first).any():
             return (
                 f"in step `{step.label}` a host sends flows of different sizes to one leaf, which "
                 "the published rule does not cover"
@@ -37,16 +55,18 @@ def why_not_covered(instance: FlowSplitting) -> str | None:
     return None
 
 
-def _groups(fabric: Fabric, flows: Flows) -> tuple[IntArray, FloatArray, IntArray, IntArray]:
-    """Sort flows by (sender, target leaf); return flows, sizes, group starts and group lengths."""
-    hosts = len(fabric.host_leaf)
-    host, leaf = flows.source_host[flows.crosses], flows.source[flows.crosses]
-    sender = np.where(host >= 0, host, hosts + leaf)
+def _group_flows(fabric: Fabric, flows: Flows) -> _Groups:
+    """Group the flows that leave their leaf by sender and destination leaf."""
+    # A flow without a host (-1) is sent by its leaf. Such senders are numbered after the hosts.
+    host = flows.source_host[flows.crosses]
+    leaf = flows.source[flows.crosses]
+    sender = np.where(host >= 0, host, len(fabric.host_leaf) + leaf)
+
     key = sender * fabric.leaves + flows.target[flows.crosses]
     order = np.argsort(key, kind="stable")
     flow = flows.crosses[order]
     _, first, count = np.unique(key[order], return_index=True, return_counts=True)
-    return flow, flows.size[flow], first, count
+    return _Groups(flow, flows.size[flow], first, count)
 
 
 def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
@@ -54,25 +74,29 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     flows = step.flows
     if not len(flows.crosses):
         return no_subflows()
-    flow, size, first, count = _groups(fabric, flows)
-    # The surviving paths of each pair of leaves in order: slots with both links up come first.
-    key, pair = np.unique(
-        flows.source[flow] * fabric.leaves + flows.target[flow], return_inverse=True
-    )
-    is_working = (
-        pair_rates(fabric, LeafPairs(*np.divmod(key, fabric.leaves), np.ones_like(key))) > 0
-    )
-    path, paths = np.argsort(~is_working, axis=1, kind="stable"), is_working.sum(axis=1)[pair]
-    group = np.repeat(np.arange(len(first)), count)
-    index, total = np.arange(len(flow)) - first[group], count[group]
-    remainder = total % paths
-    is_unsplit = index < total - remainder
-    subflows = np.where(is_unsplit, 1, paths // np.gcd(remainder, paths))
-    # The unsplit flows fill complete rounds, so the split ones start again at path 0.
-    turn = np.where(is_unsplit, index, (index - (total - remainder)) * subflows)
-    parent = np.repeat(np.arange(len(flow)), subflows)
-    turn = (
-        turn[parent] + np.arange(len(parent)) - np.repeat(np.cumsum(subflows) - subflows, subflows)
-    )
-    slot = path[pair[parent], turn % paths[parent]]
-    return on_slots(fabric, flow[parent], slot, (size / subflows)[parent])
+
+    groups = _group_flows(fabric, flows)
+    flow = groups.flow
+
+    # A path is a slot: a spine with one of its parallel links. A stable sort puts the working slots
+    # of each pair of leaves at the front of its row in slots[pair, path].
+    pair_key = flows.source[flow] * fabric.leaves + flows.target[flow]
+    keys, pair = np.unique(pair_key, return_inverse=True)
+    pairs = LeafPairs(*np.divmod(keys, fabric.leaves), np.ones_like(keys))
+    is_working = pair_rates(fabric, pairs) > 0
+    slots = np.argsort(~is_working, axis=1, kind="stable")
+
+    # The n, s and r of the rule, for each flow. The last r flows of a group are split.
+    group, rank_in_group = spans(np.zeros_like(groups.count), groups.count)
+    n = groups.count[group]
+    s = is_working.sum(axis=1)[pair]
+    r = n % s
+    is_unsplit = rank_in_group < n - r
+    subflow_count = np.where(is_unsplit, 1, s // np.gcd(r, s))
+
+    # The subflows of a group take consecutive turns in the round robin. The unsplit flows fill
+    # complete rounds, so the split ones start again at turn 0.
+    first_turn = np.where(is_unsplit, rank_in_group, (rank_in_group - (n - r)) * subflow_count)
+    parent, turn = spans(first_turn, subflow_count)  # For each subflow: its flow and its turn.
+    slot = slots[pair[parent], turn % s[parent]]
+    return on_slots(fabric, flow[parent], slot, (groups.size / subflow_count)[parent])

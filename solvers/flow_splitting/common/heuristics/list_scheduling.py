@@ -22,29 +22,39 @@ def list_schedule(fabric: Fabric, flows: Flows, order: IntArray) -> Routed:
     A path's time is the larger load over rate of its two links, including the new flow. Ties go to
     the first spine. Of parallel links, the least loaded is taken on either side.
     """
-    up_load, down_load = np.zeros(fabric.up.shape), np.zeros(fabric.down.shape)
+    up_load = np.zeros(fabric.up.shape)  # By [leaf, spine, lane], where lanes are parallel links.
+    down_load = np.zeros(fabric.down.shape)
     spine, up_lane, down_lane = (np.zeros(len(order), dtype=np.int64) for _ in range(3))
+
     for batch in independent_batches(flows.source[order], flows.target[order], fabric.leaves):
         flow = order[batch]
         source, target, size = flows.source[flow], flows.target[flow], flows.size[flow]
-        up_time, up = _best_lane(up_load[source], fabric.up[source], size)
-        down_time, down = _best_lane(down_load[target], fabric.down[target], size)
-        best = np.maximum(up_time, down_time).argmin(axis=1)
-        row = np.arange(len(batch))
-        spine[batch], up_lane[batch], down_lane[batch] = best, up[row, best], down[row, best]
-        up_load[source, best, up_lane[batch]] += size
-        down_load[target, best, down_lane[batch]] += size
+
+        up_time, best_up_lane = _best_lane(up_load[source], fabric.up[source], size)
+        down_time, best_down_lane = _best_lane(down_load[target], fabric.down[target], size)
+        best_spine = np.maximum(up_time, down_time).argmin(axis=1)
+
+        in_batch = np.arange(len(batch))
+        spine[batch] = best_spine
+        up_lane[batch] = best_up_lane[in_batch, best_spine]
+        down_lane[batch] = best_down_lane[in_batch, best_spine]
+
+        up_load[source, best_spine, up_lane[batch]] += size
+        down_load[target, best_spine, down_lane[batch]] += size
     return on_paths(fabric, order, spine, flows.size[order], up_lane, down_lane)
 
 
 def longest_first(fabric: Fabric, flows: Flows, tie_order: IntArray | None = None) -> Routed:
-    """Route flows by the LPT rule; those of equal size are taken in `tie_order`, or by number."""
+    """Route the largest flow first (LPT); equal flows are taken in `tie_order`, or by number."""
     flow = flows.crosses if tie_order is None else tie_order
     return list_schedule(fabric, flows, flow[np.argsort(-flows.size[flow], kind="stable")])
 
 
 def _best_lane(load: FloatArray, rate: FloatArray, size: FloatArray) -> tuple[FloatArray, IntArray]:
-    """Return the least time [flow, spine] of a lane with the flow on it, and that lane."""
+    """Return the earliest finishing time of each flow at each spine, and the lane that gives it.
+
+    `load` and `rate` are by [flow, spine, lane], and both results by [flow, spine].
+    """
     total = load + size[:, None, None]
     time = np.divide(total, rate, out=np.full_like(total, np.inf), where=rate > 0)
     if time.shape[2] == 1:
@@ -53,13 +63,22 @@ def _best_lane(load: FloatArray, rate: FloatArray, size: FloatArray) -> tuple[Fl
 
 
 def independent_batches(source: IntArray, target: IntArray, leaves: int) -> Iterator[IntArray]:
-    """Yield positions of flows that share no leaf, each after all earlier flows at its leaves."""
-    sent, received, batches = [0] * leaves, [0] * leaves, []
+    """Yield the positions of the flows in batches, within which no sender or receiver repeats.
+
+    A flow's batch comes after those of all earlier flows with the same sender or receiver.
+    """
+    # The first batch in which each leaf can send again, and receive again.
+    next_send = [0] * leaves
+    next_receive = [0] * leaves
+
     # This cannot be vectorised: each batch number depends on the earlier ones.
-    for i, j in zip(source.tolist(), target.tolist(), strict=True):
-        number = max(sent[i], received[j])
-        sent[i] = received[j] = number + 1
-        batches.append(number)
-    batch_of = np.array(batches, dtype=np.int64)
-    order = np.argsort(batch_of, kind="stable")
-    yield from np.split(order, np.cumsum(np.bincount(batch_of))[:-1])
+    batches = []
+    for sender, receiver in zip(source.tolist(), target.tolist(), strict=True):
+        batch = max(next_send[sender], next_receive[receiver])
+        next_send[sender] = next_receive[receiver] = batch + 1
+        batches.append(batch)
+
+    batch_of_flow = np.array(batches, dtype=np.int64)
+    by_batch = np.argsort(batch_of_flow, kind="stable")
+    batch_ends = np.cumsum(np.bincount(batch_of_flow))
+    yield from np.split(by_batch, batch_ends[:-1])

@@ -1,9 +1,11 @@
 """McNaughton's wrap-around rule (1959), vectorised, and its best grouping for unit-size flows.
 
-Items (flows) are laid end to end and split where a bin (link) is full. A group of b bins with g
-items then has at most g + b - 1 pieces, so r items in s bins that form K independent groups have r
-+ s - K. `split_unit_flows` maximises K by dynamic programming; with equal, exactly full bins, K =
-gcd(r, s).
+`wrap_around` lays items (flows) end to end, and splits them where a bin (link) is full. A group of
+b bins with g items then has at most g + b - 1 pieces.
+
+Every further group saves a piece: r items in s bins that form K independent groups have at most
+r + s - K pieces. `split_unit_flows` therefore partitions the bins into as many groups as can still
+hold all flows, by dynamic programming. With equal, exactly full bins, K = gcd(r, s).
 """
 
 import itertools
@@ -17,12 +19,11 @@ from planner.models.base.arrays import FloatArray, IntArray
 NEGLIGIBLE = 1e-10
 """Pieces smaller than this share of their item are rounding errors, not subflows."""
 MAX_DP_STATES = 600
-"""Multisets of bin capacities up to which the grouping is exact."""
+"""Distinct subsets of the bins up to which the dynamic program runs; a tuning value."""
 _FIT_FACTOR = 1 + 1e-12
-
-
+"""Factor by which rounding error may exceed a capacity."""
 _INFEASIBLE = -(1 << 40)
-"""Flows held by a group that does not exist."""
+"""Stands for minus infinity in the dynamic program, and so rules out empty groups."""
 
 
 def wrap_around(
@@ -30,50 +31,65 @@ def wrap_around(
 ) -> tuple[IntArray, IntArray, FloatArray]:
     """Fill the bins of each group with its items, in order, splitting items where a bin is full.
 
-    Both sides are sorted by group and every group with items has bins that take them all (up to
-    rounding). Returns (item, bin, amount) of each piece; the amounts of an item sum to its size.
-    A group with n items and b filled bins gets at most n + b - 1 pieces.
+    Items and bins must be sorted by group. The bins of a group must hold all its items, up to
+    rounding error.
+
+    Returns
+    -------
+    item, bin, amount
+        One entry per piece. The amounts of an item sum to its size.
     """
     if not len(item_size):
         return np.zeros(0, np.int64), np.zeros(0, np.int64), np.zeros(0)
+
+    # Lay the items of each group along one axis, and its bins along the same axis.
     item_end = _cumulative_sizes(item_group, item_size)
     bin_end = _cumulative_sizes(bin_group, bin_capacity)
-    last_item, last_bin = _last_of_groups(item_group), _last_of_groups(bin_group)
-    total = np.zeros(int(max(item_group[-1], bin_group[-1])) + 1)
-    total[item_group[last_item]] = item_end[last_item]
-    bin_end = np.minimum(bin_end, total[bin_group])
-    bin_end[last_bin] = total[bin_group[last_bin]]
+
+    # Make the bins of a group end exactly where its items do.
+    last_item = _last_of_groups(item_group)
+    last_bin = _last_of_groups(bin_group)
+    group_size = np.zeros(int(max(item_group[-1], bin_group[-1])) + 1)
+    group_size[item_group[last_item]] = item_end[last_item]
+    bin_end = np.minimum(bin_end, group_size[bin_group])
+    bin_end[last_bin] = group_size[bin_group[last_bin]]
+
+    # Sort all ends by group and position. Each interval between two ends is a piece.
     group = np.concatenate([item_group, bin_group])
     end = np.concatenate([item_end, bin_end])
     order = np.lexsort((end, group))
     group, end = group[order], end[order]
     length = np.diff(end, prepend=0.0)
-    starts = np.flatnonzero(np.diff(group, prepend=-1))
-    length[starts] = end[starts]
-    # An interval belongs to the item and the bin that end next, so count the earlier ends.
-    is_item = order < len(item_end)
-    item: IntArray = np.minimum(np.cumsum(is_item) - is_item, len(item_end) - 1)
-    bin_: IntArray = np.cumsum(~is_item) - ~is_item
-    keep = length > NEGLIGIBLE * item_size[item]
-    # A tiny item's length may be lost to rounding; it goes into the bin where it ends.
-    ends = np.flatnonzero(is_item)
-    lost = ends[np.bincount(item[keep], minlength=len(item_size)) == 0]
-    keep[lost], length[lost] = True, item_size[item[lost]]
-    item = item[keep]
-    bin_ = np.minimum(bin_[keep], len(bin_end) - 1)
-    length = length[keep]
+    group_start = np.flatnonzero(np.diff(group, prepend=-1))
+    length[group_start] = end[group_start]
+
+    # A piece belongs to the item and the bin that end next, so count the earlier ends of each kind.
+    is_item_end = order < len(item_end)
+    is_bin_end = ~is_item_end
+    item: IntArray = np.minimum(np.cumsum(is_item_end) - is_item_end, len(item_end) - 1)
+    bin_: IntArray = np.minimum(np.cumsum(is_bin_end) - is_bin_end, len(bin_end) - 1)
+
+    # Drop negligible pieces. A tiny item may so lose all; it goes into the bin where it ends.
+    is_kept = length > NEGLIGIBLE * item_size[item]
+    has_no_piece = np.bincount(item[is_kept], minlength=len(item_size)) == 0
+    restored = np.flatnonzero(is_item_end)[has_no_piece]
+    is_kept[restored] = True
+    length[restored] = item_size[item[restored]]
+    item, bin_, length = item[is_kept], bin_[is_kept], length[is_kept]
+
+    # Rescale the pieces of each item to sum to its size.
     scale = item_size / np.bincount(item, length, len(item_size))
     return item, bin_, length * scale[item]
 
 
 def _cumulative_sizes(group: IntArray, size: FloatArray) -> FloatArray:
     """Return the sum of sizes up to and including each entry within its group."""
-    # Extended precision, because the sum over all groups is taken off again.
-    end = np.cumsum(size, dtype=np.longdouble)
-    first = np.flatnonzero(np.diff(group, prepend=-1))
-    length = np.diff(first, append=len(group))
-    before = np.concatenate([np.zeros(1, np.longdouble), end])[first]
-    return np.asarray(end - np.repeat(before, length), dtype=np.float64)
+    # Extended precision, because the sum of all earlier groups is subtracted again.
+    running_sum = np.cumsum(size, dtype=np.longdouble)
+    group_start = np.flatnonzero(np.diff(group, prepend=-1))
+    group_length = np.diff(group_start, append=len(group))
+    earlier_groups = np.concatenate([np.zeros(1, np.longdouble), running_sum])[group_start]
+    return np.asarray(running_sum - np.repeat(earlier_groups, group_length), dtype=np.float64)
 
 
 def _last_of_groups(group: IntArray) -> IntArray:
@@ -88,34 +104,41 @@ def integer_and_residual_capacity(flows: int, capacity: FloatArray) -> tuple[Int
     rescaled in rational arithmetic, so that a remainder of one flow in a million is not lost to
     rounding.
     """
-    capacities, link = np.unique(capacity, return_inverse=True)
-    exact = [Fraction(float(value)) for value in capacities]
-    total = sum(value * int(times) for value, times in zip(exact, np.bincount(link), strict=True))
+    distinct, kind = np.unique(capacity, return_inverse=True)
+    exact = [Fraction(float(value)) for value in distinct]
+    total = sum(value * int(links) for value, links in zip(exact, np.bincount(kind), strict=True))
     if total <= flows * Fraction(_FIT_FACTOR):
         exact = [value * flows / total for value in exact]
-    fitting = [min(flows, int(value * Fraction(_FIT_FACTOR))) for value in exact]
-    rest = [max(0.0, float(value - taken)) for value, taken in zip(exact, fitting, strict=True)]
-    return np.array(fitting, dtype=np.int64)[link], np.array(rest)[link]
+
+    unsplit = [min(flows, int(value * Fraction(_FIT_FACTOR))) for value in exact]
+    residual = [max(0.0, float(value - used)) for value, used in zip(exact, unsplit, strict=True)]
+    return np.array(unsplit, dtype=np.int64)[kind], np.array(residual)[kind]
 
 
 def split_unit_flows(flows: int, capacity: FloatArray) -> tuple[IntArray, IntArray, FloatArray]:
-    """Split `flows` flows of size 1 and fit them into bins that take them all together.
+    """Pack `flows` flows of size 1 into bins whose capacities sum to at least that much.
 
     Returns (flow, bin, amount) of each piece. The number of pieces is the least possible, unless
-    the bins differ so much that there are more than `MAX_DP_STATES` different sets of them.
+    the bins have more than `MAX_DP_STATES` distinct subsets.
     """
     groups = _group_bins(flows, capacity) if flows else []
-    flow_group, bin_group, bins = [], [], []
-    left = flows
-    for number, (held, members) in enumerate(groups):
-        take = min(held, left)
-        left -= take
-        flow_group += [number] * take
-        if take:
+
+    # Fill the groups in turn.
+    flow_group = []
+    bin_group = []
+    bins = []
+    unassigned = flows
+    for group, (max_flows, group_bins) in enumerate(groups):
+        assigned = min(max_flows, unassigned)
+        unassigned -= assigned
+        flow_group += [group] * assigned
+        if assigned:
             # Leave out bins that this many flows do not need.
-            needed = int(np.searchsorted(np.cumsum(capacity[members]) * _FIT_FACTOR, take)) + 1
-            bins += members[:needed].tolist()
-            bin_group += [number] * min(needed, len(members))
+            cumulative_capacity = np.cumsum(capacity[group_bins]) * _FIT_FACTOR
+            bins_needed = int(np.searchsorted(cumulative_capacity, assigned)) + 1
+            bins += group_bins[:bins_needed].tolist()
+            bin_group += [group] * min(bins_needed, len(group_bins))
+
     flow, bin_, amount = wrap_around(
         np.array(flow_group, dtype=np.int64),
         np.ones(len(flow_group)),
@@ -126,62 +149,88 @@ def split_unit_flows(flows: int, capacity: FloatArray) -> tuple[IntArray, IntArr
 
 
 def _group_bins(flows: int, capacity: FloatArray) -> list[tuple[int, IntArray]]:
-    """Return groups of bins with the number of flows each holds, in all at least `flows`."""
-    _, first, kind, counts = np.unique(
+    """Partition the bins into the most groups that together hold `flows` flows.
+
+    Returns the number of flows that each group holds, and its bins. Small groups come first, and
+    those that hold no flow last.
+    """
+    # Bins of equal capacity are of one kind, so a subset of the bins is a count for each kind.
+    _, first, kind, bins_per_kind = np.unique(
         np.round(capacity, 12), return_index=True, return_inverse=True, return_counts=True
     )
-    capacities = capacity[first]
-    if np.prod(counts + 1.0) > MAX_DP_STATES:
+    if np.prod(bins_per_kind + 1.0) > MAX_DP_STATES:
         return [(flows, np.argsort(-capacity, kind="stable"))]
-    kinds = np.stack(np.meshgrid(*[np.arange(count + 1) for count in counts], indexing="ij"), -1)
-    fitting = np.floor(kinds @ capacities * _FIT_FACTOR).astype(np.int64)
-    # All bins together hold all flows, regardless of rounding errors.
+
+    # fitting[c1, c2, ...] is the number of flows that fit into c1 bins of the first kind, c2 of the
+    # second, and so on. All bins together hold all flows, regardless of rounding error.
+    possible_counts = [np.arange(count + 1) for count in bins_per_kind]
+    subsets = np.stack(np.meshgrid(*possible_counts, indexing="ij"), -1)
+    fitting = np.floor(subsets @ capacity[first] * _FIT_FACTOR).astype(np.int64)
     fitting.flat[-1] = max(flows, fitting.flat[-1])
-    members = [list(np.flatnonzero(kind == number)) for number in range(len(capacities))]
+
+    unused_bins = [list(np.flatnonzero(kind == number)) for number in range(len(first))]
     groups = []
-    for piece in _most_groups(flows, fitting, counts):
-        chosen = [members[number].pop() for number, times in enumerate(piece) for _ in range(times)]
-        groups.append((int(fitting[tuple(piece)]), np.array(chosen[::-1], dtype=np.int64)))
-    return sorted(groups, key=lambda group: (group[0] == 0, len(group[1])))
+    for subset in _most_groups(flows, fitting, bins_per_kind):
+        bins = []
+        for bins_of_kind, count in zip(unused_bins, subset, strict=True):
+            bins += [bins_of_kind.pop() for _ in range(count)]
+        groups.append((int(fitting[tuple(subset)]), np.array(bins[::-1], dtype=np.int64)))
+
+    def filling_order(group: tuple[int, IntArray]) -> tuple[bool, int]:
+        max_flows, group_bins = group
+        return max_flows == 0, len(group_bins)
+
+    return sorted(groups, key=filling_order)
 
 
-def _most_groups(flows: int, fitting: IntArray, counts: IntArray) -> list[IntArray]:
+def _most_groups(flows: int, fitting: IntArray, bins_per_kind: IntArray) -> list[IntArray]:
     """Return how many bins of each kind form each group, for the most groups that hold all flows.
 
-    `fitting` says how many flows a group takes. Dynamic programming over sets of bins: held[K][set]
-    is the most flows that the set carries when it is split into K groups.
+    `fitting[S]` is the number of flows that the subset S of the bins holds as one group. Divided
+    into K groups, S holds at most
+
+        max_flows_K[S] = max over non-empty G in S of max_flows_(K-1)[S - G] + fitting[G].
+
+    K is raised for as long as the set of all bins, the last entry, still holds all flows.
     """
-    shape, fitting = fitting.shape, fitting.copy()
+    fitting = fitting.copy()
     fitting.flat[0] = _INFEASIBLE
-    held, choices = [fitting], [np.zeros(shape, dtype=np.int64)]
-    while len(held) < int(counts.sum()):
-        better, choice = _add_group(held[-1], fitting)
-        if better.flat[-1] < flows:
+
+    max_flows = fitting
+    best_groups: list[NDArray[np.int64]] = []  # For K = 2, 3, ...: the best G of each subset.
+    for _ in range(int(bins_per_kind.sum()) - 1):
+        max_flows, best_group = _add_group(max_flows, fitting)
+        if max_flows.flat[-1] < flows:
             break
-        held.append(better)
-        choices.append(choice)
-    groups, rest = [], counts.copy()
-    for level in range(len(held) - 1, 0, -1):
-        piece = np.array(np.unravel_index(choices[level][tuple(rest)], shape))
-        groups.append(piece)
-        rest = rest - piece
-    return [*groups, rest]
+        best_groups.append(best_group)
+
+    # Trace the choices back from the set of all bins. The bins that remain are the last group.
+    groups = []
+    remaining = bins_per_kind.copy()
+    for best_group in reversed(best_groups):
+        group = np.array(np.unravel_index(best_group[tuple(remaining)], fitting.shape))
+        groups.append(group)
+        remaining = remaining - group
+    return [*groups, remaining]
 
 
-def _add_group(held: IntArray, fitting: IntArray) -> tuple[IntArray, NDArray[np.int64]]:
-    """Return the most flows held with one more group, and which group that is, by set of bins."""
-    best = np.full(held.shape, 2 * _INFEASIBLE)
-    choice = np.zeros(held.shape, dtype=np.int64)
-    for number, piece in enumerate(itertools.product(*map(range, held.shape))):
-        if number == 0:
+def _add_group(max_flows: IntArray, fitting: IntArray) -> tuple[IntArray, NDArray[np.int64]]:
+    """Return `max_flows` with one more group, and the flat index of that group, for each subset."""
+    shape = max_flows.shape
+    best = np.full(shape, 2 * _INFEASIBLE)
+    best_group = np.zeros(shape, dtype=np.int64)
+    for index, group in enumerate(itertools.product(*map(range, shape))):
+        if index == 0:  # The empty group.
             continue
-        target = tuple(slice(taken, None) for taken in piece)
-        rest = tuple(
-            slice(None, size - taken) for size, taken in zip(held.shape, piece, strict=True)
+
+        # All subsets that contain the group, and the same subsets with the group removed.
+        with_group = tuple(slice(count, None) for count in group)
+        without_group = tuple(
+            slice(None, size - count) for size, count in zip(shape, group, strict=True)
         )
-        value = held[rest] + fitting[piece]
-        view = best[target]
-        is_better = value > view
-        view[is_better] = value[is_better]
-        choice[target][is_better] = number
-    return best, choice
+
+        candidate = max_flows[without_group] + fitting[group]
+        is_better = candidate > best[with_group]
+        best[with_group][is_better] = candidate[is_better]
+        best_group[with_group][is_better] = index
+    return best, best_group

@@ -1,7 +1,8 @@
 """The traffic of a step grouped by ordered pair of leaves; flows within a leaf are left out.
 
-If the pairs form a matching, they share no link, and each is an independent scheduling problem on
-parallel links.
+A pair is identified by the key source * leaves + target. If the pairs form a matching, they share
+no link, and each is an independent scheduling problem on parallel machines. A lane is one of the
+parallel links between a leaf and a spine.
 """
 
 from dataclasses import dataclass
@@ -33,8 +34,9 @@ class LeafPairs:
 
     def degrees(self, leaves: int) -> tuple[IntArray, IntArray]:
         """Return the number of flows each leaf sends and receives."""
-        out, into = (np.bincount(end, self.count, leaves) for end in (self.source, self.target))
-        return out.astype(np.int64), into.astype(np.int64)
+        sent = np.bincount(self.source, self.count, leaves)
+        received = np.bincount(self.target, self.count, leaves)
+        return sent.astype(np.int64), received.astype(np.int64)
 
 
 def group_by_pair(flows: Flows, leaves: int) -> tuple[LeafPairs, IntArray]:
@@ -49,9 +51,12 @@ def count_pairs(traffic: Traffic, leaves: int) -> LeafPairs:
     if isinstance(traffic, Flows):
         source, target, _ = traffic.crossing
         key = source * leaves + target
-        if (key[1:] > key[:-1]).all():  # A matrix has one flow per pair, in order.
+        # Shortcut for a demand matrix, which has one flow per pair, in order.
+        if (key[1:] > key[:-1]).all():
             return LeafPairs(source, target, np.ones_like(key))
         return _pairs(np.bincount(key), leaves)
+
+    # In an all-to-all, every rank of the source leaf sends to every rank of the target leaf.
     ranks = traffic.ranks_per_leaf(leaves)
     counts = np.outer(ranks, ranks)
     np.fill_diagonal(counts, 0)
@@ -59,9 +64,10 @@ def count_pairs(traffic: Traffic, leaves: int) -> LeafPairs:
 
 
 def _pairs(counts: IntArray, leaves: int) -> LeafPairs:
-    """Return the pairs with flows; `counts` is by source, then by target."""
-    pair = np.flatnonzero(counts)
-    return LeafPairs(*np.divmod(pair, leaves), counts[pair])
+    """Return the pairs that have flows, given the number of flows of each key."""
+    key = np.flatnonzero(counts)
+    source, target = np.divmod(key, leaves)
+    return LeafPairs(source, target, counts[key])
 
 
 def equal_size(traffic: Traffic) -> float | None:

@@ -1,4 +1,9 @@
-"""The data of the flow LP on two tiers: the demands between leaves, and the rates of the links."""
+"""The data of the flow LP on two tiers: the demands between leaves, and the rates of the links.
+
+The LP divides the demand of each pair of leaves among the spines, so as to minimise the largest
+load / rate of a link. It has one variable (column) for each pair and spine whose uplink and
+downlink both work. `formulation/fabric_lp.py` builds it from a `LoadProblem`.
+"""
 
 import functools
 from dataclasses import dataclass
@@ -9,11 +14,15 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 
 _TINY = np.finfo(float).tiny
+"""Replaces a capacity of zero in a division."""
 
 
 @dataclass(frozen=True, eq=False)
 class LoadProblem:
-    """The demands of leaf pairs and the link rates; leaves and spines may stand for classes."""
+    """The demands of leaf pairs, and the link rates.
+
+    After symmetry reduction, a leaf or a spine here stands for a class of interchangeable ones.
+    """
 
     source: IntArray
     """Leaf[pair] the traffic comes from."""
@@ -28,43 +37,51 @@ class LoadProblem:
 
     @functools.cached_property
     def choices(self) -> tuple[IntArray, IntArray]:
-        """Which spines each pair can use: (pair, spine) of every variable, by pair."""
+        """The pair and the spine of every variable of the LP, sorted by pair."""
         width = np.minimum(self.up[self.source], self.down[self.target])
         pair, spine = np.nonzero(width)
         return pair, spine
 
     @functools.cached_property
     def columns(self) -> int:
-        """How many choices there are, without listing them."""
-        is_up = (self.up > 0).astype(np.float64), (self.down > 0).astype(np.float64)
-        return int(path_widths(self.source, self.target, *is_up).sum())
+        """The number of variables, counted without listing `choices`."""
+        has_uplink = (self.up > 0).astype(np.float64)
+        has_downlink = (self.down > 0).astype(np.float64)
+        return int(path_widths(self.source, self.target, has_uplink, has_downlink).sum())
 
     def degree(self) -> float:
         """Return the degree bound: the largest demand over capacity of a leaf or a leaf pair."""
         leaves = len(self.up)
+        sent = sum_by(self.source, self.amount, leaves)
+        received = sum_by(self.target, self.amount, leaves)
+        pair_rate = path_widths(self.source, self.target, self.up, self.down)
+
         times = [
-            sum_by(end, self.amount, leaves) / np.maximum(rate.sum(axis=1), _TINY)
-            for end, rate in ((self.source, self.up), (self.target, self.down))
+            sent / np.maximum(self.up.sum(axis=1), _TINY),
+            received / np.maximum(self.down.sum(axis=1), _TINY),
+            self.amount / np.maximum(pair_rate, _TINY),
         ]
-        width = path_widths(self.source, self.target, self.up, self.down)
-        times.append(self.amount / np.maximum(width, _TINY))
         return float(max(time.max(initial=0.0) for time in times))
 
 
 def path_widths(source: IntArray, target: IntArray, up: FloatArray, down: FloatArray) -> FloatArray:
-    """Return the sum over spines of the scarcer of the two links of each pair of leaves.
+    """Return the total bottleneck capacity of the paths of each pair of leaves.
+
+    For a pair (i, j), that is the sum over spines k of min(up[i, k], down[j, k]).
 
     Parameters
     ----------
     source, target
         The leaves of each pair.
     up, down
-        Capacity or rate[leaf, spine]; ones and zeros for links that are up or down count paths.
+        Capacity or rate[leaf, spine]. With 1 for a working link and 0 for a failed one, the result
+        is the number of paths.
     """
-    # Computed once per distinct row, of which there are few if few links are down.
-    leaving, sends = np.unique(up, axis=0, return_inverse=True)
-    arriving, receives = np.unique(down, axis=0, return_inverse=True)
-    width = np.zeros((len(leaving), len(arriving)))
-    for one, other in zip(leaving.T, arriving.T, strict=True):
-        width += np.minimum.outer(one, other)
-    return np.asarray(width[sends[source], receives[target]])
+    # The sum is computed once per distinct row, of which there are few if few links are down.
+    up_rows, up_row_of_leaf = np.unique(up, axis=0, return_inverse=True)
+    down_rows, down_row_of_leaf = np.unique(down, axis=0, return_inverse=True)
+
+    width = np.zeros((len(up_rows), len(down_rows)))
+    for up_to_spine, down_from_spine in zip(up_rows.T, down_rows.T, strict=True):
+        width += np.minimum.outer(up_to_spine, down_from_spine)
+    return np.asarray(width[up_row_of_leaf[source], down_row_of_leaf[target]])

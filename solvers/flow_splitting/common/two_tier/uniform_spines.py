@@ -20,14 +20,14 @@ RATE_TOLERANCE = 1e-12
 class UniformSpines:
     """Rates of the form up[i, k] = up_scale[i] rate[k] and down[k, j] = down_scale[j] rate[k].
 
-    Only leaves that send (receive) count. A slot k is a spine with one of its parallel links, the
-    same one upwards and downwards: k = spine * lanes + lane.
+    The form must hold for the leaves i that send and the leaves j that receive. A slot k is a spine
+    with one of its parallel links (lanes), the same one up and down: k = spine * lanes + lane.
     """
 
     slot: IntArray
     """The slots whose links are up."""
     rate: FloatArray
-    """Rate[slot] of the first leaf."""
+    """Rate of each of these slots at the first leaf that sends."""
     up_scale: FloatArray
     """Speed[leaf] upwards relative to the first leaf; 1 for leaves that do not send."""
     down_scale: FloatArray
@@ -53,10 +53,14 @@ def find_uniform_spines(
     `sends` and `receives` mark the leaves with traffic in each direction; neither is empty.
     """
     up, down = (rates.reshape(fabric.leaves, -1) for rates in (fabric.up, fabric.down))
+
+    # The uplinks of the first sending leaf give the speed of each slot.
     reference = up[int(np.flatnonzero(sends)[0])]
     slot = np.flatnonzero(reference)
     if not len(slot):
         return None
+
+    # One slot gives the speed of each leaf. All other slots must agree with it.
     scales = []
     for rates, is_active in ((up, sends), (down, receives)):
         scale = np.where(is_active, rates[:, slot[0]] / reference[slot[0]], 1.0)
@@ -65,4 +69,6 @@ def find_uniform_spines(
         if (scale <= 0).any() or differs[is_active].any():
             return None
         scales.append(scale)
-    return UniformSpines(slot=slot, rate=reference[slot], up_scale=scales[0], down_scale=scales[1])
+
+    up_scale, down_scale = scales
+    return UniformSpines(slot=slot, rate=reference[slot], up_scale=up_scale, down_scale=down_scale)

@@ -1,7 +1,10 @@
 """Lookup table of the uplinks by which one leaf can reach another.
 
-Leaves with the same pattern of working links are of one kind. A fabric with few failures has few
-kinds, so millions of leaf pairs share a small table with one row per pair of kinds.
+An uplink is usable for a pair of leaves if it works, and its spine has a working link down to the
+target. Leaves with the same pattern of working links are of one kind. A fabric with few failures
+has few kinds, so millions of leaf pairs share a small table with one row per pair of kinds.
+
+The uplinks of a leaf are numbered spine * lanes + lane, where lanes are parallel links.
 """
 
 from dataclasses import dataclass
@@ -20,12 +23,12 @@ class Uplinks:
     kind: IntArray
     """The row of `link` for each of the given pairs."""
     link: NDArray[np.integer]
-    """Link[kind, choice] as spine * lanes + lane, in order; the usable ones come first."""
+    """Uplink[kind, choice]. Each row begins with the usable uplinks, in ascending order."""
     choices: IntArray
-    """Number of usable uplinks[kind]."""
+    """The number of usable uplinks in each row of `link`."""
 
     def pick(self, pair: IntArray | slice, choice: IntArray) -> IntArray:
-        """Return the uplink of each pair, by its number among those the pair can use."""
+        """Return usable uplink number choice[i] of pair[i], for each i."""
         return self.link[self.kind[pair], choice].astype(np.int64)
 
 
@@ -37,22 +40,35 @@ def find_uplinks(
     With `same_lane`, the downlink must be the same one of the parallel links. That disconnects no
     pair, because working lanes are numbered first.
     """
-    is_up, leads_down = np.greater(fabric.up, 0), np.greater(fabric.down, 0)
+    # Both masks are by [leaf, spine, lane].
+    leads_up = np.greater(fabric.up, 0)
+    leads_down = np.greater(fabric.down, 0)
     if not same_lane:
         leads_down = np.repeat(leads_down.any(axis=2, keepdims=True), fabric.lanes, axis=2)
-    (up, up_kind), (down, down_kind) = _distinct_rows(is_up), _distinct_rows(leads_down)
-    pair_kind = up_kind[source] * len(down) + down_kind[target]
-    present = np.flatnonzero(np.bincount(pair_kind, minlength=len(up) * len(down)))
-    number = np.zeros(len(up) * len(down), dtype=np.int64)
-    number[present] = np.arange(len(present))
-    of_up, of_down = np.divmod(present, len(down))
-    usable = up[of_up] & down[of_down]
-    link = np.argsort(~usable, axis=1, kind="stable").astype(np.min_scalar_type(usable.shape[1]))
-    return Uplinks(kind=number[pair_kind], link=link, choices=usable.sum(axis=1))
+
+    up_patterns, up_kind = _distinct_rows(leads_up)
+    down_patterns, down_kind = _distinct_rows(leads_down)
+
+    # The table gets a row for each combination of kinds that occurs among the pairs.
+    combinations = len(up_patterns) * len(down_patterns)
+    combination = up_kind[source] * len(down_patterns) + down_kind[target]
+    occurring = np.flatnonzero(np.bincount(combination, minlength=combinations))
+    row_of_combination = np.zeros(combinations, dtype=np.int64)
+    row_of_combination[occurring] = np.arange(len(occurring))
+
+    # A stable sort of each row moves its usable uplinks to the front.
+    up_kind_of_row, down_kind_of_row = np.divmod(occurring, len(down_patterns))
+    is_usable = up_patterns[up_kind_of_row] & down_patterns[down_kind_of_row]
+    link = np.argsort(~is_usable, axis=1, kind="stable")
+    return Uplinks(
+        kind=row_of_combination[combination],
+        link=link.astype(np.min_scalar_type(is_usable.shape[1])),
+        choices=is_usable.sum(axis=1),
+    )
 
 
 def _distinct_rows(table: NDArray[np.bool_]) -> tuple[NDArray[np.bool_], IntArray]:
-    """Return the different rows of a table by leaf, and which of them each leaf has."""
+    """Return the distinct patterns in table[leaf, ...], flattened, and the pattern of each leaf."""
     rows = table.reshape(len(table), -1)
     _, first, kind = np.unique(
         np.packbits(rows, axis=1), axis=0, return_index=True, return_inverse=True
