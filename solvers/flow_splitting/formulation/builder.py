@@ -1,4 +1,10 @@
-"""Offers `program.py` to `planner.formulate`: what it refuses, its scope, and its warnings."""
+"""Offers the LP or ILP of `program.py` to `planner.formulate`.
+
+This file says which instances the program refuses, builds it with the names that users see, and
+states its scope: the set of routings for which its optimum is valid. The program pins every flow.
+It is therefore a restriction if plans may also leave flows to ECMP (`view.may_hash`), and a
+relaxation if the instance limits the number of subflows.
+"""
 
 from functools import partial
 
@@ -26,6 +32,7 @@ from planner.solvers.formulation import Accuracy, Builder, Formulation, too_larg
 
 
 def _refuses(instance: FlowSplitting) -> str | None:
+    """Return why the instance has no such program, or `None`."""
     view = instance.view
     if view.per_target and view.fabric is not None and view.fabric.lanes > 1:
         return "its next hops have no parallel links; set `workload.routes` to `per_flow`"
@@ -33,14 +40,23 @@ def _refuses(instance: FlowSplitting) -> str | None:
         return "equal subflows have no linear model; set `workload.splitting` to `free` or `whole`"
     if view.fabric is not None and view.fabric.is_tiered:
         return "it has no core switches or planes; describe the fabric as a graph"
-    choices = 0 if view.network is None else len(view.network.rate)
-    if view.fabric is not None:
-        has_lanes = view.splitting == "whole" and view.fabric.lanes > 1
-        choices = view.fabric.spines * (1 + 2 * view.fabric.lanes if has_lanes else 1)
+
     flows = sum(len(step.traffic) for step in view.steps)
-    if (refusal := too_large(flows * choices, "merge flows into `demands`")) is not None:
+    refusal = too_large(flows * _variables_per_flow(view), "merge flows into `demands`")
+    if refusal is not None:
         return refusal
     return "a flow has no path; `planner explain` names it" if is_infeasible(instance) else None
+
+
+def _variables_per_flow(view: View) -> int:
+    """Return the most variables that one flow can have."""
+    if view.fabric is None:
+        assert view.network is not None
+        return len(view.network.rate)
+    if view.splitting == "whole" and view.fabric.lanes > 1:
+        # One variable for the spine, and one for each parallel link up to it and down from it.
+        return view.fabric.spines * (1 + 2 * view.fabric.lanes)
+    return view.fabric.spines
 
 
 def _build(instance: FlowSplitting) -> Formulation:
@@ -51,13 +67,18 @@ def _build(instance: FlowSplitting) -> Formulation:
     models = [step_model(view, step.flows, lower_bound or 1.0) for step, lower_bound in steps]
 
     # A row keeps the name with which it enters the program, so the links are named first.
-    capacity, busy, limit = named_link_rows(instance, models, lower_bounds)
+    capacity, link_times, limit = named_link_rows(instance, models, lower_bounds)
     problem, scale = build_program(view, models, lower_bounds)
     shares, ends = named_shares(instance, view.steps, models)
     variables = name_variables({"share": shares})
-    variables |= named_times(view, models, lower_bounds, busy)
+    variables |= named_times(view, models, lower_bounds, link_times)
 
-    accuracy: Accuracy = "exact" if view.limits is None else "relaxation"
+    accuracy: Accuracy = "exact"
+    if instance.view.may_hash:
+        accuracy = "restriction"
+    elif view.limits is not None:
+        accuracy = "relaxation"
+
     return Formulation(
         library="pulp",
         model=problem,
@@ -69,7 +90,7 @@ def _build(instance: FlowSplitting) -> Formulation:
         objective=view.objective,
         unit=view.unit,
         scale=scale,
-        accuracy="restriction" if instance.view.may_hash else accuracy,
+        accuracy=accuracy,
         scope=_scope(view),
         decode=lambda _: plan_of(view, [model.routing() for model in models]),
     )
@@ -88,9 +109,13 @@ def _scope(view: View) -> str:
 
 def _hashing_warnings(view: View, value: float | None) -> tuple[PlanWarning, ...]:
     """Warn that the model pins every target, unless a plan reaches the splittable bound."""
-    ideal = view.may_hash and completion_time(view, [each.value for each in simple_proofs(view)])
-    if not ideal or agrees(value or 0.0, ideal):
+    if not view.may_hash:
         return ()
+
+    splittable_bound = completion_time(view, [proof.value for proof in simple_proofs(view)])
+    if not splittable_bound or agrees(value or 0.0, splittable_bound):
+        return ()
+
     message = "The model pins every target; leaving some to ECMP hashing was not searched."
     return (PlanWarning(code="model-restricted", field="workload.routes", message=message),)
 

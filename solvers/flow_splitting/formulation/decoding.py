@@ -1,4 +1,9 @@
-"""Reads subflows, paths and plans from the current values of a program's variables."""
+"""Reads subflows, paths and plans from the current values of a program's variables.
+
+There is one function for each model of a step: `fabric_lp`, `fabric_ilp` and `graph_ilp`. Their
+`shares` say how much of a flow takes each spine or arc. They number only the flows that leave their
+leaf or node, as in `flows.crosses`. A lane is one of the parallel links between a leaf and a spine.
+"""
 
 from typing import Any
 
@@ -37,21 +42,24 @@ def plan_of(view: View, routings: list[Any]) -> Plan:
 
 def subflows_of_lp(fabric: Fabric, flows: Flows, problem: LoadProblem, shares: list[Any]) -> Routed:
     """Return the subflows of `fabric_lp`; the `shares` are in the order of `problem.choices`."""
-    flow, spine = problem.choices
+    position, spine = problem.choices
     share = values_of(shares)
     used = np.flatnonzero(share > _MIN_SHARE)
-    total = np.bincount(flow[used], share[used])
-    own = flows.crosses[flow[used]]
-    size = flows.size[own] * share[used] / total[flow[used]]
+    position, spine, share = position[used], spine[used], share[used]
+
+    # Rescale the remaining shares of each flow to sum to one.
+    flow = flows.crosses[position]
+    total_share = np.bincount(position, share)
+    size = flows.size[flow] * share / total_share[position]
 
     # Parallel links carry the traffic of their spine in proportion to their rates.
-    up = fabric.up[flows.source[own], spine[used]]
-    down = fabric.down[flows.target[own], spine[used]]
-    rates = up[:, :, None] * down[:, None, :]
-    subflow, up_lane, down_lane = np.nonzero(rates)
-    fraction = rates[subflow, up_lane, down_lane] / rates.sum(axis=(1, 2))[subflow]
+    up_rate = fabric.up[flows.source[flow], spine]
+    down_rate = fabric.down[flows.target[flow], spine]
+    weight = up_rate[:, :, None] * down_rate[:, None, :]  # By [subflow, lane up, lane down].
+    subflow, up_lane, down_lane = np.nonzero(weight)
+    fraction = weight[subflow, up_lane, down_lane] / weight.sum(axis=(1, 2))[subflow]
     return on_paths(
-        fabric, own[subflow], spine[used][subflow], size[subflow] * fraction, up_lane, down_lane
+        fabric, flow[subflow], spine[subflow], size[subflow] * fraction, up_lane, down_lane
     )
 
 
@@ -63,41 +71,53 @@ def subflows_of_ilp(program: FabricIlp) -> Routed:
 
 
 def paths_of(program: GraphIlp, flows: Flows, *, is_unsplittable: bool) -> ExplicitPathsPlan:
-    """Return the paths of `graph_ilp` with a class for each flow, and cancel its cycles."""
+    """Return the paths of `graph_ilp`, which must have a class for each flow.
+
+    The solution may contain cycles. They are dropped, also from the values of the variables.
+    """
     network = program.network
-    table = np.zeros((len(flows.crosses), len(network.rate)))
+    shares = np.zeros((len(flows.crosses), len(network.rate)))  # By [flow, arc].
     for key, variable in program.shares.items():
-        table[key] = round(variable.varValue) if is_unsplittable else variable.varValue
+        shares[key] = round(variable.varValue) if is_unsplittable else variable.varValue
 
-    owners, sizes, paths = [], [], []
-    for flow, share in zip(flows.crosses.tolist(), table, strict=True):
-        decomposer = FlowDecomposer(network, int(flows.source[flow]), share)
-        own_paths = [
-            path for path in decomposer.take(int(flows.target[flow]), 1.0) if path.size > _MIN_SHARE
-        ]
-        total = sum(path.size for path in own_paths)
-        owners += [flow] * len(own_paths)
-        sizes += [flows.size[flow] * path.size / total for path in own_paths]
-        paths += [path.arcs for path in own_paths]
-        share[:] = 0
-        for path in own_paths:
-            share[list(path.arcs)] += path.size / total
+    path_flows = []
+    path_sizes = []
+    path_arcs = []
+    acyclic_shares = np.zeros_like(shares)
+    for position, flow in enumerate(flows.crosses.tolist()):
+        decomposer = FlowDecomposer(network, int(flows.source[flow]), shares[position])
+        paths = decomposer.take(int(flows.target[flow]), 1.0)
+        paths = [path for path in paths if path.size > _MIN_SHARE]
 
-    # Cycles are gone, so added constraints have to be checked on these shares.
+        total_share = sum(path.size for path in paths)
+        for path in paths:
+            path_flows.append(flow)
+            path_sizes.append(flows.size[flow] * path.size / total_share)
+            path_arcs.append(path.arcs)
+            acyclic_shares[position, list(path.arcs)] += path.size / total_share
+
+    # A user's own constraints have to be checked on the shares of the plan, without the cycles.
     for key, variable in program.shares.items():
-        variable.varValue = float(table[key])
-    return Paths.from_lists(paths).plan(np.array(owners, dtype=np.int64), np.array(sizes))
+        variable.varValue = float(acyclic_shares[key])
+    return Paths.from_lists(path_arcs).plan(
+        np.array(path_flows, dtype=np.int64), np.array(path_sizes)
+    )
 
 
 def _lanes(shares: Variables, lanes: Variables) -> IntArray:
-    """Return the lane of each flow, in the order of the shares."""
-    by_choice: dict[tuple[int, ...], list[tuple[int, Any]]] = {}
-    for (flow_class, spine, lane), variable in lanes.items():
-        by_choice.setdefault((flow_class, spine), []).append((lane, variable))
-    options = [option for choice in shares for option in by_choice[choice]]
-    return np.repeat(
-        [lane for lane, _ in options], _integer_values([variable for _, variable in options])
-    )
+    """Return the lane of each flow in one direction, in the order of the shares."""
+    lanes_of_choice: dict[tuple[int, ...], list[int]] = {}
+    for flow_class, spine, lane in lanes:
+        lanes_of_choice.setdefault((flow_class, spine), []).append(lane)
+
+    # Each variable counts the flows of one class on one lane.
+    lane_numbers = []
+    variables = []
+    for flow_class, spine in shares:
+        for lane in lanes_of_choice[flow_class, spine]:
+            lane_numbers.append(lane)
+            variables.append(lanes[flow_class, spine, lane])
+    return np.repeat(lane_numbers, _integer_values(variables))
 
 
 def _integer_values(variables: list[Any]) -> IntArray:

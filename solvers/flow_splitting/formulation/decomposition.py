@@ -8,6 +8,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 _NEGLIGIBLE_SHARE = 1e-12
+"""Amounts below this share of the largest one are rounding errors."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,8 @@ class FlowDecomposer:
         self._remaining = amount.tolist()
         self._tolerance = float(amount.max(initial=0.0)) * _NEGLIGIBLE_SHARE
         self._tail = network.tail.tolist()
+
+        # The arcs with traffic into each node.
         used = np.flatnonzero(amount > self._tolerance)
         self._entering: dict[int, list[int]] = {}
         for arc, head in zip(used.tolist(), network.head[used].tolist(), strict=True):
@@ -35,14 +38,15 @@ class FlowDecomposer:
     def take(self, target: int, size: float) -> list[PathFlow]:
         """Remove and return paths that carry `size` to a target, or as much as remains.
 
-        A path is traced backwards along the arcs with the most flow. It exhausts an arc or the
-        demand.
+        Each path is traced backwards from the target, along the arcs with the most remaining flow.
+        It takes as much as its narrowest arc has left, or as much of `size` as is still missing.
         """
         paths = []
         while size > self._tolerance:
             arcs = self._follow(target)
             if arcs is None:
                 break
+
             width = min(size, min(self._remaining[arc] for arc in arcs))
             self._use(arcs, width)
             size -= width
@@ -50,17 +54,17 @@ class FlowDecomposer:
         return paths
 
     def _follow(self, target: int) -> list[int] | None:
-        """Return the arcs of a path, last one first, or `None` if the traffic gives out."""
+        """Return the arcs of a path, last one first, or `None` if no flow reaches the target."""
         arcs: list[int] = []
         nodes = [target]
         while nodes[-1] != self._source:
-            best = max(
-                self._entering.get(nodes[-1], ()), key=self._remaining.__getitem__, default=None
-            )
-            if best is None or self._remaining[best] <= self._tolerance:
+            entering = self._entering.get(nodes[-1], ())
+            widest = max(entering, key=self._remaining.__getitem__, default=None)
+            if widest is None or self._remaining[widest] <= self._tolerance:
                 return None
-            arcs.append(best)
-            node = self._tail[best]
+
+            arcs.append(widest)
+            node = self._tail[widest]
             if node in nodes:
                 # Cancel the cycle, and continue from where it began.
                 start = nodes.index(node)

@@ -76,7 +76,9 @@ def build_fabric_ilp(classes: FlowClasses, fabric: Fabric, reference: float) -> 
     problem += time
 
     add_assignment(problem, classes, shares)
-    lanes, capacity = [], []
+
+    lanes = []
+    capacity = []
     for side in _Side("up", classes.source, fabric.up), _Side("down", classes.target, fabric.down):
         on_lane = add_lanes(problem, classes, shares, side)
         lanes.append(on_lane)
@@ -91,20 +93,23 @@ def add_assignment(problem: Any, classes: FlowClasses, shares: Variables) -> Non
     by_class: dict[int, list[Any]] = {}
     for (flow_class, _), share in shares.items():
         by_class.setdefault(flow_class, []).append(share)
-    for flow_class, own in by_class.items():
-        problem += lpSum(own) == int(classes.count[flow_class]), f"assignment_{flow_class}"
+
+    for flow_class, class_shares in by_class.items():
+        flows = int(classes.count[flow_class])
+        problem += lpSum(class_shares) == flows, f"assignment_{flow_class}"
 
 
 def add_capacity(
     problem: Any, sizes: FloatArray, lanes: Variables, side: _Side, time: Any
 ) -> Variables:
-    """(2) No link is busy for longer than `time`; `sizes` are in rate times the unit of time."""
+    """(2) No link is busy for longer than `time`; return the rows. `sizes` are D[f] / R."""
     from pulp import lpSum
 
     loads: dict[tuple[int, int, int], list[Any]] = {}
     for (flow_class, spine, lane), variable in lanes.items():
         link = int(side.leaf[flow_class]), spine, lane
         loads.setdefault(link, []).append(float(sizes[flow_class] / side.rate[link]) * variable)
+
     rows: Variables = {link: lpSum(load) <= time for link, load in loads.items()}
     for (leaf, spine, lane), row in rows.items():
         problem += row, f"capacity_{side.name}_{leaf}_{spine}_{lane}"
@@ -117,15 +122,17 @@ def add_lanes(problem: Any, classes: FlowClasses, shares: Variables, side: _Side
 
     lanes: Variables = {}
     for (flow_class, spine), share in shares.items():
-        present = np.flatnonzero(side.rate[side.leaf[flow_class], spine]).tolist()
-        if len(present) == 1:
-            lanes[flow_class, spine, present[0]] = share
+        working = np.flatnonzero(side.rate[side.leaf[flow_class], spine]).tolist()
+        if len(working) == 1:
+            lanes[flow_class, spine, working[0]] = share
             continue
-        name, flows = f"{side.name}_{flow_class}_{spine}", int(classes.count[flow_class])
-        for lane in present:
+
+        name = f"{side.name}_{flow_class}_{spine}"
+        flows = int(classes.count[flow_class])
+        for lane in working:
             variable = problem.add_variable(f"{name}_{lane}", 0, flows, cat="Integer")
             lanes[flow_class, spine, lane] = variable
-        total = lpSum(lanes[flow_class, spine, lane] for lane in present)
+        total = lpSum(lanes[flow_class, spine, lane] for lane in working)
         problem += total == share, f"lanes_{name}"
     return lanes
 

@@ -73,14 +73,15 @@ def build_fabric_lp(
     lower_bound
         Times below this are as good as this one (the NIC bound, say).
     used
-        Amounts already on the uplinks and downlinks. With them, the last variable is how far
-        `reference` is exceeded (0: the rest fits); without, it is the highest load over rate.
+        Load[leaf, spine] that is already on the uplinks, and on the downlinks. If it is given, the
+        last variable is the relative excess over `reference`, and 0 if the flows fit beside it.
     """
     from scipy.sparse import csr_matrix
 
     assignment = assignment_rows(problem)
     capacity, links = capacity_rows(problem, reference, used)
 
+    # Stack the capacity rows below the assignment rows, by joining them field by field.
     capacity = capacity._replace(row=capacity.row + len(assignment.lower))
     rows = _Rows._make(map(np.append, assignment, capacity))
     shape = len(rows.lower), len(assignment.column) + 1
@@ -106,7 +107,10 @@ def capacity_rows(
 ) -> tuple[_Rows, IntArray]:
     """(2) No link is busy for longer than the step; also return the link of each row."""
     flow, spine = problem.choices
-    shares, spines = len(flow), problem.up.shape[1]
+    shares = len(flow)
+    spines = problem.up.shape[1]
+
+    # Only the links that some flow can use get a row.
     up_link = problem.source[flow] * spines + spine
     down_link = problem.up.size + problem.target[flow] * spines + spine
     links, row = np.unique(np.concatenate([up_link, down_link]), return_inverse=True)
@@ -115,8 +119,9 @@ def capacity_rows(
 
     free_time = np.zeros(len(links))
     if used is not None:
-        taken = np.concatenate([used[0].ravel(), used[1].ravel()])[links]
-        free_time = np.maximum(1.0 - taken / (rate * reference), 0.0)
+        used_up, used_down = used
+        used_load = np.concatenate([used_up.ravel(), used_down.ravel()])[links]
+        free_time = np.maximum(1.0 - used_load / (rate * reference), 0.0)
 
     # Each share is in the rows of its two links, and the time is in every row.
     rows = _Rows(

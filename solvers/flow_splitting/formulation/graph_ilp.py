@@ -74,6 +74,7 @@ def add_capacity(
     for (flow_class, arc), share in shares.items():
         busy_time = float(classes.size[flow_class] / network.rate[arc])
         loads.setdefault(arc, []).append(busy_time * share)
+
     rows = {arc: lpSum(load) <= time for arc, load in loads.items()}
     for arc, row in rows.items():
         problem += row, f"capacity_{arc}"
@@ -90,34 +91,40 @@ def add_conservation(
     for (flow_class, arc), share in shares.items():
         balance.setdefault((flow_class, int(network.head[arc])), []).append(share)
         balance.setdefault((flow_class, int(network.tail[arc])), []).append(-share)
+
     for (flow_class, node), terms in balance.items():
-        flows = int(classes.count[flow_class])
-        net_demand = {
-            int(classes.target[flow_class]): flows,
-            int(classes.source[flow_class]): -flows,
-        }.get(node, 0)
+        net_demand = 0
+        if node == int(classes.source[flow_class]):
+            net_demand = -int(classes.count[flow_class])
+        elif node == int(classes.target[flow_class]):
+            net_demand = int(classes.count[flow_class])
         problem += lpSum(terms) == net_demand, f"conservation_{flow_class}_{node}"
 
 
 def _share_variables(problem: Any, network: ArcNetwork, classes: FlowClasses) -> Variables:
-    ends = zip(network.tail.tolist(), network.head.tolist(), strict=True)
+    """Add a variable for each class and arc, except for arcs into its source or from its target."""
+    arc_ends = zip(network.tail.tolist(), network.head.tolist(), strict=True)
     columns = classes.source.tolist(), classes.target.tolist(), classes.count.tolist()
     demands = list(zip(*columns, strict=True))
-    return {
-        (flow_class, arc): problem.add_variable(f"n_{flow_class}_{arc}", 0, count, cat="Integer")
-        for arc, (tail, head) in enumerate(ends)
-        for flow_class, (source, target, count) in enumerate(demands)
-        # No flow enters its source or leaves its target.
-        if head != source and tail != target
-    }
+
+    shares: Variables = {}
+    for arc, (tail, head) in enumerate(arc_ends):
+        for flow_class, (source, target, count) in enumerate(demands):
+            if head != source and tail != target:
+                name = f"n_{flow_class}_{arc}"
+                shares[flow_class, arc] = problem.add_variable(name, 0, count, cat="Integer")
+    return shares
 
 
 def _keep_pins(classes: FlowClasses, shares: Variables, pins: Pins) -> None:
     """Forbid a pinned flow every arc off its path."""
-    first = classes.flow[np.cumsum(classes.count) - classes.count].tolist()
+    first_flows = classes.flow[np.cumsum(classes.count) - classes.count].tolist()
     allowed = {
-        flow_class: pins.arcs(flow) for flow_class, flow in enumerate(first) if flow in pins.hops
+        flow_class: pins.arcs(flow)
+        for flow_class, flow in enumerate(first_flows)
+        if flow in pins.hops
     }
+
     for (flow_class, arc), share in shares.items():
         if flow_class in allowed and arc not in allowed[flow_class]:
             share.upBound = 0

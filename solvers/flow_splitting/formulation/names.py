@@ -1,4 +1,9 @@
-"""The names and units under which `planner.formulate` shows variables and constraints."""
+"""The names and units under which `planner.formulate` shows variables and constraints.
+
+The model of a step (a set of concurrent flows) indexes flows, spines and arcs by number, and
+measures time in multiples of the step's lower bound. Users index them by the names in their input,
+as in `share["flow0", "spine1"]`, and read times in the unit of the objective. This file translates.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -21,62 +26,114 @@ def step_prefix(view: View, number: int) -> str:
 def named_shares(
     instance: FlowSplitting, steps: Sequence[Step], models: list[StepModel]
 ) -> tuple[dict[tuple[object, ...], object], dict[str, tuple[str, str]]]:
-    """Return the shares by the names of flow and spine or arc, and the ends of each flow."""
-    choices, nodes = _choice_names(instance), Labels(instance).ends
-    shares, ends = dict[tuple[object, ...], object](), dict[str, tuple[str, str]]()
+    """Return the share variables by (flow, spine) or (flow, tail, head), and each flow's ends."""
+    choice_names = _choice_names(instance)
+    node_names = Labels(instance).ends
+
+    shares: dict[tuple[object, ...], object] = {}
+    ends: dict[str, tuple[str, str]] = {}
     for number, (step, model) in enumerate(zip(steps, models, strict=True)):
         prefix = step_prefix(instance.view, number)
-        names = [prefix + name for name in _flow_names(step.flows)]
-        pairs = zip(names, *step.flows.crossing[:2], strict=True)
-        ends |= {name: (nodes[source], nodes[target]) for name, source, target in pairs}
-        shares |= {
-            (names[flow], *choices[choice]): variable
-            for (flow, choice), variable in model.shares.items()
-        }
+        flow_names = [prefix + name for name in _flow_names(step.flows)]
+
+        sources, targets, _ = step.flows.crossing
+        for name, source, target in zip(flow_names, sources, targets, strict=True):
+            ends[name] = node_names[source], node_names[target]
+        for (flow, choice), variable in model.shares.items():
+            shares[(flow_names[flow], *choice_names[choice])] = variable
     return shares, ends
 
 
 def named_times(
-    view: View, models: list[StepModel], lower_bounds: list[float], busy: dict[Any, Any]
+    view: View, models: list[StepModel], lower_bounds: list[float], link_times: dict[Any, Any]
 ) -> dict[str, Any]:
-    """Return the times of steps and links (`busy`), or the utilisations, in the user's units."""
+    """Return expressions for the times of steps and links, or for rates their utilisations."""
     times = [
         lower_bound * model.time for lower_bound, model in zip(lower_bounds, models, strict=True)
     ]
     if view.objective == "completion_time":
         name_variables({"scaled_time": dict(enumerate(model.time for model in models))})
-        return {"step_time": dict(enumerate(times)), "link_time": busy}
+        return {"step_time": dict(enumerate(times)), "link_time": link_times}
+
+    # A workload of rates has a single step.
     name_variables({"scaled_utilisation": models[0].time})
-    return {"max_utilisation": times[0], "utilisation": busy}
+    return {"max_utilisation": times[0], "utilisation": link_times}
 
 
 def named_link_rows(
     instance: FlowSplitting, models: list[StepModel], lower_bounds: list[float]
 ) -> tuple[dict[Any, Any], dict[Any, Any], Limit]:
-    """Return by directed link the capacity row and load / rate, and the unit of their prices."""
-    view, labels, arcs = instance.view, Labels(instance), _choice_names(instance)
-    unit, size = ("unit of rate", 1.0) if instance.is_normalised else ("Gbit/s", 1e9 / 8)
-    rows, busy, slack, markers = {}, {}, {}, dict[Any, Any]()
+    """Name the capacity rows, and say how they depend on the link rates.
+
+    Returns
+    -------
+    rows
+        The capacity row of each directed link. A key has the names of the link's ends, after the
+        number of the step if there are several.
+    link_times
+        An expression for load / rate, under the same keys.
+    limit
+        The data that turn dual values into shadow prices per Gbit/s, or per normalised unit.
+    """
+    view = instance.view
+    labels = Labels(instance)
+    arc_names = _choice_names(instance)
+    if instance.is_normalised:
+        unit, unit_rate = "unit of rate", 1.0
+    else:
+        unit, unit_rate = "Gbit/s", 1e9 / 8
+
+    rows: dict[Any, Any] = {}
+    link_times: dict[Any, Any] = {}
+    slack_per_unit: dict[Any, Any] = {}
+    markers: dict[Any, Any] = {}
     for number, model in enumerate(models):
         for link, row in model.capacity.items():
-            if view.fabric is not None:
-                is_down, leaf, spine, *lane = link
-                rate = (view.fabric.down if is_down else view.fabric.up)[(leaf, spine, *lane)].sum()
-                ends = labels.ends[leaf], labels.spine_above(leaf, spine)
-                key: Any = ends[::-1] if is_down else ends
-                key = (*key, lane[0] + 1) if any(lane) else key
-            elif view.network is not None:
-                key, rate = arcs[link[0]], view.network.rate[link[0]]
-            key, weight = (number, *key) if len(models) > 1 else key, -row[model.time]
+            key, rate = _link_name_and_rate(view, labels, arc_names, link)
+            if len(models) > 1:
+                key = (number, *key)
             rows[key] = row
+
+            # The row is: scaled load - time_coefficient * model.time <= 0.
+            time_coefficient = -row[model.time]
+            scaled_load = row.expr + time_coefficient * model.time
+            link_time = scaled_load * (lower_bounds[number] / time_coefficient)
+
+            # Users may put the link's time into their own rows. A marker variable, fixed at zero,
+            # goes with it, and its reduced cost tells what those rows add to the link's price.
             marker = model.problem.add_variable(f"link_marker_{len(markers)}", 0, 0)
             marker.varValue = 0.0
-            load = (row.expr + weight * model.time) * (lower_bounds[number] / weight)
-            busy[key], markers[key] = load + marker, (marker, load * float(-size / rate))
+            link_times[key] = link_time + marker
+            derivative_by_rate = link_time * float(-unit_rate / rate)
+            markers[key] = marker, derivative_by_rate
+
             # A binding row is load / rate = time, so a unit of rate adds time / rate to its slack.
-            slack[key] = float(weight * size / rate) * model.time
+            slack_per_unit[key] = float(time_coefficient * unit_rate / rate) * model.time
+
     name_variables({"capacity": rows})
-    return rows, busy, Limit(unit, lambda key: slack[key].value(), markers)
+    return rows, link_times, Limit(unit, lambda key: slack_per_unit[key].value(), markers)
+
+
+def _link_name_and_rate(
+    view: View, labels: Labels, arc_names: list[tuple[Any, ...]], link: tuple[Any, ...]
+) -> tuple[tuple[Any, ...], float]:
+    """Return the name and the rate of a link, given its key in `StepModel.capacity`."""
+    if view.fabric is None:
+        assert view.network is not None
+        (arc,) = link
+        return arc_names[arc], view.network.rate[arc]
+
+    # If the key has no lane, the row stands for all parallel links together.
+    is_down, leaf, spine, *lane = link
+    rates = view.fabric.down if is_down else view.fabric.up
+    rate = rates[(leaf, spine, *lane)].sum()
+
+    name: tuple[Any, ...] = labels.ends[leaf], labels.spine_above(leaf, spine)
+    if is_down:
+        name = name[::-1]
+    if lane and lane[0] > 0:  # The second parallel link gets the suffix 2, and so on.
+        name = (*name, lane[0] + 1)
+    return name, rate
 
 
 def _flow_names(flows: Flows) -> list[str]:
@@ -85,14 +142,20 @@ def _flow_names(flows: Flows) -> list[str]:
 
 
 def _choice_names(instance: FlowSplitting) -> list[tuple[Any, ...]]:
-    """Return each spine, or the ends of each arc; further arcs between them add 2, 3, ..."""
-    labels, network = Labels(instance), instance.view.network
+    """Return (name,) for each spine, or (tail, head) for each arc of a graph.
+
+    The second of several parallel arcs is (tail, head, 2), and so on.
+    """
+    labels = Labels(instance)
+    network = instance.view.network
     if network is None:
         return [(labels.spines[spine],) for spine in range(len(labels.spines))]
-    nodes, seen = labels.ends, Counter[tuple[str, str]]()
+
+    node_names = labels.ends
+    arcs_between = Counter[tuple[str, str]]()
     names: list[tuple[Any, ...]] = []
     for tail, head in zip(network.tail.tolist(), network.head.tolist(), strict=True):
-        ends = nodes[tail], nodes[head]
-        seen[ends] += 1
-        names.append(ends if seen[ends] == 1 else (*ends, seen[ends]))
+        ends = node_names[tail], node_names[head]
+        arcs_between[ends] += 1
+        names.append(ends if arcs_between[ends] == 1 else (*ends, arcs_between[ends]))
     return names

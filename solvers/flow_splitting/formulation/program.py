@@ -49,7 +49,7 @@ def build_program(
 ) -> tuple[Any, float]:
     """Join the models of the steps; return the PuLP problem and the unit of its objective.
 
-    The time of each model is in units of its lower bound.
+    `lower_bounds` has one time per step, which is the unit of the time variable in its model.
     """
     from pulp import LpProblem
 
@@ -60,6 +60,7 @@ def build_program(
         if view.splitting != "whole":
             bound_by_nic_time(view, step, model, lower_bounds[number])
         add_step(problem, model, step_prefix(view, number))
+
     if view.per_target:
         add_next_hop(problem, view, models)
     scale = set_objective(problem, view, models, lower_bounds)
@@ -84,7 +85,7 @@ def set_objective(
 
 
 def add_step(problem: Any, model: StepModel, prefix: str) -> None:
-    """(1), (2), (3) and (5), as far as the model of a step has them."""
+    """Copy the rows (1), (2), (3) and (5) of one step, and prefix the names in its model."""
     for variable in model.problem.variables():
         variable.name = prefix + variable.name
     for row in model.problem.constraints():
@@ -94,13 +95,15 @@ def add_step(problem: Any, model: StepModel, prefix: str) -> None:
 def add_next_hop(problem: Any, view: View, models: list[StepModel]) -> None:
     """(4) All flows from one leaf to one target take the same spine, in every step."""
     assert view.fabric is not None
-    first: dict[tuple[int, int, int], Any] = {}
+
+    # Each share is tied to the first one with the same (leaf, target, spine).
+    first_share: dict[tuple[int, int, int], Any] = {}
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
         flows = step.flows
         leaf = flows.source[flows.crosses]
         target = targets(Routes(view.fabric, flows))[flows.crosses]
         for (flow, spine), share in model.shares.items():
-            earlier = first.setdefault((leaf[flow], target[flow], spine), share)
+            earlier = first_share.setdefault((leaf[flow], target[flow], spine), share)
             if earlier is not share:
                 problem += share == earlier, f"next_hop_{number}_{flow}_{spine}"
 
@@ -109,7 +112,8 @@ def keep_pins(flows: Flows, model: StepModel) -> None:
     """Forbid a flow that is pinned to a spine every other spine."""
     if flows.pins is None:
         return
-    pinned = flows.pins.spine[flows.crosses]
+
+    pinned = flows.pins.spine[flows.crosses]  # -1 for a flow without a pin.
     for (flow, spine), share in model.shares.items():
         if pinned[flow] not in (-1, spine):
             share.upBound = 0
@@ -117,5 +121,6 @@ def keep_pins(flows: Flows, model: StepModel) -> None:
 
 def bound_by_nic_time(view: View, step: Step, model: StepModel, lower_bound: float) -> None:
     """Bound the time of a step by that of its busiest NIC, instead of by `lower_bound`."""
-    # Where that bound is tight, it would take the dual values of the links that imply it.
+    # A tight `lower_bound` would get the dual value that belongs to the busiest links, whose shadow
+    # prices would then be zero.
     model.time.lowBound = (nic_time(view, step) or 0.0) / (lower_bound or 1.0)

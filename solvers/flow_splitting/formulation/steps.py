@@ -1,4 +1,8 @@
-"""Chooses and scales the model of each step, and gives all three kinds one form.
+"""Builds the PuLP model of each step (a set of concurrent flows), in one form for all three kinds.
+
+The kinds are the LP of splittable flows on a leaf-spine fabric, the ILP of unsplittable flows on
+such a fabric, and the arc-flow program on a graph. Each measures time in multiples of a lower
+bound, which keeps its coefficients near one.
 
 The searches group equal flows, and reduce the LP by its symmetries. Here every flow has its own
 variables, so that a user's constraint can single it out.
@@ -41,21 +45,24 @@ class StepModel:
     time: Any
     """The duration of the step, in multiples of its lower bound."""
     shares: Mapping[Any, Any]
-    """By (place among the flows that leave their leaf or node, spine or arc)."""
+    """The variables by (flow, spine) or (flow, arc); a flow is an index of `flows.crosses`."""
     capacity: Mapping[Any, Any]
-    """The row of each link, by (arc) or by (direction, leaf, spine) and, if they differ, lane."""
+    """The row of each link. The key is (arc,) on a graph, and (is_down, leaf, spine) on a fabric.
+
+    For unsplittable flows it also ends with the lane, which is one of the parallel links."""
     routing: Callable[[], Routed | ExplicitPathsPlan]
     """Decodes the current values of the variables."""
 
 
 def time_units(view: View) -> list[float]:
     """Return the unit of each step's time: a lower bound, which is zero without traffic."""
-    # Lower bounds stay valid when constraints are added, and keep the coefficients near one.
-    # Twelve digits undo the outward rounding of the proofs, which would clutter exported files.
-    return [
-        float(f"{max(proof.value, nic_time(view, step) or 0.0):.12g}")
-        for step, proof in zip(view.steps, simple_proofs(view), strict=True)
-    ]
+    units = []
+    for step, proof in zip(view.steps, simple_proofs(view), strict=True):
+        # Unlike the time of a plan, a lower bound stays valid when a user adds constraints.
+        lower_bound = max(proof.value, nic_time(view, step) or 0.0)
+        # Twelve digits undo the outward rounding of the proofs, which would clutter exported files.
+        units.append(float(f"{lower_bound:.12g}"))
+    return units
 
 
 def step_model(view: View, flows: Flows, lower_bound: float) -> StepModel:
@@ -70,48 +77,60 @@ def step_model(view: View, flows: Flows, lower_bound: float) -> StepModel:
 
 
 def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
+    """Return the ILP of `fabric_ilp.py`."""
     program = build_fabric_ilp(_one_per_flow(flows), fabric, lower_bound)
-    subflows = partial(subflows_of_ilp, program) if len(flows.crosses) else no_subflows
-    rows = {
-        (is_down, *link): row
-        for is_down, by_link in enumerate(program.capacity)
-        for link, row in by_link.items()
-    }
-    return StepModel(program.problem, program.time, program.shares, rows, subflows)
+
+    capacity = {}
+    for is_down, row_of_link in enumerate(program.capacity):
+        for (leaf, spine, lane), row in row_of_link.items():
+            capacity[is_down, leaf, spine, lane] = row
+
+    decode = partial(subflows_of_ilp, program) if len(flows.crosses) else no_subflows
+    return StepModel(program.problem, program.time, program.shares, capacity, decode)
 
 
 def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
+    """Return the LP of `fabric_lp.py`, converted from sparse arrays to PuLP."""
     load_problem = LoadProblem(*flows.crossing, fabric.up_total, fabric.down_total)
     program = build_fabric_lp(load_problem, lower_bound, lower_bound=lower_bound)
     flow, spine = load_problem.choices
 
-    # The last column is the time: the only one with a cost, and at least one.
-    is_time = np.append(np.zeros(len(flow)), 1.0)
-    unlimited = np.full(len(is_time), np.inf)
-    arrays = make_linear(is_time, program.matrix, program.lower, program.upper, is_time, unlimited)
-    links = list(zip(*np.unravel_index(program.links, (2, *fabric.up_total.shape)), strict=True))
-    rows = [f"assignment_{place}" for place in range(len(flows.crosses))]
-    rows += [f"capacity_{('up', 'down')[side]}_{leaf}_{via}" for side, leaf, via in links]
-    problem, (*shares, time) = to_pulp(arrays, "flows", rows)
+    # The last column is the time. It alone has a cost, and a lower limit of one instead of zero.
+    cost = np.append(np.zeros(len(flow)), 1.0)
+    column_lower = cost
+    column_upper = np.full(len(cost), np.inf)
+    arrays = make_linear(
+        cost, program.matrix, program.lower, program.upper, column_lower, column_upper
+    )
 
-    keys = zip(flow.tolist(), spine.tolist(), strict=True)
-    capacity = dict(zip(links, problem.constraints()[len(flows.crosses) :], strict=True))
-    subflows = partial(subflows_of_lp, fabric, flows, load_problem, shares)
-    return StepModel(problem, time, dict(zip(keys, shares, strict=True)), capacity, subflows)
+    # The assignment rows come first, and then one row for each link (is_down, leaf, spine).
+    assignment_rows = len(flows.crosses)
+    links = list(zip(*np.unravel_index(program.links, (2, *fabric.up_total.shape)), strict=True))
+    row_names = [f"assignment_{row}" for row in range(assignment_rows)]
+    for is_down, leaf, link_spine in links:
+        direction = "down" if is_down else "up"
+        row_names.append(f"capacity_{direction}_{leaf}_{link_spine}")
+    problem, (*share_variables, time) = to_pulp(arrays, "flows", row_names)
+
+    choices = zip(flow.tolist(), spine.tolist(), strict=True)
+    shares = dict(zip(choices, share_variables, strict=True))
+    capacity = dict(zip(links, problem.constraints()[assignment_rows:], strict=True))
+    decode = partial(subflows_of_lp, fabric, flows, load_problem, share_variables)
+    return StepModel(problem, time, shares, capacity, decode)
 
 
 def _graph_model(
     network: ArcNetwork, flows: Flows, lower_bound: float, *, is_unsplittable: bool
 ) -> StepModel:
-    """Return the program of `exact_paths`; with continuous shares it is multi-commodity flow."""
+    """Return the ILP of `graph_ilp.py`, or its relaxation, the multi-commodity flow LP."""
     program = build_graph_ilp(network, _one_per_flow(flows), lower_bound, flows.pins)
     if not is_unsplittable:
         for variable in program.shares.values():
             variable.cat = "Continuous"
 
-    rows = {(arc,): row for arc, row in program.capacity.items()}
-    paths = partial(paths_of, program, flows, is_unsplittable=is_unsplittable)
-    return StepModel(program.problem, program.time, program.shares, rows, paths)
+    capacity = {(arc,): row for arc, row in program.capacity.items()}
+    decode = partial(paths_of, program, flows, is_unsplittable=is_unsplittable)
+    return StepModel(program.problem, program.time, program.shares, capacity, decode)
 
 
 def _one_per_flow(flows: Flows) -> FlowClasses:
