@@ -11,7 +11,10 @@ both links up. With many failures some links therefore end up overloaded; `rebal
 repairs most of them.
 """
 
+from typing import NamedTuple
+
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
@@ -21,13 +24,24 @@ from planner.solvers.flow_splitting.search.by_pair.items import Items, LinkCapac
 from planner.solvers.flow_splitting.search.by_pair.transport import GroupCapacity, divide_pairs
 
 EXCHANGES = 12
-"""Exchanges per spine at most."""
-EXCESS_TOLERANCE, IMPROVEMENT_FACTOR = 1e-9, 1 - 1e-6
-"""Relative overload that is rounding error, and the factor by which an exchange must lower it."""
-PairAmounts = tuple[IntArray, FloatArray]
-"""Numbers of pairs of leaves, and an amount of each."""
+"""Most rounds of `rebalance_spine_pairs`, per spine; a tuning value."""
+EXCESS_TOLERANCE = 1e-9
+"""Relative overload that is rounding error."""
+IMPROVEMENT_FACTOR = 1 - 1e-6
+"""Factor by which an exchange must lower the overload in order to be kept."""
+
+
+class PairAmounts(NamedTuple):
+    """The traffic of a spine or of a group of spines."""
+
+    pair: IntArray
+    """Indices of pairs of leaves."""
+    size: FloatArray
+    """The amount of each of these pairs."""
+
+
 SpineTraffic = dict[int, PairAmounts]
-"""What each spine carries."""
+"""The traffic of each spine."""
 
 
 def route_by_bisection(
@@ -50,20 +64,26 @@ def route_by_bisection(
     """
     if not len(pairs):
         return SpineAmounts(pairs.source, pairs.target, np.zeros(0, np.int64), pairs.size)
-    by_spine: SpineTraffic = {}
+
     # Without LPs every level sorts by size, which is fast on sorted input.
     order = np.argsort(-pairs.size, kind="stable") if skip_lp else np.arange(len(pairs))
-    waiting = [(_spines_by_capacity(capacity), order, pairs.size[order])]
-    while waiting:
-        spines, pair, size = waiting.pop()
+
+    # The stack holds the groups of spines that are still to be divided, with their traffic.
+    by_spine: SpineTraffic = {}
+    stack = [(_spines_by_capacity(capacity), PairAmounts(order, pairs.size[order]))]
+    while stack:
+        spines, traffic = stack.pop()
         if len(spines) == 1:
-            by_spine[int(spines[0])] = pair, size
+            by_spine[int(spines[0])] = traffic
             continue
-        halves = spines[: len(spines) // 2], spines[len(spines) // 2 :]
+
+        middle = len(spines) // 2
+        halves = spines[:middle], spines[middle:]
         divided = share_between(
-            pairs, capacity, (pair, size), halves, run, integral=integral, skip_lp=skip_lp
+            pairs, capacity, traffic, halves, run, integral=integral, skip_lp=skip_lp
         )
-        waiting += [(half, *traffic) for half, traffic in zip(halves, divided, strict=True)]
+        stack.extend(zip(halves, divided, strict=True))
+
     if not skip_lp:
         by_spine = rebalance_spine_pairs(pairs, capacity, by_spine, run, integral=integral)
     return _to_amounts(pairs, by_spine)
@@ -77,13 +97,14 @@ def _spines_by_capacity(capacity: LinkCapacity) -> IntArray:
 
 
 def _to_amounts(pairs: Items, by_spine: SpineTraffic) -> SpineAmounts:
-    """Return all amounts, by pair and then by spine."""
+    """Return the traffic of all spines, sorted by pair and then by spine."""
     from scipy.sparse import coo_array
 
-    pair = np.concatenate([traffic for traffic, _ in by_spine.values()])
-    spine = np.repeat(list(by_spine), [len(traffic) for traffic, _ in by_spine.values()])
-    size = np.concatenate([size for _, size in by_spine.values()])
-    # Sorts in linear time.
+    pair = np.concatenate([traffic.pair for traffic in by_spine.values()])
+    spine = np.repeat(list(by_spine), [len(traffic.pair) for traffic in by_spine.values()])
+    size = np.concatenate([traffic.size for traffic in by_spine.values()])
+
+    # Conversion to a CSR matrix [pair, spine] sorts the entries in linear time.
     table = coo_array((size, (pair, spine)), shape=(len(pairs), max(by_spine) + 1)).tocsr()
     table.sort_indices()
     pair = np.repeat(np.arange(len(pairs)), np.diff(table.indptr))
@@ -101,14 +122,20 @@ def share_between(
     integral: bool,
     skip_lp: bool = False,
 ) -> tuple[PairAmounts, PairAmounts]:
-    """Share amounts of some pairs between two groups of spines."""
+    """Divide `traffic` between two groups of spines; return the traffic of each group."""
     pair, size = traffic
     subset = Items(pairs.source[pair], pairs.target[pair], size)
     first, second = (_group_capacity(subset, capacity, spines) for spines in groups)
-    taken = divide_pairs(subset, first, second, run, integral=integral, skip_lp=skip_lp)
-    left = size - taken
-    in_first, in_second = np.flatnonzero(taken > 0), np.flatnonzero(left > 0)
-    return (pair[in_first], taken[in_first]), (pair[in_second], left[in_second])
+
+    first_size = divide_pairs(subset, first, second, run, integral=integral, skip_lp=skip_lp)
+    second_size = size - first_size
+
+    in_first = np.flatnonzero(first_size > 0)
+    in_second = np.flatnonzero(second_size > 0)
+    return (
+        PairAmounts(pair[in_first], first_size[in_first]),
+        PairAmounts(pair[in_second], second_size[in_second]),
+    )
 
 
 def _group_capacity(pairs: Items, capacity: LinkCapacity, spines: IntArray) -> GroupCapacity:
@@ -121,61 +148,76 @@ def _group_capacity(pairs: Items, capacity: LinkCapacity, spines: IntArray) -> G
 def rebalance_spine_pairs(
     pairs: Items, capacity: LinkCapacity, by_spine: SpineTraffic, run: Run, *, integral: bool
 ) -> SpineTraffic:
-    """Reduce overloads by dividing the traffic of two spines between them again.
+    """Reduce overloads by exchanges, each of which divides the traffic of two spines anew.
 
     The spine of the most overloaded link is paired with the one that has most free capacity at that
-    leaf. The optimum of their transportation problem has no more overload than before.
+    leaf. The exchange is kept if it lowers the total overload of the two.
     """
     by_spine = dict(by_spine)
+    used_spines = list(by_spine)
+    leaves, spine_count = capacity.up.shape
+
+    # One column per spine. The rows are the uplinks of all leaves, and then their downlinks.
     limit = np.concatenate([capacity.up, capacity.down])
     load = np.zeros_like(limit)
-    for spine in by_spine:
-        load[:, spine] = _loads(pairs, by_spine[spine], len(capacity.up))
-    tried = np.eye(limit.shape[1], dtype=bool)
-    tried[:, np.setdiff1d(np.arange(limit.shape[1]), list(by_spine))] = True
-    for _ in range(EXCHANGES * len(by_spine)):
+    for spine in used_spines:
+        load[:, spine] = _loads(pairs, by_spine[spine], leaves)
+
+    # tried[a, b] rules out the partner b for spine a: a itself, unused spines, and past partners.
+    tried = np.eye(spine_count, dtype=bool)
+    tried[:, np.setdiff1d(np.arange(spine_count), used_spines)] = True
+
+    for _ in range(EXCHANGES * len(used_spines)):
         spines = _next_spine_pair(load, limit, tried)
         if spines is None or run.stopping() is not None:
             break
+
         spine, partner = spines
         joined = _add_amounts(by_spine[spine], by_spine[partner])
         groups = np.array([spine]), np.array([partner])
-        shared = share_between(pairs, capacity, joined, groups, run, integral=integral)
-        loads = np.stack([_loads(pairs, traffic, len(capacity.up)) for traffic in shared], axis=1)
-        if (
-            _excess(loads, limit[:, spines])
-            < _excess(load[:, spines], limit[:, spines]) * IMPROVEMENT_FACTOR
-        ):
-            load[:, spines] = loads
-            by_spine |= dict(zip(spines, shared, strict=True))
-            tried[np.ix_(spines, list(by_spine))] = tried[np.ix_(list(by_spine), spines)] = False
+        divided = share_between(pairs, capacity, joined, groups, run, integral=integral)
+        new_load = np.stack([_loads(pairs, traffic, leaves) for traffic in divided], axis=1)
+
+        old_excess = _excess(load[:, spines], limit[:, spines])
+        if _excess(new_load, limit[:, spines]) < old_excess * IMPROVEMENT_FACTOR:
+            load[:, spines] = new_load
+            by_spine[spine], by_spine[partner] = divided
+
+            # With new traffic, both spines may be tried with every partner again.
+            tried[np.ix_(spines, used_spines)] = False
+            tried[np.ix_(used_spines, spines)] = False
             np.fill_diagonal(tried, True)
         tried[spine, partner] = tried[partner, spine] = True
     return by_spine
 
 
 def _add_amounts(one: PairAmounts, other: PairAmounts) -> PairAmounts:
-    """Return both amounts together."""
-    pair, place = np.unique(np.concatenate([one[0], other[0]]), return_inverse=True)
-    return pair, sum_by(place, np.concatenate([one[1], other[1]]), len(pair))
+    """Return the sum of both, with one entry per pair."""
+    pair, entry = np.unique(np.concatenate([one.pair, other.pair]), return_inverse=True)
+    return PairAmounts(pair, sum_by(entry, np.concatenate([one.size, other.size]), len(pair)))
 
 
-def _next_spine_pair(load: FloatArray, limit: FloatArray, tried: FloatArray) -> list[int] | None:
-    """Return a spine with an overfull link and the spine to share with, or `None`."""
-    over = load > limit * (1 + EXCESS_TOLERANCE)
-    excess = np.where(over & ~tried.all(axis=1), load - limit, 0.0)
+def _next_spine_pair(
+    load: FloatArray, limit: FloatArray, tried: NDArray[np.bool_]
+) -> list[int] | None:
+    """Return an overloaded spine and its partner; `None` if there is no untried such pair."""
+    is_overloaded = load > limit * (1 + EXCESS_TOLERANCE)
+    has_partner = ~tried.all(axis=1)
+    excess = np.where(is_overloaded & has_partner, load - limit, 0.0)
     if not excess.any():
         return None
-    leaf, spine = np.unravel_index(int(excess.argmax()), excess.shape)
-    spare = np.where(tried[spine], -np.inf, (limit - load)[leaf])
-    return [int(spine), int(spare.argmax())]
+
+    row, spine = np.unravel_index(int(excess.argmax()), excess.shape)
+    free_capacity = np.where(tried[spine], -np.inf, (limit - load)[row])
+    return [int(spine), int(free_capacity.argmax())]
 
 
 def _excess(load: FloatArray, limit: FloatArray) -> float:
+    """Return the total load above the limits."""
     return float(np.maximum(load - limit * (1 + EXCESS_TOLERANCE), 0.0).sum())
 
 
 def _loads(pairs: Items, traffic: PairAmounts, leaves: int) -> FloatArray:
-    """Return what the uplinks of all leaves carry, and then what the downlinks do."""
+    """Return one spine's load on the uplink of each leaf, followed by that on each downlink."""
     pair, size = traffic
     return np.concatenate([sum_by(end[pair], size, leaves) for end in (pairs.source, pairs.target)])

@@ -1,8 +1,18 @@
 """The symmetry-reduced flow LP of one step: its least time, a dual proof, and the traffic shares.
 
-The solvers range from free to exact: assume the closed-form bound, split by link rates, run
-iterative scaling, or call HiGHS. Each returns a `FractionalSolution` for rounding to aim at. Dual
-values become link lengths, whose metric bound can be verified without a solver.
+The LP divides the demand of each pair of leaves among the spines, and minimises the time (load over
+rate) of the busiest link. Interchangeable leaves and spines are merged into classes (`orbits.py`).
+
+`FlowLP` offers four solvers, from cheap to exact. Each returns a `FractionalSolution`, whose time
+is the target for rounding:
+
+- `at_lower_bound` assumes that the closed-form bound can be reached;
+- `shared_by_rate` splits every pair in proportion to the link rates;
+- `approximate` runs iterative scaling;
+- `solve` calls HiGHS.
+
+Dual values become link lengths. Their metric bound, the sum of demand times distance over the sum
+of rate times length, can be verified without a solver.
 """
 
 import functools
@@ -32,25 +42,28 @@ from planner.solvers.flow_splitting.search.by_pair.orbits import (
     reduce,
 )
 
+# The limits on variables and the stopping rules are tuning values.
 MAX_DIRECT_COLUMNS = 20_000
 """Variables up to which the LP is solved exactly without trying an approximation first."""
 MAX_QUICK_COLUMNS = 100_000
 """Up to this many variables the LP takes seconds."""
 MAX_COLUMNS = 1_200_000
 """Variables above which the LP is only approximated."""
-_SOLVER_TOLERANCE = 1e-9
-"""Relative distance between the LP and a simple bound that is rounding error of the solver."""
-LP_TOLERANCE = 1e-6
-"""Relative distance within which the exact closed-form bound replaces the LP's value."""
+
 _COARSE_GAP, _COARSE_ROUNDS = 1e-3, 200
 """Stopping rule of iterative scaling as a first attempt."""
 _FINE_GAP, _FINE_ROUNDS = 1e-5, 2_000
 """Stopping rule of iterative scaling in place of the exact solver."""
 
+_SOLVER_TOLERANCE = 1e-9
+"""Relative distance between the LP and the closed-form bound that is solver noise."""
+LP_TOLERANCE = 1e-6
+"""Relative distance within which the exact closed-form bound replaces the LP's value."""
+
 
 @dataclass(frozen=True, eq=False)
 class SpineShares:
-    """A fractional solution by symmetry class."""
+    """The share of the traffic between two classes of leaves that each class of spines carries."""
 
     classes: SymmetryClasses
     row: IntArray
@@ -81,9 +94,9 @@ class FractionalSolution:
     time: float
     """The target, which is at least the NIC time."""
     proof: StepProof
-    guide: SpineShares
+    shares: SpineShares
     is_reached: bool
-    """Whether the shares of `guide` finish within `time`, which is then known to be feasible."""
+    """Whether `shares` finish within `time`, which is then known to be feasible."""
     backends: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -94,13 +107,18 @@ class FlowLP:
         if view.fabric is None:
             raise ValueError("the flow LP of leaves and spines needs a fabric")
         fabric = view.fabric
-        self.view, self.step = view, step
+        self.view = view
+        self.step = step
+
         demand = leaf_demand(step.traffic, fabric.leaves)
         self.classes: SymmetryClasses = find_classes(demand, fabric.up_total, fabric.down_total)
         self.problem: LoadProblem = reduce(demand, fabric.up_total, fabric.down_total, self.classes)
+
         self.simple_proof = best_simple_proof(view, step)
         self.lower_bound = max(self.simple_proof.value, nic_time(view, step) or 0.0)
-        # The proof is rounded down; this is what it would be in exact arithmetic.
+
+        # The proof is rounded down, so no routing quite meets it. Where it is the degree bound (the
+        # largest demand over capacity of a leaf or pair), aim at the unrounded value instead.
         degree = self.problem.degree() if len(self.problem.amount) else 0.0
         if self.lower_bound < degree <= self.lower_bound * (1 + LP_TOLERANCE):
             self.lower_bound = degree
@@ -123,20 +141,32 @@ class FlowLP:
     def at_lower_bound(self, run: Run) -> FractionalSolution:
         """Return the closed-form bound as the target, whether or not it is feasible."""
         return FractionalSolution(
-            self.lower_bound, self.simple_proof, self._guide(None), is_reached=False
+            self.lower_bound, self.simple_proof, self._shares(None), is_reached=False
         )
 
     def shared_by_rate(self, run: Run) -> FractionalSolution:
-        """Share by link rates, without any search: the first incumbent."""
-        return self.at_lower_bound(run) if self.is_huge else self._with_proof(None)
+        """Return shares in proportion to the link rates, and their time unless the LP is huge."""
+        if self.is_huge:
+            return self.at_lower_bound(run)
+        return FractionalSolution(
+            self._time_by_rate(), self.simple_proof, self._shares(None), is_reached=True
+        )
 
     def solve_or_approximate(self, run: Run) -> FractionalSolution:
         """Return the optimum of a small LP, or a time that is worth trying for a large one."""
         return self.solve(run) if self.columns <= MAX_DIRECT_COLUMNS else self.approximate(run)
 
     def approximate(self, run: Run, *, thorough: bool = False) -> FractionalSolution:
-        """Return a proven bound, and shares that nearly meet it, by iterative scaling."""
-        gap, rounds = (_FINE_GAP, _FINE_ROUNDS) if thorough else (_COARSE_GAP, _COARSE_ROUNDS)
+        """Return a proven bound, and shares that nearly meet it, by iterative scaling.
+
+        The target is the bound. If `thorough`, scaling runs longer, and the target is the time that
+        its shares reach.
+        """
+        if thorough:
+            gap, rounds = _FINE_GAP, _FINE_ROUNDS
+        else:
+            gap, rounds = _COARSE_GAP, _COARSE_ROUNDS
+
         solution = solve_by_scaling(
             self.problem, run, lower_bound=self.lower_bound, tolerance=gap, rounds=rounds
         )
@@ -146,36 +176,36 @@ class FlowLP:
         """Return the optimum, or an approximation if the LP is too large or was stopped."""
         if self.columns > MAX_COLUMNS:
             return self.approximate(run, thorough=True)
+
         solution = solve_load_lp(
             self.problem,
             run,
             lower_bound=self.lower_bound,
             vertex=self.columns <= MAX_DIRECT_COLUMNS,
         )
-        return (
-            self.approximate(run, thorough=True) if solution is None else self._with_proof(solution)
-        )
+        if solution is None:
+            return self.approximate(run, thorough=True)
+        return self._with_proof(solution)
 
     def _with_proof(
-        self, solution: LoadSolution | None, *, aim_at_bound: bool = False
+        self, solution: LoadSolution, *, aim_at_bound: bool = False
     ) -> FractionalSolution:
         """Add the proof and the target: the solution's own time, unless `aim_at_bound`."""
+        # The duals can only prove more than the closed-form bound if the solution exceeds it.
         proof: StepProof = self.simple_proof
-        if solution is None:
-            return FractionalSolution(
-                self._time_by_rate(), proof, self._guide(None), is_reached=True
-            )
         if solution.value > self.lower_bound * (1 + _SOLVER_TOLERANCE):
             metric = self._prove(solution)
-            proof = metric if metric is not None and metric.value > proof.value else proof
-        proven = max(self.lower_bound, proof.value)
-        time = max(solution.value, proven)
+            if metric is not None and metric.value > proof.value:
+                proof = metric
+
+        proven_time = max(self.lower_bound, proof.value)
+        time = max(solution.value, proven_time)
         if aim_at_bound or time <= self.lower_bound * (1 + LP_TOLERANCE):
-            time = proven
-        guide = self._guide(solution)
-        reached = solution.value <= time * (1 + LP_TOLERANCE)
+            time = proven_time
+
+        is_reached = solution.value <= time * (1 + LP_TOLERANCE)
         return FractionalSolution(
-            time, proof, guide, is_reached=reached, backends=solution.backends
+            time, proof, self._shares(solution), is_reached=is_reached, backends=solution.backends
         )
 
     def _prove(self, solution: LoadSolution) -> MetricProof | None:
@@ -184,23 +214,28 @@ class FlowLP:
         scale = max(float(up.max(initial=0.0)), float(down.max(initial=0.0)))
         if scale <= 0:
             return None
+
         up, down = up / scale, down / scale
         leaf, spine = self.classes.leaf, self.classes.spine
         value = metric_bound(self.view, self.step, up, down, leaf, spine)
         return MetricProof(value=value, leaf_class=leaf, spine_class=spine, up=up, down=down)
 
-    def _guide(self, solution: LoadSolution | None) -> SpineShares:
+    def _shares(self, solution: LoadSolution | None) -> SpineShares:
+        """Return the shares of a solution; without one, those in proportion to the link rates."""
         problem = self.problem
-        row = np.zeros((len(problem.up), len(problem.up)), dtype=np.int64)
+        leaf_classes, spine_classes = problem.up.shape
+        row = np.zeros((leaf_classes, leaf_classes), dtype=np.int64)
         row[problem.source, problem.target] = np.arange(len(problem.amount))
         if solution is None:
             return SpineShares(self.classes, row, lambda: share_by_rate(problem))
-        share = np.zeros((len(problem.amount), problem.up.shape[1]))
+
         amounts = solution.amounts
-        share[row[amounts.source, amounts.target], amounts.spine] = amounts.size
-        total = share.sum(axis=1, keepdims=True)
-        # A demand below the solver's tolerance may have no share in the solution.
-        normalised = np.divide(share, total, out=np.zeros_like(share), where=total > 0)
+        amount = np.zeros((len(problem.amount), spine_classes))
+        amount[row[amounts.source, amounts.target], amounts.spine] = amounts.size
+        total = amount.sum(axis=1, keepdims=True)
+        normalised = np.divide(amount, total, out=np.zeros_like(amount), where=total > 0)
+
+        # A demand below the solver's tolerance may have no amount in the solution.
         share = np.where(total > 0, normalised, share_by_rate(problem))
         return SpineShares(self.classes, row, lambda: share)
 
@@ -209,7 +244,8 @@ class FlowLP:
         problem = self.problem
         if not len(problem.amount):
             return self.lower_bound
-        amount = share_by_rate(problem) * problem.amount[:, None]
+
+        amount = share_by_rate(problem) * problem.amount[:, None]  # By [pair, spine].
         times: list[float] = [self.lower_bound]
         for end, rate in ((problem.source, problem.up), (problem.target, problem.down)):
             load: FloatArray = np.zeros(rate.shape)

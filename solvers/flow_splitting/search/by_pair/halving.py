@@ -1,9 +1,11 @@
-"""Very many flows on any two-tier fabric, routed by recursive bisection of the spines.
+"""The method `halving`: very many flows on two tiers, routed by recursive bisection of the spines.
 
 Flows are counted per pair of leaves, and the counts are divided among ever smaller sets of spines
-(see `bisection`). The effort thus grows with the pairs, not with the flows. The first target is the
-lower bound. With failed links it is not guaranteed, but with few failures it is nearly always met,
-which proves the plan optimal.
+(see `bisection`). The effort thus grows with the pairs, not with the flows.
+
+Bisection needs a target time, which gives each link a capacity. The first target is the lower
+bound. With few failed links it is nearly always met, which proves the plan optimal; otherwise the
+target is raised a few times. Freely splittable flows are left to `splittable_lp`.
 """
 
 from dataclasses import replace
@@ -18,14 +20,17 @@ from planner.solvers.flow_splitting.search.by_pair.items import TIME_TOLERANCE
 from planner.solvers.flow_splitting.search.by_pair.splittable_lp import search_by_lp
 from planner.solvers.flow_splitting.search.by_pair.state import LinearState, is_aggregated
 
+# These constants are tuning values.
 MAX_LEAF_PAIRS = 4_000_000
 """Most pairs of leaves, summed over the steps."""
 MIN_FLOWS = 20_000
 """Flows from which the plan is as good as any that a search finds."""
 MAX_RETRIES = 4
-"""Targets that are tried after the bound."""
+"""Higher targets that are tried if the first is missed."""
 FIRST_INCREASE = 1e-9
-"""First relative increase of a target that is infeasible for some leaf, as through rounding."""
+"""First relative increase of a target in which some leaf or pair cannot carry its flows.
+
+It is tiny because the cause may be rounding error, and doubles with every further attempt."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -35,11 +40,13 @@ def refuses(instance: FlowSplitting) -> str | None:
         return "it assigns flows to the spines of a leaf-spine fabric, and this topology is a graph"
     if is_infeasible(instance) or view.splitting == "free":
         return None
+
     for step in view.steps:
         if crosses_fabric(step.traffic) and equal_size(step.traffic) is None:
             return f"the flows differ in size (step `{step.label}`); `routing` handles any sizes"
     if view.fabric.lanes > 1 and is_aggregated(view):
         return "there are too many flows to list them on parallel links"
+
     pairs = len(view.steps) * view.fabric.leaves**2
     return f"there are {pairs} pairs of leaves" if pairs > MAX_LEAF_PAIRS else None
 
@@ -55,28 +62,32 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return infeasible
     if instance.view.splitting == "free":
         return search_by_lp(instance.view, run).answer()
+
+    # Every step gets a quick plan first, so that a run that is stopped has an answer.
     search = LinearState.start_search(instance.view, run)
     targets = [_bisect_without_lp(state) for state in search.states]
     search.report()
+
     for state, target in zip(search.states, targets, strict=True):
         bisect_at_rising_targets(state, target)
     return search.answer()
 
 
 def _bisect_without_lp(state: LinearState) -> float:
-    """Submit a first plan; return the first time found in which every leaf can carry its flows."""
+    """Submit a first plan; return the first target found in which each leaf and pair can fit."""
     target = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
     increase = FIRST_INCREASE
-    while not state.submit_subflows(
-        state.rounder.unsplit_by_bisection(target, state.run, skip_lp=True)
-    ):
+    while True:
+        subflows = state.rounder.unsplit_by_bisection(target, state.run, skip_lp=True)
+        if state.submit_subflows(subflows):
+            return target
+
         target *= 1 + increase
         increase *= 2
-    return target
 
 
 def bisect_at_rising_targets(state: LinearState, target: float) -> None:
-    """Aim at `target`, and allow one more flow per link after each failure."""
+    """Aim at the time `target`, and allow one more flow on the fastest link after each miss."""
     for _ in range(1 + MAX_RETRIES):
         if state.objective <= target * (1 + TIME_TOLERANCE) or state.run.stopping() is not None:
             return

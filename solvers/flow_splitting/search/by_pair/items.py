@@ -1,8 +1,8 @@
 """Demands between leaves, and the disaggregation of per-spine amounts into subflows.
 
-The LP and bisection route the total of each leaf pair. `disaggregate` divides those amounts among
-the pair's flows by McNaughton's wrap-around rule. In the resulting `Routed`, a flow is an index of
-`Items` and a route is a spine.
+The LP and bisection route only the total of each pair of leaves, as an amount per spine.
+`disaggregate` divides those amounts among the pair's flows by McNaughton's wrap-around rule: the
+flows are laid end to end, and split wherever the amount of one spine ends.
 """
 
 from dataclasses import dataclass
@@ -15,14 +15,14 @@ from planner.models.flow_splitting.network.routes import Routed
 from planner.solvers.flow_splitting.common.heuristics import mcnaughton
 
 TIME_TOLERANCE = 1e-9
-"""Relative excess over the time that is rounding error."""
+"""Relative excess over a target time that is rounding error."""
 _INTEGER_TOLERANCE = 1e-9
 """Distance from an integer that is rounding error."""
 
 
 @dataclass(frozen=True, eq=False)
 class LinkCapacity:
-    """Capacity[leaf, bin] of the uplinks and downlinks within the target time."""
+    """Capacity[leaf, spine] of the uplinks and downlinks within the target time."""
 
     up: FloatArray
     down: FloatArray
@@ -30,7 +30,7 @@ class LinkCapacity:
 
 @dataclass(frozen=True, eq=False)
 class Items:
-    """Flows between leaves, or sums of flows; one entry each."""
+    """Traffic between leaves. An item is one flow, or the sum of the flows of a pair of leaves."""
 
     source: IntArray
     target: IntArray
@@ -63,36 +63,47 @@ class SpineAmounts:
 
 
 def disaggregate(items: Items, amounts: SpineAmounts, leaves: int) -> Routed:
-    """Lay the flows of each pair end to end, and split them where the spines' amounts end.
+    """Return subflows of the items that put the given amounts on the spines.
 
-    The amounts of a pair sum to its flows, up to rounding. Integer multiples of the pair's first
-    flow come first, so that they split nothing if the flows are equal.
+    The amounts of a pair must sum to its items, up to rounding error. In the result, a flow is an
+    index of `items` and a route is a spine.
     """
-    pair = items.pairs(leaves)
-    flows = np.argsort(pair, kind="stable")
-    key = amounts.source * leaves + amounts.target
-    if (np.diff(pair[flows]) > 0).all():
-        return _disaggregate_single_flows(items, amounts, flows[np.searchsorted(pair[flows], key)])
-    entries = np.lexsort((amounts.spine, _is_fractional(items, pair, amounts.size, key), key))
-    flow, entry, size = mcnaughton.wrap_around(
-        pair[flows], items.size[flows], key[entries], amounts.size[entries]
+    item_pair = items.pairs(leaves)
+    amount_pair = amounts.pairs(leaves)
+    item_order = np.argsort(item_pair, kind="stable")
+    sorted_pair = item_pair[item_order]
+
+    has_one_item_per_pair = (np.diff(sorted_pair) > 0).all()
+    if has_one_item_per_pair:
+        item_of_amount = item_order[np.searchsorted(sorted_pair, amount_pair)]
+        return _disaggregate_single_flows(items, amounts, item_of_amount)
+
+    # Within a pair, amounts that are multiples of its first flow come first. If the flows are
+    # equal, these amounts then split no flow.
+    is_fractional = _is_fractional(items, item_pair, amounts.size, amount_pair)
+    amount_order = np.lexsort((amounts.spine, is_fractional, amount_pair))
+
+    item, amount, size = mcnaughton.wrap_around(
+        sorted_pair, items.size[item_order], amount_pair[amount_order], amounts.size[amount_order]
     )
-    return Routed(flow=flows[flow], route=amounts.spine[entries[entry]], size=size)
+    return Routed(flow=item_order[item], route=amounts.spine[amount_order[amount]], size=size)
 
 
 def _disaggregate_single_flows(items: Items, amounts: SpineAmounts, item: IntArray) -> Routed:
-    """Split items that are alone in their pair: `item` says which one each amount belongs to."""
-    keep = np.flatnonzero(amounts.size > mcnaughton.NEGLIGIBLE * items.size[item])
-    item, size = item[keep], amounts.size[keep]
+    """Return one subflow per amount, where item[amount] is the only item of the amount's pair."""
+    significant = np.flatnonzero(amounts.size > mcnaughton.NEGLIGIBLE * items.size[item])
+    item, size = item[significant], amounts.size[significant]
+
+    # Rescale the subflows of each item to sum to its size.
     total = np.bincount(item, size, len(items))
-    return Routed(item, amounts.spine[keep], size * (items.size[item] / total[item]))
+    return Routed(item, amounts.spine[significant], size * (items.size[item] / total[item]))
 
 
 def _is_fractional(
-    items: Items, pair: IntArray, amount: FloatArray, key: IntArray
+    items: Items, item_pair: IntArray, amount: FloatArray, amount_pair: IntArray
 ) -> NDArray[np.bool_]:
-    """Mark the amounts that are no multiple of the size of their pair's first flow."""
-    known, first = np.unique(pair, return_index=True)
-    share = amount / items.size[first][np.searchsorted(known, key)]
-    is_multiple = (np.abs(share - np.round(share)) < _INTEGER_TOLERANCE) & (share > 0.5)
+    """Mark the amounts that are no positive multiple of the size of their pair's first item."""
+    pairs, first_item = np.unique(item_pair, return_index=True)
+    ratio = amount / items.size[first_item][np.searchsorted(pairs, amount_pair)]
+    is_multiple = (np.abs(ratio - np.round(ratio)) < _INTEGER_TOLERANCE) & (ratio > 0.5)
     return np.logical_not(is_multiple)

@@ -1,7 +1,9 @@
 """Assignment of subflows to parallel links (lanes) by the LPT rule and McNaughton's rule.
 
-The working links between a leaf and a spine, a bundle, have one rate, and the lane up is
-independent of the lane down. Each bundle is thus a scheduling problem on identical machines.
+A bundle is the set of working links between one leaf and one spine, in one direction. Its lanes
+have one rate, and the lane up is independent of the lane down. Each bundle is thus a scheduling
+problem on identical machines. LPT puts the largest subflow first on the least loaded lane. Where
+that misses a target time, McNaughton's rule fills lane after lane, and splits at each boundary.
 """
 
 import numpy as np
@@ -14,6 +16,7 @@ from planner.solvers.flow_splitting.common.heuristics.mcnaughton import wrap_aro
 from planner.solvers.flow_splitting.common.subflows import on_paths
 
 _FIT_FACTOR = 1 + 1e-12
+"""Factor by which rounding error may exceed the capacity of a lane."""
 
 
 def assign_lanes(
@@ -36,67 +39,79 @@ def assign_lanes(
         the split subflows then finish within it, or share the lanes evenly if that is impossible.
         If not, subflows stay as they are: longest first on the least loaded lane (Graham 1969).
     """
-    up_lane = down_lane = np.zeros(len(flow), dtype=np.int64)
-    if fabric.lanes > 1:
-        piece, up_lane, size = _assign_one_side(fabric.up, flows.source[flow], spine, size, time)
-        flow, spine = flow[piece], spine[piece]
-        piece, down_lane, size = _assign_one_side(
-            fabric.down, flows.target[flow], spine, size, time
-        )
-        flow, spine, up_lane = flow[piece], spine[piece], up_lane[piece]
+    if fabric.lanes == 1:
+        return Routed(flow, spine, size)
+
+    # Each direction may split subflows into pieces, which inherit the other columns.
+    parent, up_lane, size = _assign_one_side(fabric.up, flows.source[flow], spine, size, time)
+    flow, spine = flow[parent], spine[parent]
+
+    parent, down_lane, size = _assign_one_side(fabric.down, flows.target[flow], spine, size, time)
+    flow, spine, up_lane = flow[parent], spine[parent], up_lane[parent]
     return on_paths(fabric, flow, spine, size, up_lane, down_lane)
 
 
 def _assign_one_side(
     rate: FloatArray, leaf: IntArray, spine: IntArray, size: FloatArray, time: float | None
 ) -> tuple[IntArray, IntArray, FloatArray]:
-    """Return (subflow, lane, amount) of each piece on one side of the spines."""
-    bundle = leaf * rate.shape[1] + spine
-    used, bundle = np.unique(bundle, return_inverse=True)
-    rates = rate.reshape(-1, rate.shape[2])[used]
-    lane, load = _longest_first(rates, bundle, size)
-    subflows = np.arange(len(size))
+    """Assign lanes in the direction with rate[leaf, spine, lane].
+
+    Returns the subflow, the lane and the size of each piece. An unsplit subflow is one piece.
+    """
+    _, spines, lanes = rate.shape
+    used_bundles, bundle = np.unique(leaf * spines + spine, return_inverse=True)
+    lane_rate = rate.reshape(-1, lanes)[used_bundles]  # By [bundle, lane].
+
+    lane, load = _longest_first(lane_rate, bundle, size)
     if time is None:
-        return subflows, lane, size
-    is_overloaded = (load > time * rates * _FIT_FACTOR).any(axis=1)[bundle]
-    split = np.flatnonzero(is_overloaded)
-    split = split[np.argsort(bundle[split], kind="stable")]
-    split_subflow, split_lane, amount = _wrap(rates, bundle[split], size[split], time)
-    piece = np.concatenate([subflows[~is_overloaded], split[split_subflow]])
-    order = np.argsort(piece, kind="stable")
+        return np.arange(len(size)), lane, size
+
+    # All subflows of an overloaded bundle are assigned again, now with splits.
+    is_overloaded = (load > time * lane_rate * _FIT_FACTOR).any(axis=1)[bundle]
+    unchanged = np.flatnonzero(~is_overloaded)
+    reassigned = np.flatnonzero(is_overloaded)
+    reassigned = reassigned[np.argsort(bundle[reassigned], kind="stable")]
+    parent, new_lane, new_size = _wrap(lane_rate, bundle[reassigned], size[reassigned], time)
+
+    subflow = np.concatenate([unchanged, reassigned[parent]])
+    order = np.argsort(subflow, kind="stable")
     return (
-        piece[order],
-        np.concatenate([lane[~is_overloaded], split_lane])[order],
-        np.concatenate([size[~is_overloaded], amount])[order],
+        subflow[order],
+        np.concatenate([lane[unchanged], new_lane])[order],
+        np.concatenate([size[unchanged], new_size])[order],
     )
 
 
 def _longest_first(
-    rates: FloatArray, bundle: IntArray, size: FloatArray
+    lane_rate: FloatArray, bundle: IntArray, size: FloatArray
 ) -> tuple[IntArray, FloatArray]:
-    """Return the lane of each subflow and load[bundle, lane]; all bundles at once, rank by rank."""
-    order = np.lexsort((-size, bundle))
-    first = np.flatnonzero(np.diff(bundle[order], prepend=-1))
-    length = np.diff(first, append=len(order))
-    load = np.zeros(rates.shape)
-    penalty = np.where(rates > 0, 0.0, np.inf)
+    """Return the lane of each subflow under the LPT rule, and load[bundle, lane]."""
+    order = np.lexsort((-size, bundle))  # By bundle, and largest first within each.
+    bundle_start = np.flatnonzero(np.diff(bundle[order], prepend=-1))
+    subflow_count = np.diff(bundle_start, append=len(order))
+
+    load = np.zeros(lane_rate.shape)
+    penalty_if_down = np.where(lane_rate > 0, 0.0, np.inf)
     lane = np.zeros(len(size), dtype=np.int64)
-    for rank in range(int(length.max(initial=0))):
-        subflow = order[first[length > rank] + rank]
-        own_bundle = bundle[subflow]
-        lane[subflow] = (load[own_bundle] + penalty[own_bundle]).argmin(axis=1)
-        load[own_bundle, lane[subflow]] += size[subflow]
+
+    # Place the largest subflow of every bundle at once, then the second largest, and so on.
+    for rank in range(int(subflow_count.max(initial=0))):
+        subflow = order[bundle_start[subflow_count > rank] + rank]
+        active = bundle[subflow]
+        lane[subflow] = (load[active] + penalty_if_down[active]).argmin(axis=1)
+        load[active, lane[subflow]] += size[subflow]
     return lane, load
 
 
 def _wrap(
-    rates: FloatArray, bundle: IntArray, size: FloatArray, time: float
+    lane_rate: FloatArray, bundle: IntArray, size: FloatArray, time: float
 ) -> tuple[IntArray, IntArray, FloatArray]:
-    """Split the subflows of each bundle where a lane is full; return (subflow, lane, amount)."""
-    total = np.bincount(bundle, size, len(rates))
-    is_usable = rates > 0
-    capacity = np.maximum(time * rates.max(axis=1), total / is_usable.sum(axis=1))
-    is_usable &= (total > 0)[:, None]
-    bin_bundle, bin_lane = np.nonzero(is_usable)
-    subflow, bin_, amount = wrap_around(bundle, size, bin_bundle, capacity[bin_bundle])
-    return subflow, bin_lane[bin_], amount
+    """Split the subflows of each bundle where a lane is full; return (subflow, lane, size)."""
+    # A lane takes as much as fits in the time, or an equal share of its bundle if that is more.
+    bundle_load = np.bincount(bundle, size, len(lane_rate))
+    is_working = lane_rate > 0
+    capacity = np.maximum(time * lane_rate.max(axis=1), bundle_load / is_working.sum(axis=1))
+
+    bin_bundle, bin_lane = np.nonzero(is_working & (bundle_load > 0)[:, None])
+    subflow, bin_, piece_size = wrap_around(bundle, size, bin_bundle, capacity[bin_bundle])
+    return subflow, bin_lane[bin_], piece_size

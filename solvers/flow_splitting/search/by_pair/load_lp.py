@@ -1,4 +1,9 @@
-"""Solves the flow LP of `formulation/fabric_lp.py` with HiGHS, and decodes amounts and duals."""
+"""Solves the flow LP of `formulation/fabric_lp.py` with HiGHS, and decodes amounts and duals.
+
+The LP divides the demand of each pair of leaves among the spines, and minimises the largest load
+over rate of a link. Its columns are the share of each usable (pair, spine), and last the time. Its
+rows are one assignment constraint per pair, and then one capacity constraint per link.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -26,7 +31,7 @@ class LoadSolution:
     """A solution of the flow LP."""
 
     value: float
-    """Highest load over rate; or, with links in use already, how far `reference` is exceeded."""
+    """The time of the busiest link. For an LP with `used`, its relative excess over `reference`."""
     amounts: SpineAmounts
     """Amounts per pair and spine; each pair's amounts sum to what it sends."""
     up_length: FloatArray
@@ -44,29 +49,40 @@ def solve_load_lp(
     used: tuple[FloatArray, FloatArray] | None = None,
     reference: float | None = None,
 ) -> LoadSolution | None:
-    """Solve the LP, returning the amounts per pair and spine and the dual link lengths.
+    """Return the optimal amounts and dual link lengths; `None` if the run stops without any.
 
-    `lower_bound`, `used` and `reference` as in `build_fabric_lp`; the degree bound is the reference
-    if none is given. With `vertex`, an LP that is not too large is solved to a vertex. Every pair
-    needs a spine with both links up. Returns `None` if the run had to stop before there was any
-    solution.
+    Parameters
+    ----------
+    problem
+        Every pair needs a spine with both links up.
+    lower_bound
+        A time below which nothing is gained.
+    vertex
+        Whether to return a basic solution, unless the LP is too large for that.
+    used
+        Load[leaf, spine] that is already on the uplinks, and on the downlinks.
+    reference
+        The time by which the LP is scaled; by default, the degree bound.
     """
     from planner.solvers.engines.highs import solve_lp
 
     program = build_fabric_lp(
         problem, reference or problem.degree(), lower_bound=lower_bound, used=used
     )
+
+    # Only the last column, the time, has a cost and a positive lower limit.
     columns = program.matrix.shape[1]
     cost = np.zeros(columns)
     cost[-1] = 1.0
-    low = np.zeros(columns)
-    low[-1] = program.lower_bound
+    column_lower = np.zeros(columns)
+    column_lower[-1] = program.lower_bound
+
     outcome = solve_lp(
         cost,
         program.matrix,
         program.lower,
         program.upper,
-        low,
+        column_lower,
         np.full(columns, np.inf),
         run=run,
         method="simplex" if columns <= SIMPLEX_COLUMNS else "ipm",
@@ -75,31 +91,34 @@ def solve_load_lp(
     )
     if outcome.values is None:
         return None
+
     amounts = _amounts(problem, outcome.values[:-1])
     value = float(outcome.values[-1]) if used is not None else highest_load(problem, amounts)
-    return LoadSolution(
-        value, amounts, *_link_lengths(problem, program, outcome.duals), outcome.backends
-    )
+    up_length, down_length = _link_lengths(problem, program, outcome.duals)
+    return LoadSolution(value, amounts, up_length, down_length, outcome.backends)
 
 
 def highest_load(problem: LoadProblem, amounts: SpineAmounts) -> float:
-    """Return the highest load over rate of amounts between leaves of the problem."""
+    """Return the highest load over rate of any link under the given amounts."""
     spines = problem.up.shape[1]
-    times = [
-        sum_by(leaf * spines + amounts.spine, amounts.size, rate.size)
-        / np.where(rate.ravel() > 0, rate.ravel(), 1.0)
-        for leaf, rate in ((amounts.source, problem.up), (amounts.target, problem.down))
-    ]
-    return float(max(time.max(initial=0.0) for time in times))
+    times = []
+    for leaf, rate in ((amounts.source, problem.up), (amounts.target, problem.down)):
+        load = sum_by(leaf * spines + amounts.spine, amounts.size, rate.size)
+        time = load / np.where(rate.ravel() > 0, rate.ravel(), 1.0)  # Failed links have no load.
+        times.append(time.max(initial=0.0))
+    return float(max(times))
 
 
 def _amounts(problem: LoadProblem, shares: FloatArray) -> SpineAmounts:
     """Convert shares to amounts, dropping negligible ones and renormalising each pair."""
     pair, spine = problem.choices
     shares = np.where(shares > _MIN_SHARE, shares, 0.0)
+
     # A pair of a few bytes beside gigabytes is below the solver's tolerance, and may get no share.
+    # It then takes its first usable spine.
     omitted = np.flatnonzero(sum_by(pair, shares, len(problem.amount)) == 0)
     shares[np.searchsorted(pair, omitted)] = 1.0
+
     total = sum_by(pair, shares, len(problem.amount))
     used = np.flatnonzero(shares)
     pair, spine = pair[used], spine[used]
@@ -114,7 +133,9 @@ def _link_lengths(
     rate = np.concatenate([problem.up.ravel(), problem.down.ravel()])
     length = np.zeros(len(rate))
     if duals is not None:
-        weight = np.maximum(-duals[len(problem.amount) :], 0.0)
-        length[program.links] = weight / rate[program.links]
+        # HiGHS gives a binding upper limit a negative dual. Each row is load over rate.
+        capacity_duals = duals[len(problem.amount) :]
+        length[program.links] = np.maximum(-capacity_duals, 0.0) / rate[program.links]
+
     up, down = np.split(length, 2)
     return up.reshape(problem.up.shape), down.reshape(problem.down.shape)

@@ -56,18 +56,23 @@ def find_classes(demand: FloatArray, up: FloatArray, down: FloatArray) -> Symmet
     Every swap within a class keeps all rates and demands: between two classes the rates are all
     equal, and so are the demands between different leaves.
     """
-    spine = _row_classes(np.hstack([up.T, down.T]))
-    leaf = _row_classes(np.hstack([up, down]))
+    # Start from the classes with equal link rates.
+    spine_class = _row_classes(np.hstack([up.T, down.T]))
+    leaf_class = _row_classes(np.hstack([up, down]))
+
+    # Partition refinement: separate leaves whose demands to or from some class differ in range.
     while True:
-        table, is_constant = _block_ranges(demand, leaf)
-        finer = _row_classes(np.column_stack([leaf, table]))
-        if finer.max(initial=-1) == leaf.max(initial=-1):
-            if is_constant.all():
-                return SymmetryClasses(leaf=leaf, spine=spine)
-            # Equal ranges but unequal demands (a ring, say): these leaves do not merge.
-            mixed = ~is_constant[leaf]
-            finer = _row_classes(np.where(mixed, leaf.max() + 1 + np.arange(len(leaf)), leaf))
-        leaf = finer
+        ranges, is_constant = _demand_ranges(demand, leaf_class)
+        refined = _row_classes(np.column_stack([leaf_class, ranges]))
+        has_new_classes = refined.max(initial=-1) != leaf_class.max(initial=-1)
+        if has_new_classes:
+            leaf_class = refined
+        elif is_constant.all():
+            return SymmetryClasses(leaf=leaf_class, spine=spine_class)
+        else:
+            # Equal ranges but unequal demands (a ring, say): each such leaf becomes a class alone.
+            singleton = leaf_class.max() + 1 + np.arange(len(leaf_class))
+            leaf_class = _row_classes(np.where(is_constant[leaf_class], leaf_class, singleton))
 
 
 def reduce(
@@ -78,19 +83,22 @@ def reduce(
     Its optimum is the optimum of the full LP: the sums of a full solution over each class satisfy
     it, and a solution of it, shared out equally over the paths of each class, solves the full LP.
     """
-    leaf, spine = classes.first_leaf(), classes.first_spine()
-    size = classes.leaves
-    per_pair = _demand_between(demand, classes)
-    source, target = np.nonzero(per_pair)
-    # A leaf sends nothing to itself.
-    pairs = size[source] * np.where(source == target, size[target] - 1, size[target])
-    links = np.outer(size, classes.spines)
+    demand_per_pair = _demand_between(demand, classes)
+    source, target = np.nonzero(demand_per_pair)
+
+    # Count the pairs of leaves between two classes. A leaf sends nothing to itself.
+    leaves = classes.leaves
+    pair_count = leaves[source] * np.where(source == target, leaves[target] - 1, leaves[target])
+
+    # One link represents all those between a class of leaves and a class of spines.
+    representative = np.ix_(classes.first_leaf(), classes.first_spine())
+    link_count = np.outer(leaves, classes.spines)
     return LoadProblem(
         source=source,
         target=target,
-        amount=per_pair[source, target] * pairs,
-        up=up[np.ix_(leaf, spine)] * links,
-        down=down[np.ix_(leaf, spine)] * links,
+        amount=demand_per_pair[source, target] * pair_count,
+        up=up[representative] * link_count,
+        down=down[representative] * link_count,
     )
 
 
@@ -98,40 +106,51 @@ def _demand_between(demand: FloatArray, classes: SymmetryClasses) -> FloatArray:
     """Return the demand of one pair of different leaves by (source class, target class)."""
     first = classes.first_leaf()
     between = demand[np.ix_(first, first)].copy()
-    # Inside a class the pair is (first, second leaf); a class of one leaf has no such pair.
-    position = np.arange(len(classes.leaf))
-    position[first] = -1
-    second = np.full(len(first), -1)
-    second[classes.leaf[position[position >= 0]]] = position[position >= 0]
-    inner = np.where(second >= 0, demand[first, second], 0.0)
-    np.fill_diagonal(between, inner)
+
+    # The demand within a class is that from its first leaf to any other, if it has another.
+    other_leaves = np.delete(np.arange(len(classes.leaf)), first)
+    other = np.full(len(first), -1)
+    other[classes.leaf[other_leaves]] = other_leaves
+    np.fill_diagonal(between, np.where(other >= 0, demand[first, other], 0.0))
     return between
 
 
-def _block_ranges(demand: FloatArray, leaf: IntArray) -> tuple[FloatArray, NDArray[np.bool_]]:
-    """Return the least and the greatest demand of each leaf to and from each class.
+def _demand_ranges(
+    demand: FloatArray, leaf_class: IntArray
+) -> tuple[FloatArray, NDArray[np.bool_]]:
+    """Return the range of each leaf's demands with the other leaves of each class.
 
-    Also returns, by class, whether these are equal for all its leaves; oneself is left out.
+    Returns
+    -------
+    ranges
+        One row per leaf: its least and greatest demand to each class, and from each class.
+    is_constant
+        By class: whether the least equals the greatest in all ranges of all its leaves.
     """
-    order = np.argsort(leaf, kind="stable")
-    start = np.flatnonzero(np.diff(leaf[order], prepend=-1))
-    columns = []
+    # With the columns sorted by class, `reduceat` gives the extreme of each class.
+    by_class = np.argsort(leaf_class, kind="stable")
+    class_start = np.flatnonzero(np.diff(leaf_class[by_class], prepend=-1))
+
+    blocks = []
     for matrix in (demand, demand.T):
         for extreme, neutral in ((np.minimum, np.inf), (np.maximum, -np.inf)):
             off_diagonal = matrix.copy()
             np.fill_diagonal(off_diagonal, neutral)
-            extremes = extreme.reduceat(off_diagonal[:, order], start, axis=1)
-            columns.append(np.where(np.isinf(extremes), 0.0, extremes))
-    min_out, max_out, min_in, max_in = columns
-    constant = (min_out == max_out).all(axis=1) & (min_in == max_in).all(axis=1)
-    by_class = np.bincount(leaf, ~constant, len(start)) == 0
-    return np.hstack(columns), by_class
+            extremes = extreme.reduceat(off_diagonal[:, by_class], class_start, axis=1)
+            # A leaf that is alone in its class has no demand within it.
+            blocks.append(np.where(np.isinf(extremes), 0.0, extremes))
+
+    min_sent, max_sent, min_received, max_received = blocks
+    varies = (min_sent != max_sent).any(axis=1) | (min_received != max_received).any(axis=1)
+    is_constant = np.bincount(leaf_class, varies, len(class_start)) == 0
+    return np.hstack(blocks), is_constant
 
 
 def _row_classes(table: NDArray[np.generic]) -> IntArray:
-    """Return the number of each row; distinct rows are numbered in order of appearance."""
+    """Return a class for each row, shared by equal rows, and numbered in order of appearance."""
     rows = np.ascontiguousarray(table)
     if rows.ndim == 1:
         rows = rows[:, None]
+
     number: dict[bytes, int] = {}
     return np.array([number.setdefault(row.tobytes(), len(number)) for row in rows], dtype=np.int64)

@@ -6,6 +6,8 @@ are considered for moving or splitting. The target is the degree bound, the time
 leaf; if repair misses it, the flow LP takes over.
 """
 
+from typing import NamedTuple
+
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -28,17 +30,34 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 from planner.solvers.flow_splitting.common.heuristics.repair import repair_overloads
 from planner.solvers.flow_splitting.search.by_pair import splittable_lp
 
-MIN_FLOWS, MAX_OVERFLOWING_FLOWS = 200_000, 10_000
-"""Flows from which the LP takes seconds, and the largest total overload, in flows of mean size."""
+# These three limits are tuning values.
+MIN_FLOWS = 200_000
+"""Flows from which the LP takes seconds, so that avoiding it pays."""
+MAX_OVERFLOWING_FLOWS = 10_000
+"""Largest total overload that is repaired, in flows of mean size."""
 SATURATION = 0.995
 """Utilisation of a leaf from which all its flows may be moved."""
-_DUMMY_LINKS = 2
-"""`Routes` numbers two placeholders before the real links."""
+
+_PLACEHOLDER_LINKS = 2
+"""`Routes` numbers two placeholders, then the uplinks [leaf, spine], then the downlinks."""
+
+
+class _Assignment(NamedTuple):
+    """A round-robin assignment. Flows are given by their position in `flows.crosses`."""
+
+    spine: IntArray
+    """The spine of each flow."""
+    load: FloatArray
+    """Load[link], numbered as in `Routes`."""
+    movable: IntArray
+    """The flows that the repair may move or split."""
+    target_time: float
 
 
 def refuses(instance: FlowSplitting) -> str | None:
     """Return why the method does not support the instance, or `None`."""
-    view, flows = instance.view, instance.view.steps[0].traffic
+    view = instance.view
+    flows = view.steps[0].traffic
     if view.fabric is None or view.fabric.lanes > 1 or view.splitting != "free":
         return "it needs `splitting: free` and a leaf-spine fabric without parallel links"
     if len(view.steps) > 1 or not isinstance(flows, Flows) or len(flows.crosses) < MIN_FLOWS:
@@ -51,63 +70,95 @@ def refuses(instance: FlowSplitting) -> str | None:
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return a plan at the degree bound; where that is out of reach, the one of the flow LP."""
     view = instance.view
-    if (reason := refuses(instance)) or view.fabric is None:
+    reason = refuses(instance)
+    if reason or view.fabric is None:
         raise CapabilityError(reason)
-    if (repaired := assign_and_repair(view, run)) is None:
+
+    repaired = assign_and_repair(view, run)
+    if repaired is None:
         return splittable_lp.solve(instance, run)
+
     (flow, spine, size), time = repaired
     plan = ExplicitPlan(step=np.zeros(len(flow), dtype=np.int64), flow=flow, spine=spine, size=size)
     return answer_for(instance, plan, simple_proofs(view), objective=completion_time(view, [time]))
 
 
 def assign_and_repair(view: View, run: Run) -> tuple[Routed, float] | None:
-    """Return subflows of the only step that meet the degree bound, and their time; or `None`."""
+    """Return the subflows of the only step and their time; `None` if they miss the degree bound.
+
+    Without parallel links, the route of a subflow is its spine.
+    """
     flows = view.steps[0].flows
-    if view.fabric is None or (assignment := _assign_round_robin(view)) is None:
+    if view.fabric is None:
         return None
+    assignment = _assign_round_robin(view)
+    if assignment is None:
+        return None
+
+    # The repair sees only the movable flows, numbered from 0. The others are a fixed load.
     source, target, size = flows.crossing
-    spine, load, movable, time = assignment
-    routes = Routes(
-        view.fabric, Flows(source[movable], target[movable], size[movable], movable, movable)
-    )
-    before = Routed(np.arange(len(movable)), spine[movable], size[movable])
-    fixed_load = np.where(routes.rate > 0, load - routes.loads(before), 0.0)
-    after = repair_overloads(routes, before, time, run, fixed_load) or before
+    movable = assignment.movable
+    no_host = np.full(len(movable), -1)
+    movable_flows = Flows(source[movable], target[movable], size[movable], no_host, no_host)
+    routes = Routes(view.fabric, movable_flows)
+    before = Routed(np.arange(len(movable)), assignment.spine[movable], size[movable])
+    fixed_load = np.where(routes.rate > 0, assignment.load - routes.loads(before), 0.0)
+
+    after = repair_overloads(routes, before, assignment.target_time, run, fixed_load) or before
     link_time = float(routes.times(fixed_load + routes.loads(after)).max())
-    if link_time > time * FIT_FACTOR:
+    if link_time > assignment.target_time * FIT_FACTOR:
         return None
-    # The first subflow of a flow replaces its old entry, and further ones are appended.
+
+    # `after` is sorted by flow. A flow's first subflow replaces its round-robin entry, and further
+    # subflows are appended.
     is_extra = np.diff(after.flow, prepend=-1) == 0
-    extra = after._replace(flow=flows.crosses[movable[after.flow]]).take(np.flatnonzero(is_extra))
-    flow, spine, size = Routed._make(map(np.append, (flows.crosses, spine, size), extra))
-    spine[movable], size[movable] = after.route[~is_extra], after.size[~is_extra]
-    return Routed(flow, spine, size), link_time
+    flow_in_step = flows.crosses[movable]
+    subflows = Routed(
+        flow=np.append(flows.crosses, flow_in_step[after.flow[is_extra]]),
+        route=np.append(assignment.spine, after.route[is_extra]),
+        size=np.append(size, after.size[is_extra]),
+    )
+    subflows.route[movable] = after.route[~is_extra]
+    subflows.size[movable] = after.size[~is_extra]
+    return subflows, link_time
 
 
 @cached_per_view
-def _assign_round_robin(view: View) -> tuple[IntArray, FloatArray, IntArray, float] | None:
-    """Return spine[flow], load[link], movable flows and the target; `None` if too unbalanced."""
-    fabric, flows = view.fabric, view.steps[0].flows
+def _assign_round_robin(view: View) -> _Assignment | None:
+    """Return the assignment for the only step; `None` if it leaves too much to repair."""
+    fabric = view.fabric
     assert fabric is not None
-    # The bound is rounded down, by more the more flows there are.
-    time = simple_proofs(view)[0].value * (1 + 1e-12 + 2.3e-16 * len(flows))
-    flow = flows.crosses
+    flows = view.steps[0].flows
     source, target, size = flows.crossing
-    offset = source + target
+
+    # The proof is rounded down by up to one machine epsilon per flow, which is added back here.
+    target_time = simple_proofs(view)[0].value * (1 + 1e-12 + 2.3e-16 * len(flows))
+
+    # The spine is the sum of a flow's ends, modulo the spines. The flows of one sender to
+    # consecutive receivers so take the spines in turn, and vice versa.
+    turn = source + target
     if len(fabric.host_leaf):
-        offset += (flows.source_host + flows.target_host)[flow]
-    spine = (np.arange(offset.max() + 1) % fabric.spines)[offset]
+        turn += (flows.source_host + flows.target_host)[flows.crosses]
+    spine_of_turn = np.arange(turn.max() + 1) % fabric.spines  # Saves a division per flow.
+    spine = spine_of_turn[turn]
+
+    uplink = source * fabric.spines + spine
+    downlink = target * fabric.spines + spine
+    up_load = sum_by(uplink, size, fabric.up.size)
+    down_load = sum_by(downlink, size, fabric.up.size)
+    load = np.concatenate([np.zeros(_PLACEHOLDER_LINKS), up_load, down_load])
     rate = Routes(fabric).rate
-    up, down = source * fabric.spines + spine, target * fabric.spines + spine
-    load = np.concatenate(
-        [np.zeros(_DUMMY_LINKS), *(sum_by(values, size, fabric.up.size) for values in (up, down))]
-    )
-    excess = np.maximum(load - rate * time * FIT_FACTOR, 0.0)
-    if np.ceil(excess / size.mean()).sum() > MAX_OVERFLOWING_FLOWS:
+
+    overload = np.maximum(load - rate * target_time * FIT_FACTOR, 0.0)
+    if np.ceil(overload / size.mean()).sum() > MAX_OVERFLOWING_FLOWS:
         return None
-    leaf_load, leaf_rate = (
-        values[_DUMMY_LINKS:].reshape(-1, fabric.spines).sum(axis=1) for values in (load, rate)
-    )
-    is_full = np.repeat(leaf_load > SATURATION * leaf_rate * time, fabric.spines)
-    repair_up, repair_down = ((excess[_DUMMY_LINKS:] > 0) | is_full).reshape(2, -1)
-    return spine, load, np.flatnonzero(repair_up[up] | repair_down[down]), time
+
+    # A flow is movable if one of its links is overloaded, or belongs to a nearly saturated leaf.
+    # Every leaf appears twice here: first with its uplinks, then with its downlinks.
+    leaf_load = load[_PLACEHOLDER_LINKS:].reshape(-1, fabric.spines).sum(axis=1)
+    leaf_rate = rate[_PLACEHOLDER_LINKS:].reshape(-1, fabric.spines).sum(axis=1)
+    is_saturated = leaf_load > SATURATION * leaf_rate * target_time
+    is_critical = (overload[_PLACEHOLDER_LINKS:] > 0) | np.repeat(is_saturated, fabric.spines)
+    is_critical_up, is_critical_down = np.split(is_critical, 2)
+    movable = np.flatnonzero(is_critical_up[uplink] | is_critical_down[downlink])
+    return _Assignment(spine, load, movable, target_time)

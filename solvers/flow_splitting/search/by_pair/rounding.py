@@ -1,7 +1,13 @@
 """Rounding of a fractional routing on two tiers to few subflows per flow.
 
-There are two ways to choose spines: bisect them recursively, or copy the fractional shares, which
-splits more flows. Parallel links are assigned afterwards, by `assign_lanes`.
+The flows between each pair of leaves are first added up. These totals are divided among the spines
+in one of two ways:
+
+- Recursive bisection of the spines needs only a target time, and splits few pairs.
+- Copying the shares of a fractional LP solution is sure to be as fast as that, but splits more.
+
+`disaggregate` then divides the amounts of a pair among its flows, and `assign_lanes` chooses among
+parallel links (lanes).
 """
 
 import functools
@@ -26,20 +32,33 @@ from planner.solvers.flow_splitting.search.by_pair.items import (
 )
 from planner.solvers.flow_splitting.search.by_pair.lanes import assign_lanes
 
-MAX_INITIAL_SHARES, MAX_FINAL_SHARES = 500_000, 5_000_000
-"""Leaf pairs times spines up to which shares are copied: at the start, and as a last resort."""
+# Limits on leaf pairs times spines up to which the LP's shares are copied; tuning values.
+MAX_INITIAL_SHARES = 500_000
+"""For the first plan."""
+MAX_FINAL_SHARES = 5_000_000
+"""As a last resort, where bisection has missed the LP's time."""
 
 
 class FlowRounder:
-    """Rounds the flows of one step; if `is_aggregated`, each is the sum of a leaf pair's flows."""
+    """Turns target times or fractional solutions into subflows, for the flows of one step.
+
+    Parameters
+    ----------
+    flow_size
+        The size of every flow that leaves its leaf, or `None` where they differ.
+    is_aggregated
+        Whether each of `flows` is the sum of a leaf pair's flows. `flow_size` is then the size of
+        the original flows.
+    """
 
     def __init__(
-        self, fabric: Fabric, flows: Flows, unit: float | None, *, is_aggregated: bool = False
+        self, fabric: Fabric, flows: Flows, flow_size: float | None, *, is_aggregated: bool = False
     ) -> None:
-        self.fabric, self.flows = fabric, flows
+        self.fabric = fabric
+        self.flows = flows
         self.items = Items(*flows.crossing)
-        self.unit = unit if len(self.items) else 1.0
-        """Size of every flow that leaves its leaf, or `None` where they differ."""
+        """The flows that leave their leaf."""
+        self.flow_size = flow_size if len(self.items) else 1.0
         self._is_aggregated = is_aggregated
 
     @property
@@ -51,25 +70,26 @@ class FlowRounder:
     def _pairs(self) -> Items:
         """The total demand of each pair of leaves, sorted by pair."""
         leaves = self.fabric.leaves
-        pair, inverse = np.unique(self.items.pairs(leaves), return_inverse=True)
-        amount = sum_by(inverse, self.items.size, len(pair))
+        pair, pair_of_item = np.unique(self.items.pairs(leaves), return_inverse=True)
+        amount = sum_by(pair_of_item, self.items.size, len(pair))
         return Items(pair // leaves, pair % leaves, amount)
 
     def by_bisection(self, time: float, run: Run) -> Routed:
-        """Meet `time`, or nearly, by recursive bisection; unsplit if flows of one size allow it."""
-        fabric, pairs = self.fabric, self._pairs
-        unsplit = None if self.unit is None else self.unsplit_by_bisection(time, run)
+        """Return subflows that meet `time`, or nearly; unsplit if flows of one size allow it."""
+        fabric = self.fabric
+        unsplit = None if self.flow_size is None else self.unsplit_by_bisection(time, run)
         if unsplit is not None:
             is_in_time = max_link_time(fabric, self.flows, unsplit) <= time * (1 + TIME_TOLERANCE)
             if is_in_time or run.stopping() is not None:
                 return unsplit
+
         capacity = LinkCapacity(fabric.up_total * time, fabric.down_total * time)
-        amounts = route_by_bisection(pairs, capacity, run)
+        amounts = route_by_bisection(self._pairs, capacity, run)
         return self._on_lanes(disaggregate(self.items, amounts, fabric.leaves), time)
 
     def flow_time(self) -> float:
         """Return how long a flow takes on the fastest link; all flows are of one size."""
-        return (self.unit or 0.0) / float(max(self.fabric.up.max(), self.fabric.down.max()))
+        return (self.flow_size or 0.0) / float(max(self.fabric.up.max(), self.fabric.down.max()))
 
     def unsplit_by_bisection(
         self, time: float, run: Run, *, skip_lp: bool = False
@@ -79,23 +99,27 @@ class FlowRounder:
         Returns `None` if some leaf or pair cannot carry its flows in that time. With `skip_lp` the
         result is immediate, but may miss the time by far.
         """
-        fabric, pairs, unit = self.fabric, self._pairs, self.unit
-        if unit is None:
+        fabric = self.fabric
+        pairs = self._pairs
+        if self.flow_size is None:
             raise ValueError("the flows differ in size")
-        count = np.rint(pairs.size / unit)
+
+        # Measure demands and capacities in flows. Each lane holds an integer number of them.
+        counts = Items(pairs.source, pairs.target, np.rint(pairs.size / self.flow_size))
+        flows_per_rate = time / self.flow_size
         capacity = LinkCapacity(
-            *(
-                np.floor(rate * (time / unit) * (1 + TIME_TOLERANCE)).sum(axis=2)
-                for rate in (fabric.up, fabric.down)
-            )
+            up=np.floor(fabric.up * flows_per_rate * (1 + TIME_TOLERANCE)).sum(axis=2),
+            down=np.floor(fabric.down * flows_per_rate * (1 + TIME_TOLERANCE)).sum(axis=2),
         )
-        counted = Items(pairs.source, pairs.target, count)
-        if not _may_fit(counted, capacity):
+        if not _may_fit(counts, capacity):
             return None
-        amounts = route_by_bisection(counted, capacity, run, integral=True, skip_lp=skip_lp)
+
+        amounts = route_by_bisection(counts, capacity, run, integral=True, skip_lp=skip_lp)
         if self._is_aggregated:
             pair = np.searchsorted(pairs.pairs(fabric.leaves), amounts.pairs(fabric.leaves))
-            return self._on_lanes(Routed(pair, amounts.spine, amounts.size * unit))
+            return self._on_lanes(Routed(pair, amounts.spine, amounts.size * self.flow_size))
+
+        # The amounts are sorted by pair, so flows in the same order line up with their spines.
         flow = np.argsort(self.items.pairs(fabric.leaves), kind="stable")
         spine = np.repeat(amounts.spine, amounts.size.astype(np.int64))
         return self._on_lanes(Routed(flow, spine, self.items.size[flow]))
@@ -114,24 +138,30 @@ class FlowRounder:
 
     def by_shares(self, fractional: FractionalSolution) -> Routed:
         """Copy the fractional shares, however many subflows that takes."""
-        pairs, shares = self._pairs, fractional.guide.by_spine()
-        size = shares[fractional.guide.rows(pairs)] * pairs.size[:, None]
+        pairs = self._pairs
+        share = fractional.shares.by_spine()[fractional.shares.rows(pairs)]  # By [pair, spine].
+        size = share * pairs.size[:, None]
+
         pair, spine = np.nonzero(size)
         amounts = SpineAmounts(pairs.source[pair], pairs.target[pair], spine, size[pair, spine])
-        return self._on_lanes(
-            disaggregate(self.items, amounts, self.fabric.leaves), fractional.time
-        )
+        subflows = disaggregate(self.items, amounts, self.fabric.leaves)
+        return self._on_lanes(subflows, fractional.time)
 
     def _on_lanes(self, subflows: Routed, time: float | None = None) -> Routed:
-        """Assign parallel links, with further splits only if a target `time` is given."""
+        """Turn subflows of `items` on spines into subflows of `flows` on routes.
+
+        Parallel links cause further splits only if a target `time` is given.
+        """
         flow = self.flows.crosses[subflows.flow]
         return assign_lanes(self.fabric, self.flows, flow, subflows.route, subflows.size, time=time)
 
 
 def _may_fit(pairs: Items, capacity: LinkCapacity) -> bool:
     """Return whether every leaf and every pair, taken alone, has enough capacity."""
-    for end, side in ((pairs.source, capacity.up), (pairs.target, capacity.down)):
-        if (np.bincount(end, pairs.size, len(side)) > side.sum(axis=1)).any():
+    for leaf, link_capacity in ((pairs.source, capacity.up), (pairs.target, capacity.down)):
+        leaf_load = np.bincount(leaf, pairs.size, len(link_capacity))
+        if (leaf_load > link_capacity.sum(axis=1)).any():
             return False
+
     width = path_widths(pairs.source, pairs.target, capacity.up, capacity.down)
     return bool((width >= pairs.size).all())

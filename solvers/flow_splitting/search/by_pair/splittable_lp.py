@@ -1,7 +1,8 @@
 """Splittable flows on two tiers: the min-max-load flow LP, rounded to few subflows.
 
-The LP, reduced by symmetry, gives the least time of a step, and its duals prove it. Recursive
-bisection then looks for an equally fast routing that splits few flows.
+The LP, reduced by symmetry, gives the least time of a step (a set of concurrent flows), and its
+duals prove it. Its solution may split many flows, so recursive bisection of the spines then looks
+for an equally fast routing that splits few. If that fails, the LP's own shares become the plan.
 """
 
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -27,18 +28,24 @@ def search_by_lp(view: View, run: Run) -> StagedSearch[LinearState]:
         state.gap = LP_TOLERANCE
         state.submit_bound(state.lp.lower_bound)
         state.submit_subflows(state.rounder.initial_subflows(state.lp.shared_by_rate(run), run))
+
     if any(state.lp.is_large for state in search.states):
         # A stopped bisection finishes without LPs, which may take as long as this first plan did.
         run.reserve += run.elapsed() - start
+
     search.report()
     search.run_stages(LP_STAGES, where=lambda state: len(state.best.flow) > 0)
     return search
 
 
 def bisect_spines(state: LinearState) -> None:
-    """Route a step by recursive bisection, aiming at costlier bounds until one is met."""
+    """Route a step by recursive bisection, aiming at ever stronger bounds until one is met.
+
+    The targets are the closed-form bound, the bound of an approximate LP solution, and the optimum.
+    """
     for solver in (state.lp.at_lower_bound, state.lp.approximate, state.lp.solve):
-        state.submit_subflows(state.rounder.by_bisection(state.relax(solver).time, state.run))
+        target_time = state.relax(solver).time
+        state.submit_subflows(state.rounder.by_bisection(target_time, state.run))
         if state.is_closed or state.run.stopping() is not None:
             return
 

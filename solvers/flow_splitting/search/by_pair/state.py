@@ -1,4 +1,4 @@
-"""The fabric state of `halving`, which can aggregate very many flows.
+"""The search state of the method `halving`, which can aggregate very many flows.
 
 An aggregated step has one flow per pair of leaves, on a fabric whose parallel links are merged. Its
 subflows are then the entries of an `AggregatedPlan`.
@@ -38,6 +38,7 @@ class LinearState(FabricState):
 
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
         super().__init__(view, step, proof, run)
+
         if is_aggregated(view):
             fabric = self.fabric
             demand = leaf_demand(step.traffic, fabric.leaves)
@@ -47,8 +48,10 @@ class LinearState(FabricState):
             self.fabric = replace(
                 fabric, up=fabric.up_total[..., None], down=fabric.down_total[..., None]
             )
-        unit = equal_size(step.traffic)
-        self.rounder = FlowRounder(self.fabric, self.flows, unit, is_aggregated=is_aggregated(view))
+
+        self.rounder = FlowRounder(
+            self.fabric, self.flows, equal_size(step.traffic), is_aggregated=is_aggregated(view)
+        )
         self.fractional: FractionalSolution | None = None
         """The latest solution of the LP, exact or approximate."""
 
@@ -69,6 +72,7 @@ class LinearState(FabricState):
         """Return the explicit or aggregated plan with the best subflows of every step."""
         if not is_aggregated(states[0].view):
             return super().build_plan(states)
+
         return AggregatedPlan(
             step=np.repeat(np.arange(len(states)), [len(state.best.flow) for state in states]),
             source=np.concatenate([state.flows.source[state.best.flow] for state in states]),

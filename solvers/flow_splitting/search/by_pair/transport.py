@@ -1,8 +1,15 @@
 """Divides leaf-pair demands between two groups of spines: Euler splits, then a transportation LP.
 
-Euler splits assign entire pairs to either group, which nearly balances every leaf. A transportation
-problem then moves pairs, fractionally where necessary, until no leaf exceeds the capacity of either
-group. Its basic solutions split few pairs.
+This is one level of the recursive bisection in `bisection.py`. The decision is `taken[pair]`, the
+amount of each pair of leaves that the first group takes; the second group takes the rest.
+
+1. Euler splits, which halve the edges at every vertex of a bipartite graph, assign entire pairs to
+   either group. That nearly balances every leaf.
+2. A transportation LP then moves pairs to the other group, fractionally where necessary, until no
+   leaf exceeds the capacity of either group. Its basic solutions split few pairs.
+
+In the LP, every leaf is two nodes: a sender, numbered as the leaf, and a receiver, numbered after
+all senders.
 
 `divide_proportionally` needs no LP, and serves for initial plans. It splits large pairs in
 proportion to the capacity of their paths, and assigns small ones by Euler splits.
@@ -19,18 +26,27 @@ from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.edge_colouring.euler_splits import DIGITS, take_fraction
 from planner.solvers.flow_splitting.search.by_pair.items import Items
 
+# These constants are tuning values.
 CANDIDATES = (16, 96)
 """Sampled pairs per leaf in the first LPs; the last attempt uses all pairs."""
-RESERVED_SLACK = 0.5
-"""Share of a leaf's slack that should be left for the deeper levels of the bisection."""
-_MOVE_COST, _RESERVE_COST, _EXCESS_COST = 1e-3, 0.1, 10.0
-"""LP costs of moving traffic, of using the reserved slack, and of exceeding a capacity."""
-_ROUNDING, _NO_EXCESS, _SNAP_TOLERANCE = 1e-12, 1e-9, 1e-9
-_OPTIONS = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 1e-9}
+USABLE_SLACK = 0.5
+"""Share of a leaf's slack that is free to use; the rest is reserved for deeper levels."""
 MAX_UNSPLIT_SHARE = 0.02
-"""A pair stays unsplit up to this share of its path capacity in either group."""
+"""Without an LP, a pair stays unsplit up to this share of its path capacity in either group."""
 MIN_SPLIT_SHARE = 1e-3
-"""Smallest share of a pair that is split off."""
+"""Without an LP, the smallest share of a pair that is split off."""
+
+_MOVE_COST = 1e-3
+_RESERVE_COST = 0.1
+_EXCESS_COST = 10.0
+"""LP costs of moving traffic, of using the reserved slack, and of exceeding a capacity."""
+
+_ROUNDING = 1e-12
+"""Relative error of floating-point arithmetic that is ignored."""
+_NO_EXCESS = 1e-9
+_SNAP_TOLERANCE = 1e-9
+"""Relative excess, and relative distance of a move from its limit, that are solver noise."""
+_OPTIONS = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 1e-9}
 
 
 @dataclass(frozen=True, eq=False)
@@ -68,135 +84,174 @@ def divide_pairs(
     is_without_lp = skip_lp or run.stopping() is not None
     if is_without_lp and not integral:
         return divide_proportionally(pairs, first.width, second.width)
-    low, high = _pair_limits(pairs.size, first.width, second.width, integral=integral)
-    capacity = float(first.up.sum() + first.down.sum())
-    share = capacity / (capacity + float(second.up.sum() + second.down.sum()))
-    is_first = take_fraction(pairs.source, pairs.target, high - low, share)
-    taken = np.where(is_first, high, low)
+
+    # Each pair goes as far to one group as its paths allow, in proportion to the groups' capacity.
+    min_taken, max_taken = _pair_limits(pairs.size, first.width, second.width, integral=integral)
+    first_capacity = float(first.up.sum() + first.down.sum())
+    second_capacity = float(second.up.sum() + second.down.sum())
+    share = first_capacity / (first_capacity + second_capacity)
+    is_first = take_fraction(pairs.source, pairs.target, max_taken - min_taken, share)
+    taken = np.where(is_first, max_taken, min_taken)
     if is_without_lp:
         return taken
-    limits = [
-        _limits(sum_by(end, pairs.size, len(own)), own, other, integral=integral)
-        for end, own, other in (
-            (pairs.source, first.up, second.up),
-            (pairs.target, first.down, second.down),
-        )
-    ]
-    leaf_limits = _LeafLimits(*(np.concatenate(column) for column in zip(*limits, strict=True)))
-    nodes = np.stack([pairs.source, pairs.target + len(first.up)])
-    taken = _correct_imbalance(nodes, taken, np.where(is_first, low, high), leaf_limits, run)
+
+    leaves = len(first.up)
+    sent = sum_by(pairs.source, pairs.size, leaves)
+    received = sum_by(pairs.target, pairs.size, leaves)
+    limits = _node_limits(
+        load=np.concatenate([sent, received]),
+        first=np.concatenate([first.up, first.down]),
+        second=np.concatenate([second.up, second.down]),
+        integral=integral,
+    )
+
+    ends = np.stack([pairs.source, pairs.target + leaves])
+    opposite = np.where(is_first, min_taken, max_taken)
+    taken = _correct_imbalance(ends, taken, opposite, limits, run)
     return np.asarray(np.rint(taken) if integral else taken)
 
 
 def _pair_limits(
     size: FloatArray, first: FloatArray, second: FloatArray, *, integral: bool
 ) -> tuple[FloatArray, FloatArray]:
-    """Return the least and the most of each pair that the first group may take.
+    """Return the least and the greatest amount of each pair that the first group may take.
 
-    If a pair exceeds the capacity of its paths, both groups are overloaded by the same factor.
+    `first` and `second` are the path capacities of each pair in the two groups. If a pair exceeds
+    their sum, both groups are overloaded by the same factor.
     """
-    stretch = np.maximum(1.0, size / (first + second))
-    low = np.maximum(0.0, size - second * stretch)
-    high = np.minimum(size, first * stretch)
+    overload_factor = np.maximum(1.0, size / (first + second))
+    low = np.maximum(0.0, size - second * overload_factor)
+    high = np.minimum(size, first * overload_factor)
     if integral:
-        low, high = np.ceil(low - _ROUNDING * size), np.floor(high + _ROUNDING * size)
+        low = np.ceil(low - _ROUNDING * size)
+        high = np.floor(high + _ROUNDING * size)
+
     # Rounding must not send traffic to a group in which the pair has no path.
-    low = np.where(first == 0, 0.0, np.where(second == 0, size, low))
-    return low, np.where(first == 0, 0.0, np.maximum(low, high))
+    low[second == 0] = size[second == 0]
+    high = np.maximum(low, high)
+    low[first == 0] = high[first == 0] = 0.0
+    return low, high
 
 
 @dataclass(frozen=True, eq=False)
-class _LeafLimits:
-    """Limits of what the first group takes of the traffic of each leaf, sending leaves first."""
+class _NodeLimits:
+    """Limits on the traffic of each node that the first group takes.
+
+    Beyond a hard limit, one of the groups is overloaded. The soft limits are narrower, and leave
+    slack for the deeper levels of the bisection.
+    """
 
     hard_min: FloatArray
     soft_min: FloatArray
-    """The soft limits leave slack for the deeper levels of the bisection."""
     soft_max: FloatArray
     hard_max: FloatArray
     capacity: FloatArray
     """The capacity of both groups together."""
 
 
-def _limits(
+def _node_limits(
     load: FloatArray, first: FloatArray, second: FloatArray, *, integral: bool
-) -> tuple[FloatArray, ...]:
-    """Return the columns of `_LeafLimits` from load[leaf] and the capacities of both groups."""
+) -> _NodeLimits:
+    """Return the limits, given the total load of each node and its capacity in the two groups."""
     capacity = first + second
     proportional = np.divide(load * first, capacity, out=np.zeros_like(load), where=capacity > 0)
-    # A leaf with more load than capacity overloads both groups by the same factor.
-    is_over = load > capacity
-    hard_min = np.where(
-        is_over, proportional, np.minimum(np.maximum(load - second, 0.0), proportional)
-    )
-    hard_max = np.where(is_over, proportional, np.maximum(np.minimum(load, first), proportional))
-    low = proportional + (hard_min - proportional) * RESERVED_SLACK
-    high = proportional + (hard_max - proportional) * RESERVED_SLACK
+
+    # The first group must take what exceeds the second, and can take at most its own capacity. A
+    # node with more load than both can carry overloads them by the same factor.
+    at_least = np.minimum(np.maximum(load - second, 0.0), proportional)
+    at_most = np.maximum(np.minimum(load, first), proportional)
+    is_overloaded = load > capacity
+    hard_min = np.where(is_overloaded, proportional, at_least)
+    hard_max = np.where(is_overloaded, proportional, at_most)
+
+    soft_min = proportional + (hard_min - proportional) * USABLE_SLACK
+    soft_max = proportional + (hard_max - proportional) * USABLE_SLACK
+
     if integral:
-        hard_min = np.where(is_over, np.floor(hard_min), np.ceil(hard_min))
-        hard_max = np.where(is_over, np.ceil(hard_max), np.floor(hard_max))
-        low = np.clip(np.floor(low), hard_min, hard_max)
-        high = np.clip(np.ceil(high), hard_min, hard_max)
-    return hard_min, low, high, hard_max, capacity
+        # Hard limits are rounded inwards, except where they coincide and would then cross.
+        hard_min = np.where(is_overloaded, np.floor(hard_min), np.ceil(hard_min))
+        hard_max = np.where(is_overloaded, np.ceil(hard_max), np.floor(hard_max))
+        soft_min = np.clip(np.floor(soft_min), hard_min, hard_max)
+        soft_max = np.clip(np.ceil(soft_max), hard_min, hard_max)
+    return _NodeLimits(hard_min, soft_min, soft_max, hard_max, capacity)
 
 
 def _correct_imbalance(
-    nodes: IntArray, taken: FloatArray, other: FloatArray, leaf_limits: _LeafLimits, run: Run
+    ends: IntArray, taken: FloatArray, opposite: FloatArray, limits: _NodeLimits, run: Run
 ) -> FloatArray:
-    """Move pairs from `taken` towards `other` until every leaf is within its limits."""
-    leaves = len(leaf_limits.hard_min)
-    load = sum_by(nodes[0], taken, leaves) + sum_by(nodes[1], taken, leaves)
-    slack = _ROUNDING * leaf_limits.capacity
-    if ((load >= leaf_limits.soft_min - slack) & (load <= leaf_limits.soft_max + slack)).all():
+    """Move each pair some way from `taken` to `opposite`, to bring all nodes within their limits.
+
+    `ends` has two rows: the sending and the receiving node of each pair.
+    """
+    sender, receiver = ends
+    nodes = len(limits.capacity)
+    load = sum_by(sender, taken, nodes) + sum_by(receiver, taken, nodes)
+    tolerance = _ROUNDING * limits.capacity
+    if ((load >= limits.soft_min - tolerance) & (load <= limits.soft_max + tolerance)).all():
         return taken
-    move = other - taken
-    movable = np.flatnonzero(move)
-    for per_leaf in (*CANDIDATES, len(move)):
-        pair = _sample_pairs(nodes, movable, per_leaf)
-        moved, excess = _solve_transportation(nodes[:, pair], move[pair], load, leaf_limits, run)
-        if excess <= _NO_EXCESS or len(pair) == len(movable):
+
+    # A sample of the pairs gives a smaller LP. It is enlarged while a hard limit is still exceeded.
+    max_move = opposite - taken
+    movable = np.flatnonzero(max_move)
+    for per_leaf in (*CANDIDATES, len(max_move)):
+        sample = _sample_pairs(sender, movable, per_leaf)
+        move, excess = _solve_transportation(ends[:, sample], max_move[sample], load, limits, run)
+        if excess <= _NO_EXCESS or len(sample) == len(movable):
             break
-    result = taken.copy()
-    result[pair] += moved
-    return result
+
+    corrected = taken.copy()
+    corrected[sample] += move
+    return corrected
 
 
 def _solve_transportation(
-    nodes: IntArray, move: FloatArray, load: FloatArray, leaf_limits: _LeafLimits, run: Run
+    ends: IntArray, max_move: FloatArray, load: FloatArray, limits: _NodeLimits, run: Run
 ) -> tuple[FloatArray, float]:
-    """Return how far to move each pair, from 0 to `move`, and the excess that is left.
+    """Return how far to move each pair, from 0 to the signed `max_move`, and the excess left.
 
-    The excess is relative to the largest move. Basic solutions move all but a few pairs either not
-    at all or all the way.
+    The LP has a variable x in [0, |max_move|] for each pair, and one row for each node:
+
+        soft_min <= load + sum of sign(max_move) x over the node's pairs - above + below <= soft_max
+
+    The violations `above` and `below` each consist of a cheap variable, which reaches up to the
+    hard limit, and an expensive excess beyond it. All amounts are in units of the largest move, and
+    so is the returned excess. It is infinite if the solver found no solution.
     """
     from scipy.sparse import csr_matrix, hstack, identity
 
     from planner.solvers.engines.highs import solve_lp
 
-    count, leaves = len(move), len(load)
-    reach = np.abs(move)
+    pairs = len(max_move)
+    nodes = len(load)
+    reach = np.abs(max_move)
     unit = float(reach.max(initial=0.0)) or 1.0
-    moves = csr_matrix(
-        (np.tile(np.sign(move), 2), (nodes.ravel(), np.tile(np.arange(count), 2))),
-        shape=(leaves, count),
+
+    # The columns are the moves, then per node: reserve above, excess above, and the same below.
+    incidence = csr_matrix(
+        (np.tile(np.sign(max_move), 2), (ends.ravel(), np.tile(np.arange(pairs), 2))),
+        shape=(nodes, pairs),
     )
-    one = identity(leaves, format="csr")
-    # Four slack columns per leaf: above the soft and the hard maximum, then below the minima.
-    spare = leaf_limits.hard_max - leaf_limits.soft_max, leaf_limits.soft_min - leaf_limits.hard_min
-    unbounded = np.full(leaves, np.inf)
-    upper = np.concatenate([reach, spare[0], unbounded, spare[1], unbounded]) / unit
-    weight = np.divide(
-        unit, leaf_limits.capacity, out=np.ones(leaves), where=leaf_limits.capacity > 0
-    )
+    eye = identity(nodes, format="csr")
+    matrix = hstack([incidence, -eye, -eye, eye, eye], format="csr")
+
+    reserve_above = limits.hard_max - limits.soft_max
+    reserve_below = limits.soft_min - limits.hard_min
+    unbounded = np.full(nodes, np.inf)
+    upper = np.concatenate([reach, reserve_above, unbounded, reserve_below, unbounded]) / unit
+
+    # A violation costs more at a node with less capacity.
+    weight = np.divide(unit, limits.capacity, out=np.ones(nodes), where=limits.capacity > 0)
     weight /= weight.max()
-    cost = np.concatenate(
-        [np.full(count, _MOVE_COST), *([_RESERVE_COST * weight, _EXCESS_COST + weight] * 2)]
-    )
+    reserve_cost = _RESERVE_COST * weight
+    excess_cost = _EXCESS_COST + weight
+    move_cost = np.full(pairs, _MOVE_COST)
+    cost = np.concatenate([move_cost, reserve_cost, excess_cost, reserve_cost, excess_cost])
+
     outcome = solve_lp(
         cost,
-        hstack([moves, -one, -one, one, one], format="csr"),
-        (leaf_limits.soft_min - load) / unit,
-        (leaf_limits.soft_max - load) / unit,
+        matrix,
+        (limits.soft_min - load) / unit,
+        (limits.soft_max - load) / unit,
         np.zeros(len(cost)),
         upper,
         run=run,
@@ -205,21 +260,23 @@ def _solve_transportation(
         options=_OPTIONS,
     )
     if outcome.values is None:
-        return np.zeros(count), np.inf
-    moved = outcome.values[:count] * unit
+        return np.zeros(pairs), np.inf
+
     # Snap values near a limit to it, so that solver noise splits no pair.
-    moved[moved <= _SNAP_TOLERANCE * reach] = 0.0
-    moved = np.where(moved >= reach * (1 - _SNAP_TOLERANCE), reach, moved)
-    _, above_max, _, below_min = outcome.values[count:].reshape(4, leaves)
-    return np.sign(move) * moved, float(above_max.max() + below_min.max())
+    distance = outcome.values[:pairs] * unit
+    distance[distance <= _SNAP_TOLERANCE * reach] = 0.0
+    distance = np.where(distance >= reach * (1 - _SNAP_TOLERANCE), reach, distance)
+
+    _, excess_above, _, excess_below = outcome.values[pairs:].reshape(4, nodes)
+    return np.sign(max_move) * distance, float(excess_above.max() + excess_below.max())
 
 
-def _sample_pairs(nodes: IntArray, pair: IntArray, per_leaf: int) -> IntArray:
-    """Return a random sample of on average `per_leaf` pairs for each sending leaf."""
-    wanted = per_leaf * len(np.unique(nodes[0, pair]))
-    if len(pair) <= wanted:
-        return pair
-    return np.random.default_rng(len(pair)).choice(pair, wanted, replace=False)
+def _sample_pairs(sender: IntArray, candidates: IntArray, per_leaf: int) -> IntArray:
+    """Return a reproducible sample of on average `per_leaf` candidates for each sending leaf."""
+    sample_size = per_leaf * len(np.unique(sender[candidates]))
+    if len(candidates) <= sample_size:
+        return candidates
+    return np.random.default_rng(len(candidates)).choice(candidates, sample_size, replace=False)
 
 
 def divide_proportionally(pairs: Items, first: FloatArray, second: FloatArray) -> FloatArray:
@@ -230,6 +287,7 @@ def divide_proportionally(pairs: Items, first: FloatArray, second: FloatArray) -
     share = first / (first + second)
     is_split = (share > MIN_SPLIT_SHARE) & (share < 1 - MIN_SPLIT_SHARE)
     is_split &= pairs.size > MAX_UNSPLIT_SHARE * np.minimum(first, second)
+
     taken = share * pairs.size
     unsplit = np.flatnonzero(~is_split)
     is_first = _take_shares(pairs.select(unsplit), share[unsplit])
@@ -238,14 +296,20 @@ def divide_proportionally(pairs: Items, first: FloatArray, second: FloatArray) -
 
 
 def _take_shares(pairs: Items, share: FloatArray) -> NDArray[np.bool_]:
-    """Mark the pairs for the first group, by one Euler split per rounded value of `share`."""
-    scale = 2**DIGITS
-    rounded = np.rint(share * scale).astype(np.int64)
-    is_first = np.asarray(rounded == scale)
-    for level in np.flatnonzero(np.bincount(rounded)[1:scale]) + 1:
-        members: IntArray = np.flatnonzero(rounded == level)
+    """Mark entire pairs for the first group, so that it takes about share[pair] on average.
+
+    Shares are rounded to multiples of 1 / 2^DIGITS. The pairs with the same rounded share are then
+    divided in that ratio by Euler splits.
+    """
+    denominator = 2**DIGITS
+    numerator = np.rint(share * denominator).astype(np.int64)
+    is_first = np.asarray(numerator == denominator)
+
+    # The numerators that occur, except those for none and for all.
+    for value in np.flatnonzero(np.bincount(numerator)[1:denominator]) + 1:
+        members: IntArray = np.flatnonzero(numerator == value)
         selected = take_fraction(
-            pairs.source[members], pairs.target[members], pairs.size[members], level / scale
+            pairs.source[members], pairs.target[members], pairs.size[members], value / denominator
         )
         is_first[members[selected]] = True
     return is_first
