@@ -1,12 +1,17 @@
 """Equal-cost multi-path routing (ECMP), evaluated by Monte Carlo sampling of the hash.
 
-The plan is the first sample, and the statistics cover all samples. The option `subflows` splits
-each flow into equal subflows that are hashed independently (as MP-RDMA does). Fabrics and graphs
-with hosts are hashed. On other graphs, every node splits traffic equally over its next hops on
-shortest paths. Theta is the time of a step's busiest link: its load divided by its rate.
-With the option `weighted`, a leaf hashes in proportion to the link rates of the spines.
+Each flow is split into equal subflows (one by default), and each subflow is hashed independently
+onto a shortest path. A sample, or draw, is one outcome of all hashes. It gives the time of the
+busiest link, load over rate, in each step of the workload. `solve` answers in one of three ways:
 
-Under `routes: per_target_or_ecmp`, the plan instead pins nothing, and its objective is the mean.
+1. Usually its plan is the first sample, and its statistics cover all samples.
+2. Under `routes: per_target_or_ecmp`, its plan pins no flow, and the objective is the mean.
+3. For rates, and on graphs without hosts, nothing is random: every node splits traffic equally over
+   its next hops on shortest paths.
+
+`Sampler` draws the samples of one step on any topology. Most of this file is its fast case, a
+two-tier fabric (`LeafSpineHash`), where many equal subflows are counted per link instead of drawn
+one by one. A lane is one of the parallel links between a leaf and a spine.
 """
 
 import functools
@@ -27,7 +32,7 @@ from planner.models.flow_splitting.plan import MAX_QUEUE_PAIRS, ExplicitPathsPla
 from planner.models.flow_splitting.plans.graph_plans import join_steps
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.view import View
-from planner.models.topologies.fabrics.arrays import Fabric
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.baselines.equal_split import best_igp, ecmp_plan
 from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
@@ -50,40 +55,53 @@ from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import (
 )
 from planner.solvers.flow_splitting.common.two_tier.uplinks import Uplinks, find_uplinks
 
+# The limits below are tuning values.
 DRAWS = 2_000
 """Draws unless the option `draws` says otherwise."""
 MAX_BATCH = 100
 """Most samples between two checks of the time limit."""
 MAX_BATCH_WORK = 4_000_000
 """Numbers drawn at a time, which bounds the memory."""
-MIN_DRAWS, MAX_SAMPLED_SUBFLOWS = 20, 20_000_000
-"""Limits on the default sampling effort on fat-trees, planes and graphs."""
-ROUTED_WORK, CALL_WORK = 8, 4_000
-"""Work per subflow and per sample on fat-trees, planes and graphs; a subflow on two tiers is 1."""
+MAX_SAMPLED_SUBFLOWS = 20_000_000
+"""Subflows of all samples together, by default, on fat-trees, planes and graphs."""
+MIN_DRAWS = 20
+"""Draws that are made even if they exceed `MAX_SAMPLED_SUBFLOWS`."""
+ROUTED_WORK = 8
+"""Work per subflow on fat-trees, planes and graphs, where a subflow on two tiers counts as 1."""
+CALL_WORK = 4_000
+"""Fixed work per sample on those topologies."""
 DENSE_TARGETS = 64
 """Target leaves per leaf from which uplink and downlink loads are practically independent."""
+
 OSPF_NOTE = "Link costs are inverse to the rates, as in OSPF; hop counts give a higher utilisation."
 
 
 @dataclass(frozen=True, eq=False)
 class LeafSpineHash:
-    """The equal-cost paths of one step, whose flows each have `subflows` equal subflows."""
+    """The equal-cost paths of one step on a two-tier fabric.
+
+    Pairs of leaves are of one kind if their leaves have the same links working.
+    """
 
     fabric: Fabric
     step: Step
     pairs: LeafPairs
     uplinks: Uplinks
-    """The uplinks that each pair can use."""
+    """The kind of each pair, and the uplinks that each kind can use."""
     subflows: PerFlow
+    """The number of equal subflows: one number for all flows, or one for each."""
     is_weighted: bool = False
+    """Whether a leaf hashes in proportion to the link rates of the spines."""
 
     @functools.cached_property
     def probability(self) -> FloatArray:
         """The probability[kind of pair, uplink] that a subflow takes an uplink."""
-        links = self.uplinks
-        is_usable = np.arange(links.link.shape[1]) < links.choices[:, None]
-        weight = np.zeros(links.link.shape)
-        np.put_along_axis(weight, links.link.astype(np.int64), is_usable, axis=1)
+        # Each row of the table lists the usable uplinks first. Give these the weight 1.
+        table = self.uplinks.link
+        is_usable = np.arange(table.shape[1]) < self.uplinks.choices[:, None]
+        weight = np.zeros(table.shape)
+        np.put_along_axis(weight, table.astype(np.int64), is_usable, axis=1)
+
         if self.is_weighted:
             weight *= spine_speeds(self.fabric).repeat(self.fabric.lanes)
         return np.asarray(weight / weight.sum(axis=1, keepdims=True))
@@ -91,54 +109,70 @@ class LeafSpineHash:
     @functools.cached_property
     def flow(self) -> IntArray:
         """The flows that leave their leaf, sorted by pair of leaves."""
-        return group_by_pair(self.step.flows, self.fabric.leaves)[1]
+        _, flow = group_by_pair(self.step.flows, self.fabric.leaves)
+        return flow
 
     @property
     def pair_of(self) -> IntArray:
-        """The pair of each flow."""
+        """The pair of each entry of `flow`."""
         return np.repeat(np.arange(len(self.pairs)), self.pairs.count)
+
+    def subflow_positions(self) -> IntArray:
+        """Return, for each subflow, the position of its flow in `flow`."""
+        return np.repeat(np.arange(len(self.flow)), count_of(self.subflows, self.flow))
 
     @property
     def is_dense(self) -> bool:
-        """Whether subflows are counted per leaf and direction instead of per pair of leaves."""
-        return (
-            len(self.pairs) >= max(DENSE_TARGETS, 2 * len(self.uplinks.link)) * self.fabric.leaves
-        )
+        """Whether subflows are counted per leaf and direction instead of per pair of leaves.
+
+        That must be both accurate and cheaper: it needs two counts for each leaf and kind.
+        """
+        kinds = len(self.uplinks.link)
+        return len(self.pairs) >= max(DENSE_TARGETS, 2 * kinds) * self.fabric.leaves
 
     @property
     def work(self) -> int:
         """Random numbers per draw: one per subflow, or fewer if equal subflows are counted."""
         if isinstance(self.subflows, np.ndarray):
             return int(self.subflows[self.flow].sum())
+
         subflows = int(self.pairs.count.sum()) * self.subflows
         if equal_size(self.step.traffic) is None:
             return subflows
-        ends = 2 * self.fabric.leaves * len(self.uplinks.link)
-        groups = ends if self.is_dense else len(self.pairs)
-        return min(subflows, groups * self.fabric.up[0].size)
+
+        # Counting takes one number per uplink in each multinomial distribution.
+        distributions = len(self.pairs)
+        if self.is_dense:
+            distributions = 2 * self.fabric.leaves * len(self.uplinks.link)
+        return min(subflows, distributions * self.fabric.spines * self.fabric.lanes)
 
     def choose(
         self, pair: IntArray, rng: np.random.Generator
     ) -> tuple[IntArray, IntArray, IntArray]:
         """Return (spine, lane upwards, lane downwards) for one subflow of each given pair."""
         kind = self.uplinks.kind[pair]
-        draw = rng.random(len(pair))
+        uniform = rng.random(len(pair))
         if self.is_weighted:
-            # Each kind's probabilities sum to 1, so one search inverts all their distributions.
-            entry = np.searchsorted(self.probability.cumsum(), kind + draw, side="right")
+            # Each kind's probabilities sum to 1, so in their flattened cumulative sum the kind k
+            # covers [k, k + 1). One search then inverts all distributions.
+            entry = np.searchsorted(self.probability.cumsum(), kind + uniform, side="right")
             uplink = entry % self.probability.shape[1]
         else:
-            uplink = self.uplinks.pick(pair, (draw * self.uplinks.choices[kind]).astype(np.int64))
+            choice = (uniform * self.uplinks.choices[kind]).astype(np.int64)
+            uplink = self.uplinks.pick(pair, choice)
 
         spine, up_lane = np.divmod(uplink, self.fabric.lanes)
         if self.fabric.lanes == 1:
             return spine, up_lane, up_lane
-        lanes = (self.fabric.down > 0).sum(axis=2)[self.pairs.target[pair], spine]
-        return spine, up_lane, (rng.random(len(pair)) * lanes).astype(np.int64)
+
+        # The spine hashes again, over its working lanes to the target. These are numbered first.
+        working_lanes = (self.fabric.down > 0).sum(axis=2)[self.pairs.target[pair], spine]
+        down_lane = (rng.random(len(pair)) * working_lanes).astype(np.int64)
+        return spine, up_lane, down_lane
 
 
 def spine_speeds(fabric: Fabric) -> FloatArray:
-    """Return the rate[spine] of its fastest link; 0 for a spine that is down."""
+    """Return the rate of each spine's fastest link; 0 for a spine that is down."""
     return np.asarray(fabric.up.max(axis=(0, 2), initial=0.0))
 
 
@@ -162,41 +196,61 @@ def hash_of(fabric: Fabric, step: Step) -> LeafSpineHash:
 def draw_plan(hashed: LeafSpineHash, rng: np.random.Generator, *, merge: bool = True) -> Routed:
     """Return one sample; `merge` joins the subflows of a flow that take the same path."""
     fabric = hashed.fabric
-    item = np.repeat(np.arange(len(hashed.flow)), count_of(hashed.subflows, hashed.flow))
-    spine, up, down = hashed.choose(hashed.pair_of[item], rng)
-    shape = (len(hashed.flow), fabric.spines, fabric.lanes, fabric.lanes)
-    path = np.ravel_multi_index((item, spine, up, down), shape)
-    path, count = np.unique(path, return_counts=True) if merge else (path, np.ones_like(path))
-    item, spine, up, down = np.unravel_index(path, shape)
-    size = (hashed.step.flows.size / hashed.subflows)[hashed.flow[item]]
-    return on_paths(fabric, hashed.flow[item], spine, count * size, up, down)
+    position = hashed.subflow_positions()
+    spine, up_lane, down_lane = hashed.choose(hashed.pair_of[position], rng)
+
+    count = np.ones_like(position)
+    if merge:
+        # Pack flow and path into one key, and count the subflows of each key.
+        shape = (len(hashed.flow), fabric.spines, fabric.lanes, fabric.lanes)
+        key = np.ravel_multi_index((position, spine, up_lane, down_lane), shape)
+        key, count = np.unique(key, return_counts=True)
+        position, spine, up_lane, down_lane = np.unravel_index(key, shape)
+
+    flow = hashed.flow[position]
+    size = (hashed.step.flows.size / hashed.subflows)[flow]
+    return on_paths(fabric, flow, spine, count * size, up_lane, down_lane)
 
 
 def draw_times(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:
     """Return the highest load over rate of any fabric link in each of `draws` draws."""
-    by_count = hashed.work < hashed.pairs.count.sum() * np.min(hashed.subflows)
-    return (_draw_counts if by_count else _draw_subflows)(hashed, draws, rng)
+    # The work is below the number of subflows only if they are equal, and counting them is cheaper.
+    if hashed.work < hashed.pairs.count.sum() * np.min(hashed.subflows):
+        return _draw_counts(hashed, draws, rng)
+    return _draw_subflows(hashed, draws, rng)
 
 
 def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:
-    """Sample how many equal subflows take each link, from multinomial distributions."""
-    fabric, pairs, links = hashed.fabric, hashed.pairs, hashed.uplinks
+    """Return the busiest link's time[draw], from multinomial counts of equal subflows per link."""
+    fabric = hashed.fabric
+    pairs = hashed.pairs
+    kind = hashed.uplinks.kind
     probability = hashed.probability
-    trials = pairs.count * hashed.subflows
-    counts = np.zeros((2, draws, fabric.leaves, probability.shape[1]), dtype=np.int64)
+    kinds, uplinks = probability.shape
+    subflows_of_pair = pairs.count * hashed.subflows
+
+    up_count = np.zeros((draws, fabric.leaves, uplinks), dtype=np.int64)
+    down_count = np.zeros_like(up_count)
+    directions = (up_count, pairs.source), (down_count, pairs.target)
     if hashed.is_dense:
-        for count, end in zip(counts, (pairs.source, pairs.target), strict=True):
-            total = np.zeros((fabric.leaves, len(probability)), dtype=np.int64)
-            np.add.at(total, (end, links.kind), trials)
-            count += rng.multinomial(total, probability, (draws, *total.shape)).sum(axis=2)
+        # An approximation: the two directions are drawn independently, per leaf and kind of pair.
+        for count, leaf in directions:
+            subflows = np.zeros((fabric.leaves, kinds), dtype=np.int64)
+            np.add.at(subflows, (leaf, kind), subflows_of_pair)
+            count += rng.multinomial(subflows, probability, (draws, *subflows.shape)).sum(axis=2)
     else:
-        by_pair = rng.multinomial(trials, probability[links.kind], size=(draws, len(pairs)))
-        for count, end in zip(counts, (pairs.source, pairs.target), strict=True):
-            np.add.at(count.swapaxes(0, 1), end, by_pair.swapaxes(0, 1))
-    up, down = counts.reshape(2, draws, *fabric.up.shape)
+        # Draw count[draw, pair, uplink], and add it to both leaves of each pair.
+        by_pair = rng.multinomial(subflows_of_pair, probability[kind], size=(draws, len(pairs)))
+        for count, leaf in directions:
+            np.add.at(count.swapaxes(0, 1), leaf, by_pair.swapaxes(0, 1))
+
+    up = up_count.reshape(draws, *fabric.up.shape)  # By [draw, leaf, spine, lane].
+    down = down_count.reshape(draws, *fabric.up.shape)
     if fabric.lanes > 1:  # The spine hashes again, over its working links to the target leaf.
-        works = fabric.down > 0
-        down = rng.multinomial(down.sum(axis=3), works / works.sum(axis=2, keepdims=True).clip(1))
+        is_working = fabric.down > 0
+        lane_probability = is_working / is_working.sum(axis=2, keepdims=True).clip(1)
+        down = rng.multinomial(down.sum(axis=3), lane_probability)
+
     size = (equal_size(hashed.step.traffic) or 0.0) / hashed.subflows
     return np.maximum(
         _max_link_time(up * size, fabric.up), _max_link_time(down * size, fabric.down)
@@ -204,24 +258,28 @@ def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) ->
 
 
 def _draw_subflows(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:
-    """Sample the path of every subflow, and return the busiest link's time in each sample."""
-    fabric, pairs = hashed.fabric, hashed.pairs
-    item = np.tile(
-        np.repeat(np.arange(len(hashed.flow)), count_of(hashed.subflows, hashed.flow)), draws
-    )
-    draw = np.repeat(np.arange(draws), len(item) // draws)
-    pair = hashed.pair_of[item]
-    spine, up, down = hashed.choose(pair, rng)
-    size = (hashed.step.flows.size / hashed.subflows)[hashed.flow[item]]
+    """Return the busiest link's time[draw], from a random path for every subflow."""
+    fabric = hashed.fabric
+    pairs = hashed.pairs
+
+    # The arrays have one entry for each subflow in each draw.
+    position = np.tile(hashed.subflow_positions(), draws)
+    draw = np.repeat(np.arange(draws), len(position) // draws)
+    pair = hashed.pair_of[position]
+    spine, up_lane, down_lane = hashed.choose(pair, rng)
+    size = (hashed.step.flows.size / hashed.subflows)[hashed.flow[position]]
+
     times = np.zeros(draws)
-    for end, lane, rate in ((pairs.source, up, fabric.up), (pairs.target, down, fabric.down)):
-        link = np.ravel_multi_index((draw, end[pair], spine, lane), (draws, *rate.shape))
-        np.maximum(times, _max_link_time(sum_by(link, size, draws, *rate.shape), rate), out=times)
+    directions = (pairs.source, up_lane, fabric.up), (pairs.target, down_lane, fabric.down)
+    for leaf, lane, rate in directions:
+        link = np.ravel_multi_index((draw, leaf[pair], spine, lane), (draws, *rate.shape))
+        load = sum_by(link, size, draws, *rate.shape)
+        np.maximum(times, _max_link_time(load, rate), out=times)
     return times
 
 
 def _max_link_time(load: FloatArray, rate: FloatArray) -> FloatArray:
-    """Return the highest load over rate of each draw."""
+    """Return the highest load over rate of each draw, from load[draw, leaf, spine, lane]."""
     time = np.divide(load, rate, out=np.zeros(load.shape), where=rate > 0)
     return np.asarray(time.reshape(len(load), -1).max(axis=1, initial=0.0))
 
@@ -231,7 +289,9 @@ class Sampler:
 
     def __init__(self, view: View, step: Step, *, is_weighted: bool = False) -> None:
         self.hashed: LeafSpineHash | HashedHops | Routes
+        """The paths on two tiers, on a graph, or on a fat-tree or planes."""
         self._flows = len(step.traffic)
+
         if view.fabric is None:
             assert view.network is not None
             self.hashed = HashedHops(view.network, step.flows)
@@ -281,75 +341,107 @@ def refuses(instance: FlowSplitting) -> str | None:
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the first draw with statistics over all draws, or the equal split of aggregates.
+    """Return the routing under ECMP, in one of the three forms that the module describes.
 
     Options: `draws`, `subflows` and `queue_pairs` (each at least 1), and `weighted`.
     """
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
-    view, rng = instance.view, run.rng("ecmp")
+
+    view = instance.view
     draws = count_option(run, "draws", DRAWS)
-    pieces = count_option(run, "subflows", 1)
+    per_connection = count_option(run, "subflows", 1)
     is_weighted = _weighted_option(instance, run)
-    subflows: list[PerFlow] = [pieces] * len(view.steps)
+
+    # Without the option `queue_pairs`, every flow counts as one connection.
+    subflows: list[PerFlow] = [per_connection] * len(view.steps)
     if "queue_pairs" in run.options:
-        pieces *= count_option(run, "queue_pairs", 1)
-        subflows = [pieces * connections for connections in nccl_connections(instance)]
+        per_connection *= count_option(run, "queue_pairs", 1)
+        subflows = [per_connection * connections for connections in nccl_connections(instance)]
+
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
-    if (hashed := as_plan(instance, run.options)) is not None:
-        answer = hashed_answer(instance, hashed)
-        return replace(answer, warnings=(*answer.warnings, *_unused_limit(instance, pieces)))
-    if view.network is not None and not is_hashed(view):
-        igp = best_igp(view.network, view.steps[0].flows)
-        split = ecmp_plan(view.network, view.steps[0].flows, igp.cost)
-        notes = (OSPF_NOTE,) if igp.is_ospf else ()
-        proofs = simple_proofs(view)
-        return answer_for(instance, split, proofs, objective=igp.utilisation, notes=notes)
-    samplers = [Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
-    steps = list(zip(samplers, subflows, strict=True))
-    plan, first_thetas = sample_plan(instance, steps, rng)
-    if "draws" not in run.options and (view.fabric is None or view.fabric.is_tiered):
+
+    unpinned_plan = as_plan(instance, run.options)
+    if unpinned_plan is not None:
+        answer = hashed_answer(instance, unpinned_plan)
+    elif view.network is not None and not is_hashed(view):
+        return _equal_split_answer(instance, view.network)
+    else:
+        samplers = [Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
+        answer = _sampled_answer(instance, list(zip(samplers, subflows, strict=True)), draws, run)
+    return replace(answer, warnings=(*answer.warnings, *_unused_limit(instance, per_connection)))
+
+
+def _equal_split_answer(instance: FlowSplitting, network: ArcNetwork) -> Answer:
+    """Return the equal split at every node, under the better of hop counts and OSPF's costs."""
+    flows = instance.view.steps[0].flows
+    routing = best_igp(network, flows)
+    plan = ecmp_plan(network, flows, routing.cost)
+
+    notes = (OSPF_NOTE,) if routing.is_ospf else ()
+    proofs = simple_proofs(instance.view)
+    return answer_for(instance, plan, proofs, objective=routing.utilisation, notes=notes)
+
+
+def _sampled_answer(
+    instance: FlowSplitting, steps: Sequence[tuple[Sampler, PerFlow]], draws: int, run: Run
+) -> Answer:
+    """Return the first sample as the plan, with statistics over up to `draws` samples.
+
+    `steps` has the sampler of each step, and the number of subflows of its flows.
+    """
+    view = instance.view
+    rng = run.rng("ecmp")
+    plan, first_link_times = sample_plan(instance, steps, rng)
+
+    is_slow_to_sample = view.fabric is None or view.fabric.is_tiered
+    if is_slow_to_sample and "draws" not in run.options:
         draws = min(draws, max(MIN_DRAWS, MAX_SAMPLED_SUBFLOWS // (1 + len(plan.size))))
-    batch_size = int(
-        np.clip(
-            MAX_BATCH_WORK // sum(sampler.work(count) for sampler, count in steps), 1, MAX_BATCH
-        )
-    )
-    thetas = np.array([first_thetas])
-    while len(thetas) < draws and run.stopping() is None:
-        batch = min(batch_size, draws - len(thetas))
-        columns = [sampler.times(count, batch, rng) for sampler, count in steps]
-        thetas = np.concatenate([thetas, np.column_stack(columns)])
-        run.report(f"{len(thetas)} of {draws} samples")
-    stopped_by = run.stopping() if len(thetas) < draws else None
+    work_per_sample = sum(sampler.work(subflows) for sampler, subflows in steps)
+    batch_size = int(np.clip(MAX_BATCH_WORK // work_per_sample, 1, MAX_BATCH))
+
+    link_times = np.array([first_link_times])  # By [sample, step].
+    while len(link_times) < draws and run.stopping() is None:
+        batch = min(batch_size, draws - len(link_times))
+        by_step = [sampler.times(subflows, batch, rng) for sampler, subflows in steps]
+        link_times = np.concatenate([link_times, np.column_stack(by_step)])
+        run.report(f"{len(link_times)} of {draws} samples")
+
+    stopped_by = run.stopping() if len(link_times) < draws else None
     return answer_for(
         instance,
         plan,
         simple_proofs(view),
-        objective=completion_time(view, first_thetas),
-        statistics=statistics(instance, thetas, run.seed, with_startup=True),
+        objective=completion_time(view, first_link_times),
+        statistics=statistics(instance, link_times, run.seed, with_startup=True),
         stopped_by=stopped_by,
         deterministic=stopped_by is None,
-        warnings=(*_warnings(instance, run), *_unused_limit(instance, pieces)),
+        warnings=_connection_warnings(instance, run),
     )
 
 
 def as_plan(instance: FlowSplitting, options: Mapping[str, Any]) -> ExplicitPlan | None:
-    """Return the plan that pins nothing, if the instance allows it and the options fit it."""
-    count = count_option(Run(options=options), "queue_pairs", 1)
-    most = min(MAX_QUEUE_PAIRS, instance.limits.parts_per_flow or count)
-    if not instance.view.may_hash or options.keys() & {"draws", "subflows"} or count > most:
+    """Return the plan that leaves every flow to ECMP, or `None` if ECMP must be sampled here.
+
+    Such a plan states only a number of queue pairs. The evaluator takes its own samples of a
+    uniform hash, so the plan cannot express the other options.
+    """
+    queue_pairs = count_option(Run(options=options), "queue_pairs", 1)
+    max_queue_pairs = min(MAX_QUEUE_PAIRS, instance.limits.parts_per_flow or queue_pairs)
+    if not instance.view.may_hash or queue_pairs > max_queue_pairs:
         return None
-    if options.get("weighted"):  # Such a plan stands for a uniform hash.
+    if options.keys() & {"draws", "subflows"} or options.get("weighted"):
         return None
-    plan = all_hashed(instance.view, count)
+
+    # The count of samples is 0 if the plan is too large for the evaluator.
+    plan = all_hashed(instance.view, queue_pairs)
     return plan if sample_count(instance.view, plan) else None
 
 
-def _unused_limit(instance: FlowSplitting, pieces: int) -> tuple[PlanWarning, ...]:
+def _unused_limit(instance: FlowSplitting, per_connection: int) -> tuple[PlanWarning, ...]:
     """Return a warning if the instance allows more queue pairs than plain ECMP opens."""
-    if pieces > 1 or instance.limits.parts_per_flow in (None, 1):
+    if per_connection > 1 or instance.limits.parts_per_flow in (None, 1):
         return ()
     message = (
         "`limits.parts_per_flow` has no effect: this plan has one queue pair per connection. "
@@ -358,11 +450,13 @@ def _unused_limit(instance: FlowSplitting, pieces: int) -> tuple[PlanWarning, ..
     return (PlanWarning(code="field-unused", field="limits.parts_per_flow", message=message),)
 
 
-def _warnings(instance: FlowSplitting, run: Run) -> tuple[PlanWarning, ...]:
+def _connection_warnings(instance: FlowSplitting, run: Run) -> tuple[PlanWarning, ...]:
+    """Return a warning if each flow is hashed once, although NCCL opens several connections."""
     if run.options.keys() & {"queue_pairs", "subflows"}:
         return ()
     if all(np.max(connections) == 1 for connections in nccl_connections(instance)):
         return ()
+
     fix = "give the option `queue_pairs=1`"
     if instance.topology.kind == "leaf_spine":
         fix = f"write `workload.routes: per_target_or_ecmp`, or {fix}"
@@ -399,29 +493,42 @@ def _weighted_option(instance: FlowSplitting, run: Run) -> bool:
 def sample_plan(
     instance: FlowSplitting, steps: Sequence[tuple[Sampler, PerFlow]], rng: np.random.Generator
 ) -> tuple[ExplicitPlan | ExplicitPathsPlan, list[float]]:
-    """Return one sample as a plan, and the time of the busiest link in each step."""
+    """Return one sample as a plan, and the time of the busiest link in each step.
+
+    `steps` has the sampler of each step, and the number of subflows of its flows.
+    """
     view = instance.view
     workload = instance.workload
-    # Merged subflows would differ in size, which `equal` forbids, and get a single fair share.
+
+    # Subflows of one flow on one path are merged, with two exceptions. They would differ in size,
+    # which `equal` forbids, and a simulation of fair sharing would give them a single share.
     is_simulated = workload.counts_connections and (workload.jobs or workload.fluid)
     merge = view.splitting != "equal" and not is_simulated
-    paths = []
-    routed = []
-    times = []
+
+    graph_steps = []
+    fabric_steps = []
+    link_times = []
     for sampler, subflows in steps:
         hashed = sampler.hashed
         if isinstance(hashed, HashedHops):
-            plan, time = hashed.draw_plan(subflows, rng, merge=merge)
-            paths.append(plan)
+            paths, time = hashed.draw_plan(subflows, rng, merge=merge)
+            graph_steps.append(paths)
         elif isinstance(hashed, Routes):
             sample = construction.random_routes(hashed, rng, subflows)
-            routed.append(construction.merge_subflows(sample) if merge else sample)
-            time = hashed.time(routed[-1])
+            if merge:
+                sample = construction.merge_subflows(sample)
+            time = hashed.time(sample)
+            fabric_steps.append(sample)
         else:
-            routed.append(draw_plan(replace(hashed, subflows=subflows), rng, merge=merge))
-            time = max_link_time(hashed.fabric, hashed.step.flows, routed[-1])
-        times.append(time)
-    drawn = join_steps(paths) if view.fabric is None else explicit_plan(view.fabric, routed)
+            sample = draw_plan(replace(hashed, subflows=subflows), rng, merge=merge)
+            time = max_link_time(hashed.fabric, hashed.step.flows, sample)
+            fabric_steps.append(sample)
+        link_times.append(time)
+
+    fabric = view.fabric
+    plan = join_steps(graph_steps) if fabric is None else explicit_plan(fabric, fabric_steps)
+
+    # Only a plan that is marked as hashed may have two subflows of a flow on one path.
     if not merge and any(np.max(subflows) > 1 for _, subflows in steps):
-        drawn = drawn.model_copy(update={"hashed": True})
-    return drawn, times
+        plan = plan.model_copy(update={"hashed": True})
+    return plan, link_times

@@ -1,7 +1,11 @@
 """Fluid ECMP on a graph: each node splits traffic equally over its next hops on shortest paths.
 
-Link costs are hop counts, or inversely proportional to the rates, as in OSPF. Parallel arcs are
-separate next hops, and every target must be reachable.
+This is what an interior gateway protocol (IGP) does to aggregate traffic. Link costs are hop
+counts, or inversely proportional to the rates, as in OSPF. Parallel arcs are separate next hops,
+and every target must be reachable.
+
+The next hops towards one target form a directed acyclic graph (DAG), along which its traffic is
+propagated. `ecmp_loads` gives only the total load of each arc, and `ecmp_plan` that of each source.
 """
 
 from collections.abc import Callable, Iterator
@@ -31,8 +35,11 @@ class IgpRouting(NamedTuple):
     is_ospf: bool
     """Whether the costs are OSPF's instead of hop counts."""
     cost: FloatArray
+    """Cost[arc]."""
     load: FloatArray
+    """Load[arc]."""
     utilisation: float
+    """The largest load over rate."""
 
 
 def ecmp_loads(network: ArcNetwork, flows: Flows, cost: FloatArray) -> FloatArray:
@@ -43,18 +50,24 @@ def ecmp_loads(network: ArcNetwork, flows: Flows, cost: FloatArray) -> FloatArra
     load = np.zeros(len(cost))
     for targets, share in _next_hop_shares(network, flows, cost):
         # The shortest-path DAGs of these targets form one graph with a copy of each node per DAG.
-        row, arc = np.nonzero(share)
-        tail, head = row * nodes + network.tail[arc], row * nodes + network.head[arc]
+        # Multiplying by `one_hop` moves the traffic at every copy on to its next hops.
+        dag, arc = np.nonzero(share)
+        tail = dag * nodes + network.tail[arc]
+        head = dag * nodes + network.head[arc]
         copies = len(targets) * nodes
-        one_hop = csr_array((share[row, arc], (head, tail)), shape=(copies, copies))
+        one_hop = csr_array((share[dag, arc], (head, tail)), shape=(copies, copies))
+
+        # Each flow enters at the copy of its source in the DAG of its target.
         flow = np.flatnonzero(np.isin(flows.target, targets))
         source = np.searchsorted(targets, flows.target[flow]) * nodes + flows.source[flow]
         arriving = sum_by(source, flows.size[flow], copies)
+
+        # A target has no next hop, so its traffic vanishes there.
         passing = np.zeros(copies)
         while arriving.any():
             passing += arriving
             arriving = one_hop @ arriving
-        load += sum_by(arc, passing[tail] * share[row, arc], len(load))
+        load += sum_by(arc, passing[tail] * share[dag, arc], len(load))
     return load
 
 
@@ -63,7 +76,10 @@ def best_igp(
     flows: Flows,
     loads: Callable[[ArcNetwork, Flows, FloatArray], FloatArray] = ecmp_loads,
 ) -> IgpRouting:
-    """Return the better of routing by hop counts and by OSPF's costs; hop counts win a tie."""
+    """Return the better of routing by hop counts and by OSPF's costs; hop counts win a tie.
+
+    `loads` computes load[arc] from cost[arc]; the default is ECMP.
+    """
 
     def routing(cost: FloatArray, *, is_ospf: bool) -> IgpRouting:
         load = loads(network, flows, cost)
@@ -73,6 +89,7 @@ def best_igp(
     ospf_cost = np.minimum(network.rate.max(initial=0.0) / network.rate, MAX_OSPF_COST)
     if (ospf_cost == 1).all():
         return by_hops
+
     by_ospf = routing(ospf_cost, is_ospf=True)
     return by_ospf if by_ospf.utilisation * TIE < by_hops.utilisation else by_hops
 
@@ -84,6 +101,7 @@ def ecmp_plan(network: ArcNetwork, flows: Flows, cost: FloatArray) -> Aggregated
         for target, share in zip(targets, shares, strict=True):
             to_target = flows.crosses[flows.target[flows.crosses] == target]
             _add_target(network, share, flows, to_target, amount)
+
     arc, source = np.nonzero(amount)
     return AggregatedArcsPlan(source=source, arc=arc, size=amount[arc, source])
 
@@ -94,30 +112,41 @@ def _next_hop_shares(
     """Yield batches of targets, with each arc's share[target, arc] of the traffic at its tail."""
     reverse = replace(network, tail=network.head, head=network.tail)
     all_targets = np.unique(flows.target[flows.crosses])
-    batch = 1 + MAX_BATCH_ENTRIES // (network.nodes + len(cost))
-    for first in range(0, len(all_targets), batch):
-        targets = all_targets[first : first + batch]
-        distance = distances(reverse, targets, cost)
+    batch_size = 1 + MAX_BATCH_ENTRIES // (network.nodes + len(cost))
+    for first in range(0, len(all_targets), batch_size):
+        targets = all_targets[first : first + batch_size]
+
+        # An arc is a next hop if the distance to the target through it is that of its tail.
+        distance = distances(reverse, targets, cost)  # By [target, node].
         via_arc = distance[:, network.head] + cost
-        row, arc = np.nonzero(np.isfinite(via_arc) & (via_arc <= distance[:, network.tail] * TIE))
-        table_entry = row * network.nodes + network.tail[arc]
+        is_next_hop = np.isfinite(via_arc) & (via_arc <= distance[:, network.tail] * TIE)
+        target, arc = np.nonzero(is_next_hop)
+
+        # The next hops of one node towards one target get equal shares.
+        target_and_node = target * network.nodes + network.tail[arc]
         share = np.zeros_like(via_arc)
-        share[row, arc] = 1 / np.bincount(table_entry)[table_entry]
+        share[target, arc] = 1 / np.bincount(target_and_node)[target_and_node]
         yield targets, share
 
 
 def _add_target(
     network: ArcNetwork, share: FloatArray, flows: Flows, flow: IntArray, amount: FloatArray
 ) -> None:
-    """Add the flows to one target to `amount[arc, source]`, in topological order of its DAG."""
+    """Route the flows numbered in `flow` by share[arc], and add them to amount[arc, source].
+
+    All these flows have the same target, whose DAG is traversed in topological order.
+    """
     sources, column = np.unique(flows.source[flow], return_inverse=True)
-    inflow = np.zeros((network.nodes, len(sources)))
+    inflow = np.zeros((network.nodes, len(sources)))  # By [node, source].
     np.add.at(inflow, (flows.source[flow], column), flows.size[flow])
+
+    # An arc is ready once no waiting arc enters its tail, whose inflow is then complete.
     waiting = np.flatnonzero(share)
     while len(waiting):
         in_degree = np.bincount(network.head[waiting], minlength=network.nodes)
         is_ready = in_degree[network.tail[waiting]] == 0
         arc, waiting = waiting[is_ready], waiting[~is_ready]
+
         sent = inflow[network.tail[arc]] * share[arc, None]
         np.add.at(inflow, network.head[arc], sent)
         amount[arc[:, None], sources] += sent

@@ -1,5 +1,7 @@
 """ECMP on a graph, sampled as random walks on the shortest-path DAG of each target.
 
+Each flow has a number of equal subflows. At every node, a subflow takes a uniformly random arc
+among those that bring it one hop closer to its target. All subflows advance together, hop by hop.
 Paths are stored as arc[subflow, hop], padded with -1.
 """
 
@@ -33,28 +35,37 @@ class HashedHops:
     def __init__(self, network: ArcNetwork, flows: Flows) -> None:
         self._network = network
         self._flows = flows
-        targets, self._row = np.unique(flows.target, return_inverse=True)
+        targets, self._target_index = np.unique(flows.target, return_inverse=True)
+
+        # An arc is a next hop towards a target if its head is closer to the target than its tail.
         hops = distances(network, np.arange(network.nodes), np.ones(len(network.rate)))
-        hops_left = hops[:, targets].T.astype(np.float32)
+        hops_to_target = hops[:, targets].T.astype(np.float32)  # By [target, node].
         by_tail = np.argsort(network.tail, kind="stable")
         tail, head = network.tail[by_tail], network.head[by_tail]
-        row, arc = np.nonzero(hops_left[:, tail] > hops_left[:, head])
-        # The next hops of each (target, switch) are a run of `_count` arcs in `_arcs`.
+        target, arc = np.nonzero(hops_to_target[:, tail] > hops_to_target[:, head])
+
+        # The forwarding table has an entry for each (target, node), numbered target * nodes + node.
+        # Its next hops are the `_count[entry]` arcs from `_first[entry]` on in `_arcs`.
         self._arcs = by_tail[arc]
-        self._count = np.bincount(row * network.nodes + tail[arc], minlength=hops_left.size)
+        self._count = np.bincount(target * network.nodes + tail[arc], minlength=hops_to_target.size)
         self._first = np.cumsum(self._count) - self._count
 
     def _draw(self, flow: IntArray, rng: np.random.Generator) -> IntArray:
         """Return arc[subflow, hop] for flow[subflow]; every target is reachable."""
         hops: list[IntArray] = []
-        moving, node = np.arange(len(flow)), self._flows.source[flow]
+        moving = np.arange(len(flow))  # The subflows that have not arrived yet.
+        node = self._flows.source[flow]
         while len(moving):
-            entry = self._row[flow[moving]] * self._network.nodes + node
+            entry = self._target_index[flow[moving]] * self._network.nodes + node
             arc = self._arcs[self._first[entry] + rng.integers(self._count[entry])]
-            hops.append(np.full(len(flow), -1))
-            hops[-1][moving] = arc
-            continues = self._network.head[arc] != self._flows.target[flow[moving]]
-            moving, node = moving[continues], self._network.head[arc[continues]]
+
+            hop = np.full(len(flow), -1)
+            hop[moving] = arc
+            hops.append(hop)
+
+            node = self._network.head[arc]
+            continues = node != self._flows.target[flow[moving]]
+            moving, node = moving[continues], node[continues]
         return np.array(hops, dtype=np.int64).reshape(len(hops), len(flow)).T
 
     def draw_time(self, subflows: PerFlow, rng: np.random.Generator) -> float:
@@ -68,9 +79,13 @@ class HashedHops:
     ) -> tuple[ExplicitPathsPlan, float]:
         """Return one sample and its link time; `merge` joins a flow's subflows on one path."""
         flow = np.repeat(self._flows.crosses, count_of(subflows, self._flows.crosses))
-        paths, size = self._draw(flow, rng), self._flows.size[flow] / count_of(subflows, flow)
+        size = self._flows.size[flow] / count_of(subflows, flow)
+        paths = self._draw(flow, rng)
+
         if merge and np.max(subflows) > 1:
-            rows = np.column_stack([flow, paths])
-            _, first, count = np.unique(rows, axis=0, return_index=True, return_counts=True)
+            flow_and_path = np.column_stack([flow, paths])
+            _, first, count = np.unique(
+                flow_and_path, axis=0, return_index=True, return_counts=True
+            )
             paths, flow, size = paths[first], flow[first], size[first] * count
         return paths_plan(flow, size, paths), link_time(paths, size, self._network.rate)

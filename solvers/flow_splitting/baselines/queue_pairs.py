@@ -1,5 +1,10 @@
 """ECMP with a tuned `NCCL_IB_QPS_PER_CONNECTION`: Monte Carlo over the usual counts.
 
+Each queue pair of a connection is hashed independently, so more of them balance the links better.
+`tune_queue_pairs` samples the completion time for each count from 1 to 16, and chooses the smallest
+count that comes within 5 % of the best mean. With concurrent jobs, it chooses the largest such
+count if the smallest slows any job.
+
 Where spines differ in speed, ECMP is also tried with weights by link bandwidth.
 """
 
@@ -28,13 +33,17 @@ from planner.solvers.flow_splitting.common.queue_pairs import (
 
 NEGLIGIBLE_RATIO = 1.05
 """Ratio of two times up to which the simpler setting is preferred."""
-USUAL_WORK, MAX_WORK = 600_000, 25_000_000
-"""Sampling work (`Sampler.work`) for one count, and the limit for all counts together."""
+
+# The limits below are tuning values. Work is measured by `Sampler.work`, in random numbers.
+USUAL_WORK = 600_000
+"""Sampling work for one count of queue pairs."""
 EXTENDED_WORK = 3 * USUAL_WORK
+"""Work that one count may take in order to reach `FEW_SAMPLES`."""
 FEW_SAMPLES = 20
-"""Up to `EXTENDED_WORK` is spent on one count to reach this many samples."""
+MAX_WORK = 25_000_000
+"""Work for all counts together; larger counts are then left out."""
 MAX_ERROR = 0.01
-"""Relative standard error above which few samples give way to those of the method `ecmp`."""
+"""Relative standard error above which a mean counts as noisy."""
 MAX_SIMULATED_SUBFLOWS = 1_000_000
 """Queue pairs up to which the times of jobs under ECMP are simulated."""
 MAX_NEXT_HOPS = 50_000_000
@@ -83,8 +92,10 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
 
     The seed is fixed and the work is bounded. On InfiniBand the count changes no static route.
     """
+    # Even if our plans may choose the ports of a NIC, ECMP uses them as stock NCCL does.
     if instance.under_nccl is not instance:
         return tune_queue_pairs(instance.under_nccl)
+
     view = instance.view
     if not ecmp.is_hashed(view) or not _can_sample(view) or is_infeasible(instance):
         return None
@@ -92,8 +103,9 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     plain = _tune(instance, is_weighted=False)
     if plain is None or not ecmp.can_weight(instance):
         return plain
-    weighted = _tune(instance, is_weighted=True)
+
     # Weights must gain more than the error of the samples.
+    weighted = _tune(instance, is_weighted=True)
     if weighted is None or weighted.time * (1 + MAX_ERROR) >= plain.time:
         return plain
     return replace(weighted, unweighted=plain)
@@ -112,47 +124,56 @@ def with_count_if_faster(instance: FlowSplitting, tuning: Tuning, count: int) ->
 
 
 def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
-    """Return the times and the best count for one kind of hash."""
+    """Return the times and the best count for one kind of hash; `None` if none could be sampled."""
     times, limit = _times_by_count(instance, is_weighted)
     if not times:
         return None
-    best = min(time.mean for time in times.values())
-    enough = [count for count, time in times.items() if time.mean <= NEGLIGIBLE_RATIO * best]
+
+    best_mean = min(time.mean for time in times.values())
+    near_best = [count for count in times if times[count].mean <= NEGLIGIBLE_RATIO * best_mean]
+
     if instance.workload.jobs and instance.workload.counts_connections:
         with suppress(CapabilityError):  # There are too many flows to simulate.
-            count, job_times = _tune_for_jobs(instance, enough, is_weighted)
+            count, job_times = _tune_for_jobs(instance, near_best, is_weighted)
             return Tuning(times, count, limit, job_times)
-    return Tuning(times, enough[0], limit)
+    return Tuning(times, min(near_best), limit)
 
 
 def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[int, Spread], str]:
-    """Return the completion time by count of queue pairs, and why no larger ones were tried."""
+    """Return the completion time by count of queue pairs, and why no larger ones were tried.
+
+    There are two estimates. Evaluating the plan that leaves all flows to ECMP gives the very time
+    that the method `ecmp` reports, but is slow on many flows. The samplers are quicker.
+    """
     view = instance.view
-    connections = ecmp.nccl_connections(instance)
     samplers = [ecmp.Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
-    steps = list(zip(samplers, connections, strict=True))
+    steps = list(zip(samplers, ecmp.nccl_connections(instance), strict=True))
     counts, limit = usable_counts(instance)
     has_few_flows = sum(len(step.traffic) for step in view.steps) <= SAMPLING_WORK // MIN_SAMPLES
+
     run = Run()
     times: dict[int, Spread] = {}
-    spent = 0
+    total_work = 0
     for count in counts:
-        work = sum(sampler.work(count * per_flow) for sampler, per_flow in steps)
-        min_draws = min(FEW_SAMPLES, EXTENDED_WORK // work) or 1
-        draws = min(max(min_draws, USUAL_WORK // work), ecmp.DRAWS)
-        spent += draws * work
-        if spent > MAX_WORK:
-            limit = "there are too many flows to sample more"
-            break
-        # The samples of the method `ecmp` give the same time as that, but are slow on many flows.
+        work_per_draw = sum(sampler.work(count * connections) for sampler, connections in steps)
+        min_draws = max(min(FEW_SAMPLES, EXTENDED_WORK // work_per_draw), 1)
+        draws = min(max(min_draws, USUAL_WORK // work_per_draw), ecmp.DRAWS)
+        total_work += draws * work_per_draw
+        if total_work > MAX_WORK:
+            return times, "there are too many flows to sample more"
+
+        # Evaluate the plan if it is so small that the evaluator takes more than its fewest samples.
         options = {"queue_pairs": count, "weighted": is_weighted}
         plan = ecmp.as_plan(instance, options) if has_few_flows else None
         if plan is not None and sample_count(view, plan) > MIN_SAMPLES:
             times[count] = hashed_answer(instance, plan).statistics["completion_time"]
             continue
+
         rng = run.rng("ecmp")
-        thetas = [sampler.times(count * per_flow, draws, rng) for sampler, per_flow in steps]
-        times[count] = statistics(instance, np.transpose(thetas), run.seed)["completion_time"]
+        by_step = [sampler.times(count * connections, draws, rng) for sampler, connections in steps]
+        times[count] = statistics(instance, np.transpose(by_step), run.seed)["completion_time"]
+
+        # Evaluate it after all if the mean is noisy, and the evaluator takes more samples.
         is_noisy = times[count].stderr > MAX_ERROR * times[count].mean
         if plan is not None and is_noisy and draws < MIN_SAMPLES:
             times[count] = hashed_answer(instance, plan).statistics["completion_time"]
@@ -162,13 +183,14 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
 def _tune_for_jobs(
     instance: FlowSplitting, counts: list[int], is_weighted: bool
 ) -> tuple[int, FloatArray]:
-    """Return the least of `counts` if it slows no job, or else the most; and the time[job]."""
-    extremes = {min(counts), max(counts)}
-    times = {count: _job_times(instance, count, is_weighted) for count in extremes}
+    """Return the smallest of `counts` if it slows no job, else the largest, with its time[job]."""
+    smallest, largest = min(counts), max(counts)
+    times = {count: _job_times(instance, count, is_weighted) for count in {smallest, largest}}
+
     startups = job_startups(instance)
-    tolerated = NEGLIGIBLE_RATIO * (times[max(counts)] + startups)
-    slows_a_job = (times[min(counts)] + startups > tolerated).any()
-    count = max(counts) if slows_a_job else min(counts)
+    tolerated = NEGLIGIBLE_RATIO * (times[largest] + startups)
+    slows_a_job = (times[smallest] + startups > tolerated).any()
+    count = largest if slows_a_job else smallest
     return count, times[count]
 
 
@@ -179,14 +201,18 @@ def _job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatA
     subflows = int(np.full(len(step.traffic), count * connections).sum())
     if subflows > MAX_SIMULATED_SUBFLOWS:
         raise CapabilityError("there are too many queue pairs to simulate")
-    if (
-        plan := ecmp.as_plan(instance, {"queue_pairs": count, "weighted": is_weighted})
-    ) is not None:
+
+    plan = ecmp.as_plan(instance, {"queue_pairs": count, "weighted": is_weighted})
+    if plan is not None:
         return fluid.job_times(instance, plan)
+
     steps = [(ecmp.Sampler(instance.view, step, is_weighted=is_weighted), count * connections)]
     rng = Run().rng("ecmp")
-    samples = (ecmp.sample_plan(instance, steps, rng)[0] for _ in fluid.samples_for(subflows))
-    return np.asarray(np.mean([fluid.job_times(instance, each) for each in samples], axis=0))
+    times_by_sample = []
+    for _ in fluid.samples_for(subflows):
+        sample, _link_times = ecmp.sample_plan(instance, steps, rng)
+        times_by_sample.append(fluid.job_times(instance, sample))
+    return np.asarray(np.mean(times_by_sample, axis=0))
 
 
 def format_time(instance: FlowSplitting, time: float) -> str:
@@ -198,6 +224,7 @@ def _can_sample(view: View) -> bool:
     """Return whether the samplers are quick to build; on two tiers they list no flows."""
     if view.fabric is not None and not view.fabric.is_tiered:
         return True
+
     next_hops = view.network.nodes * len(view.network.rate) if view.network else 0
     work = ecmp.ROUTED_WORK * sum(len(step.traffic) for step in view.steps)
     return work <= MAX_WORK and len(view.steps) * next_hops <= MAX_NEXT_HOPS

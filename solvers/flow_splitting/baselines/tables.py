@@ -1,4 +1,9 @@
-"""Static routing: every flow takes the path that the fabric's own forwarding tables give."""
+"""Static routing: every flow takes the path that the fabric's own forwarding tables give.
+
+The tables are imported from the switches, as `topology.forwarding`. `table_paths` follows them over
+the cabling, the physical switches and links, and gives each path as a row of links padded with -1.
+This file converts those paths into a plan for the instance's kind of topology.
+"""
 
 import numpy as np
 
@@ -34,9 +39,11 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the paths of the tables."""
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
+
     outcome = _plan_or_refusal(instance)
     if isinstance(outcome, str):
         raise CapabilityError(outcome)
+
     plan, link_times = outcome
     objective = completion_time(instance.view, link_times)
     return answer_for(instance, plan, simple_proofs(instance.view), objective=objective)
@@ -53,7 +60,8 @@ def _plan_or_refusal(instance: FlowSplitting) -> tuple[FlowPlan, list[float]] | 
 
 def _trace_flows(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
     """Trace every flow through the tables; raises `CapabilityError` if they do not apply."""
-    view, forwarding = instance.view, instance.topology.forwarding
+    view = instance.view
+    forwarding = instance.topology.forwarding
     if forwarding is None:
         raise CapabilityError("the topology has no `forwarding` tables")
     for step in view.steps:
@@ -63,48 +71,60 @@ def _trace_flows(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
             raise CapabilityError("forwarding tables lead to hosts, and some flows end at a switch")
     if view.is_steady:
         raise CapabilityError("it needs sizes, and these demands are rates")
+
+    # Find the switch of the cabling for each leaf or node. On a fabric, the leaves are the first
+    # switches. On a graph, the arcs are the links of the cabling, in the same order.
     cabling = compile_cabling(instance.topology)
-    # Leaves are the first switches. The arcs of a graph are the links of its cabling, in order.
     switch = np.arange(len(cabling.switches))
     if view.network is not None:
         switch = np.full(view.network.nodes, -1)
         switch[view.network.tail] = cabling.tail
-    routed, graph_plans, link_times = [], [], []
+
+    graph_steps = []
+    fabric_steps = []
+    link_times = []
     for step in view.steps:
         flows = step.flows
         source, _, size = flows.crossing
         paths = table_paths(cabling, forwarding, switch[source], flows.target_host[flows.crosses])
         link_times.append(link_time(paths, size, cabling.rate))
         if view.fabric is None:
-            graph_plans.append(paths_plan(flows.crosses, size, paths))
+            graph_steps.append(paths_plan(flows.crosses, size, paths))
         else:
-            routed.append(_as_routes(view.fabric, cabling, flows, paths))
+            fabric_steps.append(_as_routes(view.fabric, cabling, flows, paths))
+
     if view.fabric is None:
-        return join_steps(graph_plans), link_times
-    return explicit_plan(view.fabric, routed), link_times
+        return join_steps(graph_steps), link_times
+    return explicit_plan(view.fabric, fabric_steps), link_times
 
 
 def _as_routes(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) -> Routed:
-    """Return link[flow that leaves its leaf, hop] as the routes of a leaf-spine or fat-tree."""
+    """Return paths[flow that leaves its leaf, hop] as the routes of a leaf-spine or fat-tree."""
     source, target, size = flows.crossing
     if not len(source):
-        return Routed(flows.crosses, flows.crosses, size)
+        return Routed(flows.crosses, flows.crosses, size)  # All three are empty.
+
+    # An up-down path has two links within a pod, and four through the core.
     hops = (paths >= 0).sum(axis=1)
     changes_pod = fabric.pod(source) != fabric.pod(target)
-    # An up-down path has two links within a pod, and four through the core.
-    for path in np.flatnonzero(hops != np.where(changes_pod, 4, 2))[:1]:
+    detours = np.flatnonzero(hops != np.where(changes_pod, 4, 2))
+    if len(detours):
+        path = detours[0]
         raise CapabilityError(
             f"the forwarding tables take a detour from `{cabling.switches[source[path]]}` to "
             f"`{cabling.hosts[flows.target_host[flows.crosses[path]]]}`, which a plan for this "
             "kind of topology cannot express; describe the fabric as a `graph`"
         )
-    first, last = paths[:, 0], paths[np.arange(len(paths)), hops - 1]
+
     # Switches are numbered leaves first, then spines pod by pod, then cores spine by spine.
-    spine = (cabling.head[first] - fabric.leaves) % fabric.spines
+    uplink = paths[:, 0]
+    downlink = paths[np.arange(len(paths)), hops - 1]
+    spine = (cabling.head[uplink] - fabric.leaves) % fabric.spines
     core = np.zeros_like(spine)
     if fabric.core is not None:
         pods, spines, cores, _ = fabric.core.shape
-        top = cabling.head[paths[changes_pod, 1]]
-        core[changes_pod] = (top - fabric.leaves - pods * spines) % cores
-    route = Routes(fabric).number(cabling.lane[first], spine, core, cabling.lane[last])
+        core_switch = cabling.head[paths[changes_pod, 1]]  # Where the second link ends.
+        core[changes_pod] = (core_switch - fabric.leaves - pods * spines) % cores
+
+    route = Routes(fabric).number(cabling.lane[uplink], spine, core, cabling.lane[downlink])
     return Routed(flows.crosses, route, size)

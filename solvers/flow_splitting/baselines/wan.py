@@ -14,11 +14,14 @@ MAX_GREEDY_WORK = 500_000
 
 def wan_baselines(view: View) -> list[Baseline]:
     """Return the usual routings that respect the instance's splitting and pins."""
-    network, flows = view.network, view.steps[0].flows
+    network = view.network
     assert network is not None
+    flows = view.steps[0].flows
+
     # ECMP splits at every node, so it is a baseline only where the plan may do that too.
     if view.splitting == "free" and view.pins is None:
         return [_baseline("ECMP", best_igp(network, flows), method="ecmp")]
+
     shortest = _baseline("shortest paths", best_igp(network, flows, single_path_loads))
     if len(flows) * len(network.rate) > MAX_GREEDY_WORK:
         return [shortest]

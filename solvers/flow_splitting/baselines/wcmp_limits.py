@@ -2,8 +2,11 @@
 
 from planner.models.flow_splitting.instance import FlowSplitting
 
-DEFAULT_TABLE_SIZE, MAX_GROUP_SIZE = 4_096, 512
-"""Entries of a leaf unless the option `table` says otherwise, and most entries of one group."""
+DEFAULT_TABLE_SIZE = 4_096
+"""Entries in a leaf's multipath table, unless the option `table` says otherwise."""
+
+MAX_GROUP_SIZE = 512
+"""Most entries of one group, which holds the weights for one target leaf."""
 
 MAX_WEIGHTS = 5_000_000
 """Limit on pairs of leaves times spines."""
