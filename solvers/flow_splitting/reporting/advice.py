@@ -1,4 +1,13 @@
-"""Compares a plan on a fabric with tuned ECMP, job by job, and advises which of them to deploy."""
+"""Compares a plan on a fabric with tuned ECMP, job by job, and advises which of them to deploy.
+
+Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection (`Tuning`). It needs only
+an NCCL variable, whereas a plan needs routes in the switches or control over paths. The plan is
+therefore advised only if it gains 5 %, for the whole workload or for one job.
+
+Each function here returns a changed copy of the answer's `Headline`, called `summary`: its
+decision, its remark below the table, or the exports that deploy it. The export `frr-policy` holds
+the routes for the switches, and `nccl-env` the number of queue pairs.
+"""
 
 from dataclasses import replace
 
@@ -32,10 +41,12 @@ MAX_TRACED_FLOWS = 2_000_000
 """Flows up to which forwarding tables are followed, and a plan's next hops are listed."""
 MAX_LOSS = 1.01
 """Ratio of completion times above which no job's gain makes a plan worth deploying."""
+SPRAYING = ("spraying", "adaptive")
+"""The schemes that spray packets over all paths, and so need no routes."""
+
 EXPORT_BOTH = "Export both `frr-policy` and `nccl-env`."
 SMALL_GAIN = "Routes gain under 5 %, so ECMP alone (the export `nccl-env`) may be enough."
 ONE_PORT = "each flow has only one port; to use all, add `--set workload.chooses_ports=false`"
-SPRAYING = ("spraying", "adaptive")
 ON_INFINIBAND = (
     "No export pins flows on InfiniBand. To suit its static routes, order the nodes with the "
     "problem `rank_placement`."
@@ -52,7 +63,8 @@ def against_ecmp(
         tuning = with_count_if_faster(instance, tuning, plan.queue_pairs)
 
     rows = [*summary.details, *job_rows(instance, outcome, tuning)]
-    if instance.under_nccl is not instance and instance.view.splitting == "whole":
+    overrides_nccl_ports = instance.under_nccl is not instance
+    if overrides_nccl_ports and instance.view.splitting == "whole":
         rows.append(("planes", ONE_PORT))
     if tuning is None:
         return replace(summary, details=rows, is_too_large=True)
@@ -63,8 +75,12 @@ def against_ecmp(
     summary = replace(summary, details=rows)
 
     if instance.is_infiniband:
-        name, short = "random static routes", "static routes"
-        static = Baseline(name=name, short=short, note="mean of many draws", value=tuning.time)
+        static = Baseline(
+            name="random static routes",
+            short="static routes",
+            note="mean of many draws",
+            value=tuning.time,
+        )
         return on_infiniband(replace(summary, baselines=[static]), outcome)
     if uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan):
         return _as_tuned_ecmp(instance, summary, outcome, tuning)
@@ -92,16 +108,19 @@ def _ecmp_baselines(instance: FlowSplitting, tuning: Tuning) -> list[Baseline]:
         name=name, short="tuned ECMP", note=note, method="ecmp_tuned", value=tuning.time
     )
 
-    plain, simpler = tuning.plain, {}
+    plain = tuning.plain
+    simpler_settings = {}  # The number of queue pairs, by name.
     if tuning.is_weighted and plain.count > 1:
-        simpler["unweighted ECMP"] = plain.count
+        simpler_settings["unweighted ECMP"] = plain.count
     if tuning.is_weighted or plain.count > 1:
-        simpler["default ECMP"] = 1
-    return [tuned] + [
-        Baseline(name=name, note=counted(count, "queue pair"), value=plain.times[count].mean)
-        for name, count in simpler.items()
-        if plain.times[count].mean >= tuning.time
-    ]
+        simpler_settings["default ECMP"] = 1
+
+    baselines = [tuned]
+    for setting, count in simpler_settings.items():
+        time = plain.times[count].mean
+        if time >= tuning.time:
+            baselines.append(Baseline(name=setting, note=counted(count, "queue pair"), value=time))
+    return baselines
 
 
 def _as_tuned_ecmp(
@@ -109,59 +128,79 @@ def _as_tuned_ecmp(
 ) -> Headline:
     """Describe a plan that pins nothing; it has no baseline, since it is tuned ECMP itself."""
     startup = stated_startup(instance, outcome.metrics)
-    default = tuning.times[1].mean + startup
-    gain = default / (outcome.value + startup or 1.0)
+    default_time = tuning.times[1].mean + startup
+    plan_time = outcome.value + startup
+    gain = default_time / (plan_time or 1.0)
     if gain < NEGLIGIBLE_RATIO:
         return replace(summary, reason="the plan needs no routes")
-    remark = f"Default ECMP has 1 queue pair, and takes {format_time(instance, default)}."
+
+    remark = f"Default ECMP has 1 queue pair, and takes {format_time(instance, default_time)}."
     return replace(summary, reason=f"{gain:.1f}x faster than default ECMP", remark=remark)
 
 
 def _with_advice(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome, tuning: Tuning
 ) -> Headline:
-    """Advise the plan if it or one of its jobs gains 5 %, and otherwise say so."""
+    """Advise the plan if it or one of its jobs gains 5 %, and otherwise say that ECMP will do."""
     startup = stated_startup(instance, outcome.metrics)
-    gain = (tuning.time + startup) / (outcome.value + startup or 1.0)
+    plan_time = outcome.value + startup
+    gain = (tuning.time + startup) / (plan_time or 1.0)
     jobs = job_times(instance, outcome, tuning)
     summary = _with_slower_jobs(summary, jobs)
 
+    # If the workload as a whole neither gains nor loses, the gain of one job justifies the plan.
+    is_about_as_fast = gain * MAX_LOSS >= 1 and gain < NEGLIGIBLE_RATIO
     winner = max(jobs, key=lambda job: job.gain, default=None)
-    if winner and gain * MAX_LOSS >= 1 and gain < NEGLIGIBLE_RATIO <= winner.gain:
+    if is_about_as_fast and winner is not None and winner.gain >= NEGLIGIBLE_RATIO:
         gain = winner.gain
         faster = f"{gain:.1f}x faster than with {summary.baselines[0].name}"
         summary = replace(summary, reason=f"the job `{winner.name}` is {faster}")
 
     is_worthwhile = gain >= NEGLIGIBLE_RATIO or bool(instance.pin)  # ECMP cannot keep the pins.
-    is_faster = tuning.time > outcome.value * FULL_UTILISATION
+    is_faster = tuning.time > outcome.value * FULL_UTILISATION  # By more than rounding error.
     if tuning.is_weighted and not is_worthwhile:
         return _advising_ecmp(instance, plan, summary, tuning)
+
+    # The plan pins some flows, and leaves the others to ECMP.
     if uses_ecmp(plan):
-        if fallen := int((plan.spine != HASHED).sum()) - pinned_flows(instance, plan):
-            remark = f"The flows left to ECMP include {fallen:,} whose pinned link is down."
-            summary = _remarked(summary, remark)
-        has_prefixes = all(step.flows.target_host.min() >= 0 for step in instance.view.steps)
-        if is_worthwhile and has_prefixes:
-            summary = _remarked(summary, EXPORT_BOTH)
+        summary = _with_failed_pins(instance, plan, summary)
+        # A route needs an address as its target, and only hosts have one.
+        all_targets_are_hosts = all(
+            step.flows.target_host.min() >= 0 for step in instance.view.steps
+        )
+        if is_worthwhile and all_targets_are_hosts:
+            summary = _with_remark(summary, EXPORT_BOTH)
         elif is_faster and not is_worthwhile:
-            summary = _remarked(summary, SMALL_GAIN)
+            summary = _with_remark(summary, SMALL_GAIN)
         return replace(summary, exports=["frr-policy", "nccl-env"])
+
+    # The plan gives every flow its paths.
     if is_worthwhile:
         return _with_deployment(instance, plan, summary, tuning)
     if instance.view.may_hash and is_faster:
-        return replace(_remarked(summary, SMALL_GAIN), exports=["frr-policy", "nccl-env"])
+        return replace(_with_remark(summary, SMALL_GAIN), exports=["frr-policy", "nccl-env"])
     return _advising_ecmp(instance, plan, summary, tuning)
+
+
+def _with_failed_pins(instance: FlowSplitting, plan: ExplicitPlan, summary: Headline) -> Headline:
+    """Say how many flows fall back to ECMP because the link that they are pinned to is down."""
+    failed = int((plan.spine != HASHED).sum()) - pinned_flows(instance, plan)
+    if not failed:
+        return summary
+    remark = f"The flows left to ECMP include {failed:,} whose pinned link is down."
+    return _with_remark(summary, remark)
 
 
 def _advising_ecmp(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, tuning: Tuning
 ) -> Headline:
     """Advise tuned ECMP instead of the plan."""
-    decision = f"{_setting(tuning)} instead of pinning {counted_flows(instance)}"
+    decision = f"{_ecmp_instruction(tuning)} instead of pinning {counted_flows(instance)}"
     exports = ["nccl-env"]
     if uses_ecmp(plan):  # That export would set the plan's queue pairs.
-        decision = _setting(tuning)
+        decision = _ecmp_instruction(tuning)
         exports = []
+
     tuned, *others = summary.baselines
     baselines = [replace(tuned, is_advised=True), *others]
     return replace(summary, decision=decision, baselines=baselines, exports=exports)
@@ -172,48 +211,55 @@ def _with_slower_jobs(summary: Headline, jobs: list[JobTimes]) -> Headline:
     losers = [job for job in jobs if job.gain * NEGLIGIBLE_RATIO <= 1]
     if len(jobs) < 2 or not losers:
         return summary
+
     worst = min(losers, key=lambda job: job.gain)
     longer = f"{100 * (1 / worst.gain - 1):.0f} % longer than with {summary.baselines[0].name}"
     remark = f"With this plan, the job `{worst.name}` takes {longer}"
     if len(losers) > 1:
         remark += f"; it is the worst of {len(losers):,} jobs that are slower"
-    return _remarked(summary, f"{remark}.")
+    return _with_remark(summary, f"{remark}.")
 
 
 def _with_deployment(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, tuning: Tuning
 ) -> Headline:
     """Name the export that deploys a plan without hashed flows, or what to deploy instead."""
+    # Only plans on two tiers can be exported as routes.
     if not isinstance(plan, FabricPlan) or instance.topology.kind != "leaf_spine":
         if instance.pin:
             return _if_paths_can_be_chosen(summary, "Stock NCCL cannot follow the plan.")
-        remark = f"With stock NCCL, which cannot follow the plan, {_lowered(_setting(tuning))}."
+        remark = f"With stock NCCL, which cannot follow the plan, {_lower_first(_ecmp_instruction(tuning))}."
         return replace(_if_paths_can_be_chosen(summary, remark), exports=["nccl-env"])
     if flow_count(instance) > MAX_TRACED_FLOWS and not instance.view.per_target:
         return summary
 
+    # Switches can follow the plan if it has one next hop per target.
     try:
         if instance.view.per_target or not len(next_hops(instance.view, plan).conflicts):
             return replace(summary, exports=["frr-policy"])
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return summary
 
+    # Routes would have to pin every flow here. They are not worth suggesting if tuned ECMP is
+    # within 5 % of the bound on unsplit flows.
     if instance.why_not_hashed(instance.view):
         unsplit = replace(instance.view, splitting="whole")
         bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
         if tuning.time < NEGLIGIBLE_RATIO * bound:
             remark = "Splitting needs the export `source-ports`; with stock NCCL, use tuned ECMP."
-            return replace(_remarked(summary, remark), exports=["nccl-env"])
+            return replace(_with_remark(summary, remark), exports=["nccl-env"])
+
     remark = (
         "This plan cannot be loaded into switches as routes. For one that can, add "
         "`--set workload.routes=per_target_or_ecmp`; it may gain less."
     )
-    return _remarked(summary, remark)
+    return _with_remark(summary, remark)
 
 
 def _if_paths_can_be_chosen(summary: Headline, obstacle: str) -> Headline:
-    decision = f"If you can choose paths, {_lowered(summary.decision)}"
-    return replace(_remarked(summary, obstacle), decision=decision)
+    """Make the decision conditional, and add the sentence `obstacle` to the remark."""
+    decision = f"If you can choose paths, {_lower_first(summary.decision)}"
+    return replace(_with_remark(summary, obstacle), decision=decision)
 
 
 def pinned_flows(instance: FlowSplitting, plan: ExplicitPlan) -> int:
@@ -222,6 +268,7 @@ def pinned_flows(instance: FlowSplitting, plan: ExplicitPlan) -> int:
         steps = list_subflows(instance.view, pinned_part(plan))
     except CapabilityError as error:  # A stored plan may not fit its instance.
         raise ValueError(error) from None
+
     fabric = instance.view.fabric
     assert fabric is not None
     count = 0
@@ -237,7 +284,8 @@ def flow_count(instance: FlowSplitting) -> int:
     return sum(len(step.traffic) for step in instance.view.steps)
 
 
-def _setting(tuning: Tuning) -> str:
+def _ecmp_instruction(tuning: Tuning) -> str:
+    """Return the instruction that configures tuned ECMP."""
     variable = f"`NCCL_IB_QPS_PER_CONNECTION={tuning.count}`"
     if tuning.is_weighted:
         weights = "Weight ECMP by link bandwidth"
@@ -245,9 +293,9 @@ def _setting(tuning: Tuning) -> str:
     return f"Set {variable}" if tuning.count > 1 else "Keep ECMP"
 
 
-def _lowered(sentence: str) -> str:
+def _lower_first(sentence: str) -> str:
     return sentence[0].lower() + sentence[1:]
 
 
-def _remarked(summary: Headline, sentence: str) -> Headline:
+def _with_remark(summary: Headline, sentence: str) -> Headline:
     return replace(summary, remark=f"{summary.remark} {sentence}".lstrip())

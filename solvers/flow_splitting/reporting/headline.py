@@ -1,7 +1,14 @@
 """The decision of a routing, its figures, and the baseline that it is compared with.
 
+`headline` writes the words of the answer, such as "Pin 128 flows to one path each", and `figures`
+the numbers in its table. Both read the evaluator's metrics from `outcome`.
+
 On a fabric the baseline is its own forwarding tables, or else ECMP with a tuned number of queue
-pairs. On a graph without hosts it is ECMP or greedy routing.
+pairs. On a graph without hosts it is ECMP or greedy routing. Baselines that are slow to compute are
+deferred to the function `Headline.refined`.
+
+The objective is the transfer time. The total time adds the start-up time, which no routing changes.
+A row is a (label, text) below the table. Only `planner explain` shows a text that is an `Aside`.
 """
 
 from dataclasses import replace
@@ -38,8 +45,8 @@ from planner.solvers.headline import LOWER, Baseline, Figures, Headline, Outcome
 
 
 def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
-    """Return the routing, and say so if it overloads the network."""
-    if not is_hashed(instance.view):
+    """Return the decision, the notes and rows of the answer, and the baseline to compare with."""
+    if not is_hashed(instance.view):  # The objective is a utilisation, not a time.
         return _on_graph(instance, plan, outcome)
 
     is_tuned = outcome.options.get("method") == "ecmp_tuned"
@@ -52,48 +59,64 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         exports=["nccl-env" if uses_ecmp(plan) or is_tuned else "plan-csv"],
         needed_exports=["nccl-env"] if uses_ecmp(plan) else [],
     )
-    uncompared = replace(summary, details=[*summary.details, *job_rows(instance, outcome)])
+
+    # `against_ecmp` starts from `summary`, since it writes its own rows for the jobs.
+    with_jobs = replace(summary, details=[*summary.details, *job_rows(instance, outcome)])
     if getattr(instance.topology, "spines", None) == 0:
         decision = "No flow leaves its leaf, so there are no paths to choose"
-        return replace(uncompared, decision=decision)
+        return replace(with_jobs, decision=decision)
 
-    # A failure outdates the fabric's own tables, and then they refuse.
+    # The method `tables` refuses a fabric without tables, or whose tables a failure has outdated.
     can_trace = outcome.method != "tables" and flow_count(instance) <= MAX_TRACED_FLOWS
     if can_trace and tables.refuses(instance) is None:
         static = Baseline(name="the fabric's forwarding tables", short="tables", method="tables")
-        compared = replace(uncompared, baselines=[static])
+        compared = replace(with_jobs, baselines=[static])
         return on_infiniband(compared, outcome) if instance.topology.protocol == "ib" else compared
+
     if outcome.method == "ecmp":
-        return uncompared
-    if outcome.options.get(EXTENDED):  # Only exports that pin the paths keep added constraints.
+        return with_jobs
+
+    # The user added constraints to the formulation. Only exports that pin the paths keep them.
+    if outcome.options.get(EXTENDED):
         return replace(summary, exports=["frr-policy", "plan-csv"])
-    return replace(uncompared, refined=lambda: against_ecmp(instance, plan, summary, outcome))
+    return replace(with_jobs, refined=lambda: against_ecmp(instance, plan, summary, outcome))
 
 
 def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figures:
-    """Return the bus bandwidth of a collective with its start-up, or else the objective."""
+    """Return the figures of the answer's table: bus bandwidth and total time, where they exist.
+
+    Without either, the table shows the objective. `convert` turns the transfer time of a baseline
+    or of the bound into the first figure, and `convert_second` into the second.
+    """
     startup = stated_startup(instance, outcome.metrics)
     time = _mean_transfer(plan, outcome) + startup
-    total = Figure(name="alpha_beta_time", label="total time", value=time, unit="s")
-    times = Figures(
+    total_time = Figure(name="alpha_beta_time", label="total time", value=time, unit="s")
+    time_figures = Figures(
         plan=_short_plan(instance, plan, outcome),
-        figures=[total] if startup else [],
+        figures=[total_time] if startup else [],
         convert=lambda transfer: transfer + startup,
     )
-    if not (size := bus_bytes(instance)):
-        return replace(times, is_share=instance.workload.is_steady)
 
-    value = size / time
-    bus = Figure(name="bus_bandwidth", label="bus bandwidth", value=value, unit="B/s", sense="max")
-    second: str | None = total.name if startup else outcome.objective
-    if not startup and _is_one_sample(plan, outcome):
+    # Only a single collective has a bus bandwidth.
+    size = bus_bytes(instance)
+    if not size:
+        return replace(time_figures, is_share=instance.workload.is_steady)
+
+    second: str | None = outcome.objective
+    if startup:
+        second = total_time.name
+    elif _is_one_sample(plan, outcome):
         second = None  # The objective is that of the sample, and the bandwidth is the mean.
+
+    bandwidth = Figure(
+        name="bus_bandwidth", label="bus bandwidth", value=size / time, unit="B/s", sense="max"
+    )
     return replace(
-        times,
-        figures=[bus, *times.figures],
+        time_figures,
+        figures=[bandwidth, *time_figures.figures],
         convert=lambda transfer: size / (transfer + startup),
         second=second,
-        convert_second=times.convert,
+        convert_second=time_figures.convert,
     )
 
 
@@ -103,32 +126,46 @@ def _is_one_sample(plan: FlowPlan, outcome: Outcome) -> bool:
 
 
 def _mean_transfer(plan: FlowPlan, outcome: Outcome) -> float:
+    """Return the transfer time; for a sample of ECMP, the mean of all samples."""
     mean = outcome.baselines["ecmp"] if _is_one_sample(plan, outcome) else None
     return mean or outcome.value
 
 
 def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
+    """Return the plan in a few words, for a cell of a table."""
     if uses_ecmp(plan):
         pinned = pinned_flows(instance, plan)
-        hashed = counted(plan.queue_pairs or 1, "queue pair")
-        return f"{pinned:,} pinned, ECMP for the rest" if pinned else f"ECMP, {hashed}"
+        if pinned:
+            return f"{pinned:,} pinned, ECMP for the rest"
+        return f"ECMP, {counted(plan.queue_pairs, 'queue pair')}"
+
     if outcome.options.get("method") in SPRAYING:
         return "packet spraying"
-    by_split = {None: "multipath", 0: "one path per flow"}
-    split = outcome.metrics["split_flows"]
-    routing = by_split.get(split) or f"{counted(round(split), 'flow')} split"
-    return {"ecmp": "ECMP", "tables": "forwarding tables"}.get(outcome.method, routing)
+    if outcome.method == "ecmp":
+        return "ECMP"
+    if outcome.method == "tables":
+        return "forwarding tables"
+
+    split_flows = outcome.metrics["split_flows"]
+    if split_flows is None:  # The plan lists no subflows.
+        return "multipath"
+    if split_flows == 0:
+        return "one path per flow"
+    return f"{counted(round(split_flows), 'flow')} split"
 
 
 def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
-    split = outcome.metrics["split_flows"]
+    """Return what to do with the flows, which begins the answer."""
     all_flows = counted_flows(instance)
     if uses_ecmp(plan):
         to_ecmp = f"to ECMP with `NCCL_IB_QPS_PER_CONNECTION={plan.queue_pairs}`"
-        if not (pinned := pinned_flows(instance, plan)):
+        pinned = pinned_flows(instance, plan)
+        if not pinned:
             return f"Leave all flows {to_ecmp}"
         share = f"{pinned:,} of the {len(plan.flow):,} flows between leaves"
         return f"Pin {share}, and leave the rest {to_ecmp}"
+
+    # The user asked for a baseline.
     if outcome.method == "ecmp" and instance.is_infiniband:
         return f"Leave {all_flows} to random static routes"
     if outcome.method == "ecmp":
@@ -140,11 +177,14 @@ def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
         return f"Route {all_flows} by the forwarding tables"
     if outcome.options.get("method") in SPRAYING:
         return f"Spray the packets of {all_flows} over all paths"
-    if split is None:
+
+    split_flows = outcome.metrics["split_flows"]
+    if split_flows is None:  # The plan lists no subflows.
         return f"Spread {all_flows} over {'many paths' if instance.view.network else 'the spines'}"
-    if split:
-        most = outcome.metrics["max_parts"]
-        return f"Pin {all_flows} to paths, splitting {split:,.0f} into up to {most:.0f} subflows"
+    if split_flows:
+        max_subflows = outcome.metrics["max_parts"]
+        splitting = f"splitting {split_flows:,.0f} into up to {max_subflows:.0f} subflows"
+        return f"Pin {all_flows} to paths, {splitting}"
     return f"Pin {all_flows} to {_one_path(instance)}"
 
 
@@ -153,7 +193,7 @@ def _one_path(instance: FlowSplitting) -> str:
 
 
 def _plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
-    """Return what the plan's figures are, unless they are those of the whole workload."""
+    """Return the note on the plan's row: whether it is a sample or a mean, and what it covers."""
     notes = []
     if _is_one_sample(plan, outcome) and not figures(instance, plan, outcome).figures:
         mean = format_time(instance, _mean_transfer(plan, outcome))
@@ -163,7 +203,8 @@ def _plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str
     elif outcome.options.get("method") in SPRAYING:
         notes.append("if spraying is ideal")
 
-    steps = sorted({each.step for each in instance.workload.collectives if each.step is not None})
+    collectives = instance.workload.collectives
+    steps = sorted({collective.step for collective in collectives if collective.step is not None})
     if steps:
         notes.append(f"for step {joined(list(map(str, steps)))} of the collective alone")
     if len(instance.workload.jobs) > 1:
@@ -172,7 +213,10 @@ def _plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str
 
 
 def _bound_note(instance: FlowSplitting, plan: FlowPlan) -> str:
-    """Return the restrictions on the bound's plans, which a baseline need not keep."""
+    """Return the note on the bound's row: the restrictions under which the bound holds.
+
+    A baseline need not keep them, and may then beat the bound.
+    """
     view = instance.view
     if uses_ecmp(plan):
         return "with perfect splitting"
@@ -188,7 +232,7 @@ def _bound_note(instance: FlowSplitting, plan: FlowPlan) -> str:
 
 
 def _time_rows(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[tuple[str, str]]:
-    """Return the start-up in a total time, and the time of a sample whose mean the table has."""
+    """Return rows for the start-up time, and for a sample's own time if the table has the mean."""
     rows = []
     if startup := stated_startup(instance, outcome.metrics):
         text = f"{format_time(instance, startup)} of the total time, under any routing"
@@ -203,17 +247,19 @@ def _time_rows(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> lis
 
 def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[tuple[str, str]]:
     """Return the count of subflows, and whether the links or the servers limit the time."""
-    view, metrics = instance.view, outcome.metrics
+    view = instance.view
+    metrics = outcome.metrics
     rows = []
     if metrics["split_flows"] and metrics["parts"] is not None and not uses_ecmp(plan):
         rows.append(("subflows", f"{metrics['parts']:,.0f} in all, each on one path"))
 
     # A link can tie as the busiest without limiting the optimum; `explain` names those that do.
-    limit = f"the links; none is busier than {metrics['busiest_link']}"
-    if (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value:
+    bottleneck = f"the links; none is busier than {metrics['busiest_link']}"
+    is_limited_by_servers = (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value
+    if is_limited_by_servers:
         remedy = "more spines" if view.fabric else "faster links between switches"
-        limit = f"{host_limit(view, view.steps)}; {remedy} would not help"
-    rows.append(("bottleneck", limit))
+        bottleneck = f"{host_limit(view, view.steps)}; {remedy} would not help"
+    rows.append(("bottleneck", bottleneck))
 
     if view.per_target and outcome.method != "ecmp":
         rows.append(("spraying", "if your switches spray packets, you do not need this plan"))
@@ -223,6 +269,7 @@ def _overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list
 
 
 def _on_graph(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
+    """Return the headline of demands on a graph, and say so if they overload a link."""
     is_steady = instance.workload.is_steady
     demands = counted_flows(instance)
     if outcome.method == "ecmp":

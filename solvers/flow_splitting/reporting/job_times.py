@@ -1,4 +1,9 @@
-"""The completion time of each concurrent job, under a plan and under tuned ECMP."""
+"""The completion time of each concurrent job, under a plan and under tuned ECMP.
+
+Jobs share the fabric, and their transfer times come from a max-min fair simulation. This file adds
+each job's start-up time, and writes the rows (label, text) of the answer. A text that is an `Aside`
+is left out of the short answer, and shown by `planner explain`.
+"""
 
 from typing import NamedTuple
 
@@ -29,13 +34,16 @@ class JobTimes(NamedTuple):
 
 def job_times(instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None) -> list[JobTimes]:
     """Return the times of the jobs with their start-up; none if the plan's were not simulated."""
-    if not (transfers := outcome.metrics.get("job_times")):
+    transfer_times = outcome.metrics.get("job_times")
+    if not transfer_times:
         return []
+
     startups = job_startups(instance)
-    planned = (transfers + startups).tolist()
+    planned = (transfer_times + startups).tolist()
     hashed = [None] * len(planned)
     if tuning is not None and tuning.job_times is not None:
         hashed = (tuning.job_times + startups).tolist()
+
     names = [job.name for job in instance.workload.jobs]
     return list(map(JobTimes, names, planned, hashed))
 
@@ -48,6 +56,7 @@ def job_rows(
     if not jobs:
         return []
 
+    # Gains and losses count alike: the key is 1 for equal times, and falls as they diverge.
     listed = sorted(jobs, key=lambda job: min(job.gain, 1 / job.gain))[:MAX_JOB_ROWS]
     baseline = "random static routes" if instance.is_infiniband else "tuned ECMP"
     rows = []
@@ -57,10 +66,10 @@ def job_rows(
             text += f"; about {format_time(instance, job.hashed)} with {baseline}"
         rows.append((f"job {job.name}", text if job in listed else Aside(text)))
 
-    method = "unlike the table, these times include start-up and fair sharing"
+    note = "unlike the table, these times include start-up and fair sharing"
     if len(jobs) > len(listed):
-        method += f"; `planner explain` lists the other {len(jobs) - len(listed):,}"
-    return [*rows, ("jobs", method), *_slowdown_rows(jobs, outcome)]
+        note += f"; `planner explain` lists the other {len(jobs) - len(listed):,}"
+    return [*rows, ("jobs", note), *_slowdown_rows(jobs, outcome)]
 
 
 def _slowdown_rows(jobs: list[JobTimes], outcome: Outcome) -> list[tuple[str, str]]:

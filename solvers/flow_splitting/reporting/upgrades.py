@@ -23,7 +23,11 @@ MAX_NAMED_LINKS = 2
 def with_upgrades(
     instance: FlowSplitting, plan: GraphPlan, summary: Headline, bound: float | None
 ) -> Headline:
-    """Say which links are overloaded; the warning and rows for `explain` give their new rates."""
+    """Return the headline of a plan that overloads links, with the rate that each one needs.
+
+    `bound` is the lower bound on the utilisation. If it exceeds 100 %, no routing fits the demands.
+    The new rates are `Aside` rows, which only `planner explain` shows.
+    """
     network = instance.view.network
     assert network is not None
     links = overloads(instance, arc_loads(network, plan))
@@ -38,8 +42,8 @@ def with_upgrades(
     # One more name is no longer than "1 other link".
     listed = links if len(links) <= MAX_NAMED_LINKS + 1 else links[:MAX_NAMED_LINKS]
     named = ["`{}`-`{}`".format(*ends(link)) for link in listed]
-    if (others := len(links) - len(named)) > 0:
-        named.append(counted(others, "other link"))
+    if len(links) > len(listed):
+        named.append(counted(len(links) - len(listed), "other link"))
 
     decision = "This routing overloads the network"
     if (bound or 0.0) > FULL_UTILISATION:
