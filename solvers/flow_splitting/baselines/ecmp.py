@@ -6,8 +6,8 @@ busiest link, load over rate, in each step of the workload. `solve` answers in o
 
 1. Usually its plan is the first sample, and its statistics cover all samples.
 2. Under `routes: per_target_or_ecmp`, its plan pins no flow, and the objective is the mean.
-3. For rates, and on graphs without hosts, nothing is random: every node splits traffic equally over
-   its next hops on shortest paths.
+3. On a graph that has no hosts, or whose demands are rates, nothing is random: every node splits
+   traffic equally over its next hops on shortest paths.
 
 `Sampler` draws the samples of one step on any topology. Most of this file is its fast case, a
 two-tier fabric (`LeafSpineHash`), where many equal subflows are counted per link instead of drawn

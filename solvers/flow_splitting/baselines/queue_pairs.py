@@ -184,7 +184,8 @@ def _tune_for_jobs(
     instance: FlowSplitting, counts: list[int], is_weighted: bool
 ) -> tuple[int, FloatArray]:
     """Return the smallest of `counts` if it slows no job, else the largest, with its time[job]."""
-    smallest, largest = min(counts), max(counts)
+    smallest = min(counts)
+    largest = max(counts)
     times = {count: _job_times(instance, count, is_weighted) for count in {smallest, largest}}
 
     startups = job_startups(instance)

@@ -176,7 +176,7 @@ class StagedSearch(Generic[StateT]):
         Parameters
         ----------
         where
-            Selects the steps anew before each stage; by default, those that are not closed.
+            Selects the steps again before each stage; by default, those that are not closed.
         among
             The states to select from; by default, all.
         """

@@ -228,7 +228,8 @@ def _with_deployment(
     if not isinstance(plan, FabricPlan) or instance.topology.kind != "leaf_spine":
         if instance.pin:
             return _if_paths_can_be_chosen(summary, "Stock NCCL cannot follow the plan.")
-        remark = f"With stock NCCL, which cannot follow the plan, {_lower_first(_ecmp_instruction(tuning))}."
+        instruction = _lower_first(_ecmp_instruction(tuning))
+        remark = f"With stock NCCL, which cannot follow the plan, {instruction}."
         return replace(_if_paths_can_be_chosen(summary, remark), exports=["nccl-env"])
     if flow_count(instance) > MAX_TRACED_FLOWS and not instance.view.per_target:
         return summary

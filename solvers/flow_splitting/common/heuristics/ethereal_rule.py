@@ -31,7 +31,7 @@ class _Groups(NamedTuple):
     """The size of each of these flows."""
     first: IntArray
     """The position in `flow` at which each group begins."""
-    count: IntArray
+    length: IntArray
     """The number of flows in each group."""
 
 
@@ -46,7 +46,7 @@ def why_not_covered(instance: FlowSplitting) -> str | None:
             continue
 
         groups = _group_flows(fabric, step.traffic)
-        size_of_first = np.repeat(groups.size[groups.first], groups.count)
+        size_of_first = np.repeat(groups.size[groups.first], groups.length)
         if (groups.size != size_of_first).any():
             return (
                 f"in step `{step.label}` a host sends flows of different sizes to one leaf, which "
@@ -87,8 +87,8 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     slots = np.argsort(~is_working, axis=1, kind="stable")
 
     # The n, s and r of the rule, for each flow. The last r flows of a group are split.
-    group, rank_in_group = spans(np.zeros_like(groups.count), groups.count)
-    n = groups.count[group]
+    group, rank_in_group = spans(np.zeros_like(groups.length), groups.length)
+    n = groups.length[group]
     s = is_working.sum(axis=1)[pair]
     r = n % s
     is_unsplit = rank_in_group < n - r

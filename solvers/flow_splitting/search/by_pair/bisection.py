@@ -148,7 +148,7 @@ def _group_capacity(pairs: Items, capacity: LinkCapacity, spines: IntArray) -> G
 def rebalance_spine_pairs(
     pairs: Items, capacity: LinkCapacity, by_spine: SpineTraffic, run: Run, *, integral: bool
 ) -> SpineTraffic:
-    """Reduce overloads by exchanges, each of which divides the traffic of two spines anew.
+    """Reduce overloads by exchanges, each of which redistributes the traffic of two spines.
 
     The spine of the most overloaded link is paired with the one that has most free capacity at that
     leaf. The exchange is kept if it lowers the total overload of the two.

@@ -131,7 +131,7 @@ def _assign_round_robin(view: View) -> _Assignment | None:
     flows = view.steps[0].flows
     source, target, size = flows.crossing
 
-    # The proof is rounded down by up to one machine epsilon per flow, which is added back here.
+    # The proof is rounded down, by more the more flows there are. This margin makes up for that.
     target_time = simple_proofs(view)[0].value * (1 + 1e-12 + 2.3e-16 * len(flows))
 
     # The spine is the sum of a flow's ends, modulo the spines. The flows of one sender to
