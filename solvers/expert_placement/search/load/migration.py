@@ -175,7 +175,7 @@ def repair_current(view: View, fresh: IntArray) -> IntArray:
     current = view.current
     assert current is not None
 
-    has_every_expert = view.held.any(axis=1).all(axis=1)
+    has_every_expert = np.asarray(view.held.any(axis=1)).all(axis=1)
     has_no_empty_slot = current.min(axis=(1, 2)) >= 0
     is_feasible = np.asarray(has_every_expert & has_no_empty_slot)
     if current.shape != fresh.shape:
