@@ -14,7 +14,7 @@ from planner.models.heterogeneous_training.search_space.pipeline import Pipeline
 
 
 class LayerPartitions(ArrayForm):
-    """The layers of each stage; degrees, GPUs, recomputation and warm-up are those of a plan."""
+    """The layers of each stage. Degrees, GPUs, recomputation and warm-up are those of `around`."""
 
     quantity = "the number of layers of each pipeline stage"
     is_integer = True
@@ -30,15 +30,24 @@ class LayerPartitions(ArrayForm):
             if violation.code != "memory-over-limit":
                 cause = f"{violation.where} ({violation.code}, `{violation.constraint}`)"
                 raise CapabilityError(f"`around` may violate only the memory limit: {cause}")
-        view, extras = instance.view, [stage.extra_warmup for stage in around.stages]
-        pipeline = PipelineFactory(view).build(Degrees.of(around), view.places(around), extras)
+
+        view = instance.view
+        warmups = [stage.extra_warmup for stage in around.stages]
+        pipeline = PipelineFactory(view).build(Degrees.of(around), view.places(around), warmups)
         assert pipeline is not None
-        self._view, self._around, self._pipeline = view, around, pipeline
+        self._view = view
+        self._around = around
+        self._pipeline = pipeline
+
         recomputes = pipeline.degrees.recomputes
-        self._recompute = np.array([[recomputes.index(x.recompute)] for x in around.stages])
+        self._recompute = np.array([[recomputes.index(stage.recompute)] for stage in around.stages])
+        """The position in `recomputes` of each stage's setting, (stages, 1)."""
+
         self.axes = {"stage": range(pipeline.stages)}
         self.limits = (1, view.layers)
         self.work_size = pipeline.chunks * pipeline.fixed.size
+
+        # A partition that has been run has its measured time, which the recurrence does not know.
         self._measured = [
             (self.array(trial.plan), evaluate(instance, trial.plan))
             for trial, *_ in view.corrections.ran.values()
@@ -46,17 +55,23 @@ class LayerPartitions(ArrayForm):
         ]
 
     def score(self, plans: IntArray) -> Scores:
-        """Simulate the partitions that hold every layer; the others have no time."""
-        view, pipeline = self._view, self._pipeline
-        valid = (plans.sum(axis=1) == view.layers) & ~has_short_stage(view, plans, pipeline.chunks)
-        value, feasible = np.full(len(plans), np.nan), np.zeros(len(plans), dtype=bool)
-        if valid.any():
-            costs = pipeline.stage_costs(plans[valid], self._recompute)
-            value[valid] = pipeline.simulate(costs)
-            feasible[valid] = (costs.overflow <= 0).all(axis=0)
+        """Simulate layers[plan, stage]; a partition that is incomplete or too thin has no time."""
+        view = self._view
+        pipeline = self._pipeline
+        has_all_layers = plans.sum(axis=1) == view.layers
+        is_valid = has_all_layers & ~has_short_stage(view, plans, pipeline.chunks)
+
+        value = np.full(len(plans), np.nan)
+        feasible = np.zeros(len(plans), dtype=bool)
+        if is_valid.any():
+            costs = pipeline.stage_costs(plans[is_valid], self._recompute)
+            value[is_valid] = pipeline.simulate(costs)
+            feasible[is_valid] = (costs.overflow <= 0).all(axis=0)
+
         for layers, evaluation in self._measured:
-            rows = (plans == layers).all(axis=1)
-            value[rows], feasible[rows] = evaluation.objective.value, not evaluation.violations
+            is_measured = (plans == layers).all(axis=1)
+            value[is_measured] = evaluation.objective.value
+            feasible[is_measured] = not evaluation.violations
         return Scores(value, feasible)
 
     def plan(self, array: IntArray) -> PipelinePlan:
@@ -73,7 +88,9 @@ class LayerPartitions(ArrayForm):
 
     def _layout(self, plan: PipelinePlan) -> object:
         """Return all of a plan but its layers, with defaults filled in."""
-        if any(x.cluster not in self._view.index for stage in plan.stages for x in stage.hosts):
+        hosts = (host for stage in plan.stages for host in stage.hosts)
+        if any(host.cluster not in self._view.index for host in hosts):
             return None
+
         settings = [(stage.recompute, stage.extra_warmup) for stage in plan.stages]
         return Degrees.of(plan), self._view.places(plan), settings

@@ -3,6 +3,9 @@
 A pipeline plan is first checked for consistency. `Iteration` then simulates it, and it is checked
 against the search space, the available GPUs and their memory. Grids and layer graphs have their own
 evaluators.
+
+A `Place` is the GPUs of a stage, with one part for each cluster. With interleaving, a stage's
+layers form several *chunks* (virtual stages).
 """
 
 import math
@@ -65,44 +68,54 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
     if isinstance(plan, GraphPlan) and instance.graph is not None:
         return evaluate_graph(instance.graph, plan)
     if not isinstance(plan, PipelinePlan) or not instance.clusters:
-        violations = [
-            _violation("plan-kind", "clusters", f"a {plan.kind} plan does not match this instance")
-        ]
-    elif not (violations := list(_structure_violations(instance.view, plan))):
-        iteration = Iteration(instance.view, plan)
-        violations = [
-            *_search_violations(iteration),
-            *_gpu_violations(iteration),
-            *_memory_violations(iteration),
-        ]
-        if math.isfinite(iteration.time):
-            is_searched = is_contiguous_placement(
-                instance.view, iteration.places
-            ) and not _has_empty_chunk(plan)
-            return Evaluation(
-                objectives=(Objective(name="iteration_time", value=iteration.time, unit="s"),),
-                metrics=(metrics := _metrics(iteration)),
-                violations=tuple(violations),
-                scope=SCOPE if is_searched else "stages placed freely",
-                warnings=tuple(warnings_of(iteration, metrics.get("mfu"))),
-            )
-        disconnected = [
-            f"replicas of stage {index}"
-            for index, stage in enumerate(iteration.stages)
-            if math.isinf(stage.sync)
-        ]
-        disconnected += [
-            f"stage {index} and the next"
-            for index, x in enumerate(iteration.boundaries[: len(plan.stages)])
-            if math.isinf(x.busy)
-        ]
-        violations += [
-            _violation("fabric-missing", "clusters", where)
-            for where in disconnected or ["two stages"]
-        ]
+        where = f"a {plan.kind} plan does not match this instance"
+        return _without_time(instance, [_violation("plan-kind", "clusters", where)])
+
+    if violations := list(_structure_violations(instance.view, plan)):
+        return _without_time(instance, violations)
+
+    iteration = Iteration(instance.view, plan)
+    violations = [
+        *_search_violations(iteration),
+        *_gpu_violations(iteration),
+        *_memory_violations(iteration),
+    ]
+    if not math.isfinite(iteration.time):
+        return _without_time(instance, [*violations, *_fabric_violations(iteration)])
+
+    # The bounds hold only for the plans that the searches consider.
+    is_contiguous = is_contiguous_placement(instance.view, iteration.places)
+    is_searched = is_contiguous and not _has_empty_chunk(plan)
+
+    metrics = _metrics(iteration)
+    return Evaluation(
+        objectives=(Objective(name="iteration_time", value=iteration.time, unit="s"),),
+        metrics=metrics,
+        violations=tuple(violations),
+        scope=SCOPE if is_searched else "stages placed freely",
+        warnings=tuple(warnings_of(iteration, metrics.get("mfu"))),
+    )
+
+
+def _without_time(instance: HeterogeneousTraining, violations: list[Violation]) -> Evaluation:
+    """Return the evaluation of a plan that cannot run; only the model's own metrics are known."""
     unknown = Objective(name=instance.objective_name, value=None, unit="s")
-    counts = model_metrics(instance.view) if instance.clusters else {}
-    return Evaluation(objectives=(unknown,), metrics=counts, violations=tuple(violations))
+    metrics = model_metrics(instance.view) if instance.clusters else {}
+    return Evaluation(objectives=(unknown,), metrics=metrics, violations=tuple(violations))
+
+
+def _fabric_violations(iteration: Iteration) -> list[Violation]:
+    """Return the GPUs that must communicate and cannot, which makes the time infinite."""
+    disconnected = []
+    for index, stage in enumerate(iteration.stages):
+        if math.isinf(stage.sync):
+            disconnected.append(f"replicas of stage {index}")
+    for index, boundary in enumerate(iteration.boundaries[: len(iteration.plan.stages)]):
+        if math.isinf(boundary.busy):
+            disconnected.append(f"stage {index} and the next")
+
+    places = disconnected or ["two stages"]
+    return [_violation("fabric-missing", "clusters", where) for where in places]
 
 
 def _violation(code: str, constraint: str, where: str) -> Violation:
@@ -115,6 +128,7 @@ def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]
     if unknown:
         yield _violation("gpus-unavailable", "clusters", f"there is no cluster {min(unknown)}")
         return
+
     degrees = Degrees.of(plan)
     layouts = [
         degrees.layout(view.training, stage.tensor, stage.recompute) for stage in plan.stages
@@ -122,6 +136,7 @@ def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]
     if violations := degree_violations(view, layouts):
         yield from violations
         return
+
     errors = list(_schedule_errors(view, plan))
     places = view.places(plan)
     for index, place in enumerate(places):
@@ -134,9 +149,11 @@ def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]
 def _spreading_errors(
     view: View, plan: PipelinePlan, places: list[Place], layouts: list[Layout]
 ) -> Iterator[str]:
+    """Yield why the stages of the clusters in `plan.spread` cannot be spread over their nodes."""
     for name in plan.spread:
         if name not in plan.clusters:
             yield f"`spread` names {name}, which has no stage"
+
     for place, layout in zip(places, layouts, strict=True):
         for part in place.parts:
             name = view.clusters[part.cluster].name
@@ -153,20 +170,28 @@ def _has_empty_chunk(plan: PipelinePlan) -> bool:
 
 def has_short_stage(view: View, layers: IntArray, interleave: int) -> BoolArray:
     """Return whether a stage of `layers[..., stage]` has too few layers for its chunks."""
-    least = np.full(layers.shape[-1], view.costs.least_layers(interleave))
-    # Any even division of 126 layers into 16 x 8 chunks can be written; otherwise none is empty.
-    if len(least) * interleave - view.layers not in (1, 2):
-        least[1:-1] = interleave
-    return np.asarray((layers < least).any(axis=-1))
+    stages = layers.shape[-1]
+    min_layers = np.full(stages, view.costs.least_layers(interleave))
+
+    # A middle stage needs a layer for each chunk. The exception is a model with one or two layers
+    # fewer than there are chunks, such as 126 in 16 x 8, where any stage may be the short one.
+    missing_layers = stages * interleave - view.layers
+    if missing_layers not in (1, 2):
+        min_layers[1:-1] = interleave
+    return np.asarray((layers < min_layers).any(axis=-1))
 
 
 def _schedule_errors(view: View, plan: PipelinePlan) -> Iterator[str | None]:
+    """Yield what is inconsistent in the batch, the layers and the warm-up; `None` is no error."""
     yield view.indivisible(plan.data, plan.micro_batch, plan.interleave, len(plan.stages))
     if (layers := sum(stage.layers for stage in plan.stages)) != view.layers:
         yield f"the stages have {layers} of {view.layers} layers"
-    is_short = has_short_stage(view, np.array([x.layers for x in plan.stages]), plan.interleave)
+
+    stage_layers = np.array([stage.layers for stage in plan.stages])
+    is_short = has_short_stage(view, stage_layers, plan.interleave)
     if is_short or (plan.interleave > 1 and not view.model):
         yield "interleaving needs a `model`, and a layer for each chunk"
+
     if plan.interleave > 1 and plan.stages[0].extra_warmup:
         yield "extra warm-up can deadlock an interleaved schedule"
     if any(a.extra_warmup < b.extra_warmup for a, b in pairwise(plan.stages)):
@@ -177,7 +202,10 @@ def _schedule_errors(view: View, plan: PipelinePlan) -> Iterator[str | None]:
 
 def _search_violations(iteration: Iteration) -> Iterator[Violation]:
     """Yield the choices of a plan that `search` does not allow."""
-    view, plan, search = iteration.view, iteration.plan, iteration.view.search
+    view = iteration.view
+    plan = iteration.plan
+    search = view.search
+
     for name, used, allowed in (
         ("tensor", {stage.tensor for stage in plan.stages}, view.tensors),
         ("recompute", {stage.recompute for stage in plan.stages}, view.recomputes),
@@ -192,6 +220,7 @@ def _search_violations(iteration: Iteration) -> Iterator[Violation]:
             )
         if len(used) > 1 and name not in search.per_stage:
             yield _violation("outside-search", "search.per_stage", f"stages differ in {name}")
+
     yield from search_violations(iteration)
     if plan.stages[-1].extra_warmup or plan.stages[0].extra_warmup > search.extra_warmup:
         yield _violation(
@@ -201,36 +230,39 @@ def _search_violations(iteration: Iteration) -> Iterator[Violation]:
 
 
 def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
-    view, search = iteration.view, iteration.view.search
-    members = [{part.cluster for part in place.parts} for place in iteration.places]
-    if not view.may_mix and max(map(len, members)) > 1:
+    """Yield the ways of placing stages on clusters that `search` does not allow."""
+    view = iteration.view
+    search = view.search
+    stage_clusters = [{part.cluster for part in place.parts} for place in iteration.places]
+
+    if not view.may_mix and max(map(len, stage_clusters)) > 1:
         yield _violation("outside-search", "search.mixed_stages", "a stage is in several clusters")
     for index, place in enumerate(iteration.places):
-        if not view.costs.may_repeat_cluster and len(members[index]) < len(place.parts):
+        if not view.costs.may_repeat_cluster and len(stage_clusters[index]) < len(place.parts):
             where = (
                 f"stage {index} names a cluster twice; its GPUs there must be one entry of `hosts`"
             )
             yield _violation("outside-search", "clusters", where)
+
     if iteration.plan.spread and not search.spread_stages:
         yield _violation("outside-search", "search.spread_stages", "stages are spread over nodes")
-    if search.every_cluster and set(view.alive).difference(*members):
+    if search.every_cluster and set(view.alive).difference(*stage_clusters):
         yield _violation("outside-search", "search.every_cluster", "a cluster is not used")
 
 
 def _gpu_violations(iteration: Iteration) -> Iterator[Violation]:
     """Yield the GPU ranges that overlap an earlier one or exceed their cluster."""
-    free = [0] * len(iteration.view.clusters)
-    for (index, first, count), tensor in sorted(
-        (part, place.tensor) for place in iteration.places for part in place.parts
-    ):
-        cluster, end = iteration.view.clusters[index], first + count * tensor
-        if first < free[index] or end > cluster.gpus:
-            yield _violation(
-                "gpus-unavailable",
-                f"clusters[{index}].nodes",
-                f"GPUs {first} to {end - 1} of {cluster.name}",
-            )
-        free[index] = max(free[index], end)
+    clusters = iteration.view.clusters
+    parts = [(part, place.tensor) for place in iteration.places for part in place.parts]
+    first_unused = [0] * len(clusters)
+
+    for part, tensor in sorted(parts):  # By cluster, and then by the first GPU.
+        cluster = clusters[part.cluster]
+        end = part.first + part.replicas * tensor
+        if part.first < first_unused[part.cluster] or end > cluster.gpus:
+            where = f"GPUs {part.first} to {end - 1} of {cluster.name}"
+            yield _violation("gpus-unavailable", f"clusters[{part.cluster}].nodes", where)
+        first_unused[part.cluster] = max(first_unused[part.cluster], end)
 
 
 def _memory_violations(iteration: Iteration) -> Iterator[Violation]:
@@ -251,7 +283,9 @@ def cluster_names(view: View, place: Place) -> str:
 
 
 def _metrics(iteration: Iteration) -> dict[str, Metric]:
-    view, plan, stages = iteration.view, iteration.plan, iteration.stages
+    view = iteration.view
+    plan = iteration.plan
+    stages = iteration.stages
     busiest = max(stages, key=lambda stage: stage.work)
     gpu_counts = [
         (part.replicas * place.tensor, view.clusters[part.cluster].gpu)
@@ -259,6 +293,7 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         for part in place.parts
     ]
     samples_per_second = view.training.global_batch / iteration.time if iteration.time else None
+
     metrics: dict[str, Metric] = {
         "tensor": max(stage.tensor for stage in plan.stages),
         "pipeline": len(stages),
@@ -277,17 +312,22 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         "sync_time": max(stage.sync for stage in stages),
         "update_time": max(stage.update for stage in stages),
     }
+
+    # These say how measured runs have changed the prediction.
     if iteration.evidence:
         metrics["time_source"] = "measured" if iteration.is_measured else "scaled"
         metrics["time_ratio"] = iteration.ratio
     if view.corrections.speeds:
         metrics["pool_speeds"] = view.corrections.pool_speeds()
         metrics["time_ratio"] = iteration.time / Iteration(view.uncorrected, iteration.plan).time
+
+    # The rest of the step is the time for which the busiest stage is idle.
     if passes := busiest.passes:
         end = stages[0].passes[-1].end
         metrics["stall_time"] = math.fsum(b.start - a.end for a, b in pairwise(passes))
         metrics["bubble_time"] = passes[0].start + (end - passes[-1].end)
         metrics["tail_time"] = iteration.time - end
+
     if view.model and samples_per_second:
         peak = sum(count * (gpu.peak or 0) for count, gpu in gpu_counts)
         metrics["tokens_per_second"] = samples_per_second * view.sample_tokens

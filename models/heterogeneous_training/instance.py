@@ -1,4 +1,14 @@
-"""The instance of training on heterogeneous clusters, with its derived defaults."""
+"""The instance of training on heterogeneous clusters, with its derived defaults.
+
+Two settings can be left to the planner, which then solves *variants* of the instance:
+
+- FlashAttention, where only some GPUs can run it. One variant uses it and leaves the old GPUs idle;
+  the other uses all GPUs without it.
+- The expert load of a mixture of experts: the multiple of the mean load for which a GPU keeps
+  memory. The values of `EXPERT_LOADS` are tried in order, until a plan fits.
+
+The private methods without a caller here are hooks of `Instance`, whose docstrings say more.
+"""
 
 import functools
 from collections.abc import Iterator, Mapping
@@ -83,14 +93,18 @@ class HeterogeneousTraining(Fields):
         return self.model_copy(update=changes) if changes else self
 
     def _attention_on_old_gpus(self, training: Training) -> dict[str, bool]:
-        """Return the fields that keep FlashAttention off GPUs without it, unless it is given."""
+        """Return the fields that turn FlashAttention off for old GPUs, unless the user set it."""
         is_decided = training.attention_by_gpu is not None or not training.flash_attention
         if is_decided or not needs_fp16(self.clusters):
             return {}
         if "flash_attention" in training.model_fields_set:
-            return {"attention_by_gpu": False}  # `data` omits a given `true`, as the default.
-        has_capable_gpus = any(x.nodes and not needs_fp16([x]) for x in self.clusters)
-        return {"flash_attention": False} | ({"attention_by_gpu": True} if has_capable_gpus else {})
+            # A stored instance omits `true` as the default, so this field records the choice.
+            return {"attention_by_gpu": False}
+
+        fields = {"flash_attention": False}
+        if any(cluster.nodes and not needs_fp16([cluster]) for cluster in self.clusters):
+            fields["attention_by_gpu"] = True  # The newer GPUs are also tried alone, with it.
+        return fields
 
     @property
     def _has_expert_parallelism(self) -> bool:
@@ -119,6 +133,7 @@ class HeterogeneousTraining(Fields):
         return self._with_training(job, chosen_expert_load=load)
 
     def _attempts(self) -> list[Self]:
+        """Return the variants to solve one after another, until one has a plan."""
         if self.training is None or not self.training.chooses_expert_load:
             return [self]
         return [self._with_expert_load(load) for load in EXPERT_LOADS]
@@ -129,14 +144,17 @@ class HeterogeneousTraining(Fields):
 
     @property
     def _is_last_resort(self) -> bool:
+        """Whether the old GPUs are so few that the variant without them is tried first."""
         return has_few_old_gpus(self.clusters)
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
+        """Return the variant that a stored result was solved as."""
         job = stored.get("training", {})
         variant = self._with_flash_attention(job.get("flash_attention", True))
         return variant._with_expert_load(job.get("chosen_expert_load", 1.0))
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
+        """Yield the variants on which a given plan is evaluated, the preferred one first."""
         names = plan.clusters if isinstance(plan, PipelinePlan) else ()
         used = [each for each in self.clusters if each.name in names]
         variant = self._with_flash_attention(not needs_fp16(used))
@@ -147,6 +165,7 @@ class HeterogeneousTraining(Fields):
             yield even
 
     def _named_figures(self) -> dict[str, Any]:
+        """Return the fields with the values behind each name, so that a result is complete."""
         clusters = []
         for cluster in self.clusters:
             nics = tuple(nic.model_copy(update={"profile": None}) for nic in cluster.nics)
@@ -156,15 +175,19 @@ class HeterogeneousTraining(Fields):
             elif calibration is None and self.model is not None:
                 calibration = cluster.default_calibration()
             clusters.append(cluster.model_copy(update={"nics": nics, "calibration": calibration}))
+
         model = self.model and self.model.model_copy(update={"architecture": None})
         return {"clusters": tuple(clusters), "model": model}
 
     def _unused(self) -> Iterator[tuple[str, str]]:
+        """Yield the fields that have no effect on this instance, each with the reason."""
         yield "job.step_time", "each layout has its own time; give it in `measurements`"
-        for index, cause in self.view.corrections.unused.items() if self.measurements else ():
-            yield f"measurements[{index}]", cause
+        if self.measurements:
+            for index, cause in self.view.corrections.unused.items():
+                yield f"measurements[{index}]", cause
         for name in ("prompt", "output"):
             yield f"job.{name}", "a training sample has `job.sequence` tokens"
+
         if self.model is not None and self.training is not None and not self.model.experts:
             options = {"dispatcher", "overlap_experts"}
             changed = options & self.training.model_dump(exclude_defaults=True).keys()
@@ -181,7 +204,9 @@ class HeterogeneousTraining(Fields):
             return f"{counted(devices, 'device')} for a grid of {grid.stages} x {grid.replicas}"
         if (graph := self.graph) is not None:
             return f"{counted(len(graph.layers), 'layer')} on {counted(graph.devices, 'device')}"
-        view, gpus = self.view, sum(each.gpus for each in self.clusters)
+
+        view = self.view
+        gpus = sum(cluster.gpus for cluster in self.clusters)
         return (
             f"{counted(gpus, 'GPU')} in {counted(len(self.clusters), 'cluster')}, "
             f"{counted(view.layers, 'layer')}, batch {view.training.global_batch:,}"
@@ -191,18 +216,15 @@ class HeterogeneousTraining(Fields):
         """Yield the validation errors that concern several fields, or the size of the search."""
         issues = list(find_issues(self))
         yield from issues
-        if not issues and self.clusters:
-            view = View(self)
-            count = count_families(view) if view.costs.prices_layouts else view.combinations
-            limit = view.costs.max_families
-            if count > limit:
-                message = (
-                    f"the search space has {count:,} combinations, not counting the number of "
-                    "stages"
-                )
-                yield issue(
-                    "training-too-large",
-                    ("search",),
-                    message,
-                    f"List values in `search.data` to get at most {limit:,}.",
-                )
+        if issues or not self.clusters:
+            return
+
+        view = View(self)
+        count = count_families(view) if view.costs.prices_layouts else view.combinations
+        limit = view.costs.max_families
+        if count > limit:
+            message = (
+                f"the search space has {count:,} combinations, not counting the number of stages"
+            )
+            fix = f"List values in `search.data` to get at most {limit:,}."
+            yield issue("training-too-large", ("search",), message, fix)

@@ -45,12 +45,16 @@ AnyPlan = PipelinePlan | GridPlan | GraphPlan
 
 def chunk_layers(plan: PipelinePlan) -> list[int]:
     """Return the layers of every chunk in the order of the model; chunk c is on stage c mod p."""
+    # A stage's layers are divided evenly among its chunks, and the first ones take the remainder.
     chunks = plan.interleave
     counts = [
         (stage.layers + chunks - 1 - turn) // chunks
         for turn in range(chunks)
         for stage in plan.stages
     ]
+
+    # If the first stage has an empty chunk, that must be its first, which holds the embedding.
     if plan.stages[0].layers < chunks:
-        counts[:: len(plan.stages)] = counts[:: len(plan.stages)][::-1]
+        of_first_stage = slice(None, None, len(plan.stages))
+        counts[of_first_stage] = counts[of_first_stage][::-1]
     return counts

@@ -1,7 +1,11 @@
 """The resolved form of a pipeline instance: search space, memory limits, network and cost model.
 
-A configuration fixes the parallelism degrees and the number of stages. A family is a configuration
-whose number of stages is left open. Clusters are referred to by their index.
+A `View` fills in the defaults of an instance, and caches what is derived from it. Evaluator, bounds
+and searches all read the instance through it. Clusters are referred to by their index.
+
+A *configuration* fixes the parallelism degrees and the number of stages. A *family* is a
+configuration whose number of stages is left open. "Trainer" is that of Hugging Face, which has only
+data parallelism. "Sailor" is a published planner whose closed formula can replace the simulation.
 """
 
 import functools
@@ -34,6 +38,9 @@ from planner.models.heterogeneous_training.input.pipeline_plan import Host, Pipe
 
 IntOrArray = TypeVar("IntOrArray", int, IntArray)
 _DEFAULT_DEGREES = (1, 2, 4, 8)
+"""The TP degrees and micro-batch sizes that are tried by default."""
+_MAX_STAGES = 64
+"""The deepest pipeline that is tried by default."""
 TRAINER_TOKENS = 65_536
 """Tokens up to which Trainer is offered micro-batches of more than 8 samples."""
 CONTEXT_TOKENS = 1_024
@@ -75,68 +82,90 @@ class View(BaseView):
 
     def __init__(self, given: Fields) -> None:
         super().__init__(given)
-        given, search = self.given, self.search
+        given = self.given
+
         self.profiles = {
             (profile.gpu, profile.tensor, profile.micro_batch): profile
             for profile in given.profiles
         }
-        self.layers = (
-            self.model.layers
-            if self.model
-            else sum(layer.count for layer in given.profiles[0].layers)
-        )
+        if self.model:
+            self.layers = self.model.layers
+        else:
+            self.layers = sum(layer.count for layer in given.profiles[0].layers)
+
         self.corrections = Corrections(self)
+        """What the measured runs of the instance say about times, speeds and memory."""
         self.clusters = at_speeds(given.clusters, self.corrections.speeds)
         self.memory = [
             min(self.memory_limits(index).values()) for index in range(len(self.clusters))
         ]
         """The bytes that a plan may allocate on a GPU of each cluster."""
-        self.sailor_fits = {
-            (
-                self.index[fit.sender],
-                fit.senders,
-                self.index[fit.receiver],
-                fit.receivers,
-            ): fit.coefficients
-            for fit in given.sailor_network
-        }
+
+        self.sailor_fits: dict[tuple[int, int, int, int], Sequence[float]] = {}
         """Sailor's bandwidth curves; if there are any, its formula replaces the simulation."""
-        uses_trainer = self.training.uses_trainer
-        tensors = [x.tensor for x in given.profiles] or ([1] if uses_trainer else _DEFAULT_DEGREES)
-        self.tensors = sorted(set(search.tensor or tensors))
+        for fit in given.sailor_network:
+            key = self.index[fit.sender], fit.senders, self.index[fit.receiver], fit.receivers
+            self.sailor_fits[key] = fit.coefficients
+
+        # The search space: the values that `search` lists, or else the defaults.
+        search = self.search
+        self.tensors = sorted(set(search.tensor or self._default_tensors()))
         self.micro_batches = sorted(set(search.micro_batch or self._default_micro_batches()))
-        self.pipelines = sorted(set(search.pipeline or ([1] if uses_trainer else range(1, 65))))
+        self.pipelines = sorted(set(search.pipeline or self._default_pipelines()))
         self.interleaves = sorted(set(search.interleave))
-        batch = self.training.global_batch
-        every = range(1, min(batch, max(self.gpus, 1)) + 1)
-        self.datas = sorted(
-            set(search.data or (d for d in every if self.training.pad or batch % d == 0))
-        )
-        for_model = RECOMPUTE if self._may_recompute_parts else ("none", "full")
-        usual = for_model if self.model else ("none",)
-        self.recomputes = [each for each in RECOMPUTE if each in (search.recompute or usual)]
+        self.datas = sorted(set(search.data or self._default_datas()))
+        recomputes = search.recompute or self._default_recomputes()
+        self.recomputes = [each for each in RECOMPUTE if each in recomputes]
         self.shardings = sorted(set(search.sharded_optimizer or [self.model is not None]))
-        self.may_mix = (
-            len(self.clusters) <= FEW_CLUSTERS
-            if search.mixed_stages is None
-            else search.mixed_stages
-        )
+        """Whether the optimizer state is sharded, as the list of the allowed answers."""
+
+        self.may_mix = len(self.clusters) <= FEW_CLUSTERS
+        """Whether one stage may have replicas in several clusters."""
+        if search.mixed_stages is not None:
+            self.may_mix = search.mixed_stages
+
         self._costs: dict[tuple[int, int, int, str], LayerCosts] = {}
+        self._state_bytes: dict[tuple[int, bool], float] = {}
         self.table: Any = None
         """The cache of `proofs.layouts.table.table_of`."""
         self.best_alone: dict[frozenset[int], tuple[PipelinePlan, float]] = {}
         """The best plan found on some of the clusters alone, and its seconds."""
-        self._state_bytes: dict[tuple[int, bool], float] = {}
+
+    def _default_tensors(self) -> Sequence[int]:
+        if self.given.profiles:
+            return [profile.tensor for profile in self.given.profiles]
+        return [1] if self.training.uses_trainer else _DEFAULT_DEGREES
+
+    def _default_pipelines(self) -> Sequence[int]:
+        return [1] if self.training.uses_trainer else range(1, _MAX_STAGES + 1)
+
+    def _default_datas(self) -> Sequence[int]:
+        """Return the data-parallel degrees that divide the batch, or all if it may be padded."""
+        batch = self.training.global_batch
+        degrees = range(1, min(batch, max(self.gpus, 1)) + 1)
+        if self.training.pad:
+            return degrees
+        return [degree for degree in degrees if batch % degree == 0]
+
+    def _default_recomputes(self) -> Sequence[Recompute]:
+        if not self.model:
+            return ("none",)
+        return RECOMPUTE if self._may_recompute_parts else ("none", "full")
 
     def _default_micro_batches(self) -> list[int]:
         sizes = [profile.micro_batch for profile in self.given.profiles] or [*_DEFAULT_DEGREES]
-        if self.model and self.training.uses_trainer:
+        if not self.model:
+            return sizes
+        batch = self.training.global_batch
+
+        # Short samples need larger micro-batches to keep a GPU busy.
+        if self.training.uses_trainer:
             length = mean_length(self.training, self.model.sequence)
             largest = max(TRAINER_TOKENS // length, *sizes)
-            sizes += (x for x in range(1, largest + 1) if self.training.global_batch % x == 0)
-        if self.model and (tokens := self.search.micro_batch_tokens):
-            largest = min(tokens // self.model.sequence, self.training.global_batch)
-            sizes += (2**power for power in range(largest.bit_length()))
+            sizes += [size for size in range(1, largest + 1) if batch % size == 0]
+        if tokens := self.search.micro_batch_tokens:
+            largest = min(tokens // self.model.sequence, batch)
+            sizes += [2**power for power in range(largest.bit_length())]
         return sizes
 
     @property
@@ -153,8 +182,11 @@ class View(BaseView):
             return job.tokens
         if job.steps:
             return job.steps * job.global_batch * self.sample_tokens
+
         length = job.mean_sequence if job.packing else self.sample_tokens
-        return job.samples * job.epochs * length if job.samples and length else None
+        if job.samples and length:
+            return job.samples * job.epochs * length
+        return None
 
     def with_fields(self, **changes: Any) -> "View":
         """Return the view of the instance with some fields replaced."""
@@ -183,6 +215,7 @@ class View(BaseView):
             # The estimate does not apply to a made-up GPU smaller than the fixed parts.
             if allocated > 0:
                 limits["limits.reserved"] = allocated
+
         return limits | {"measurements": capacity * self.corrections.common_share}
 
     def binding_memory_limit(self, place: Place, limit: float) -> str:
@@ -222,7 +255,7 @@ class View(BaseView):
     def islands(self) -> list[set[int]]:
         """The connected components of the clusters; a plan lies in one of them."""
         components: list[set[int]] = []
-        for index in self.alive:
+        for index in self.alive:  # Each cluster merges the components that it can reach.
             joined = [
                 component
                 for component in components
@@ -269,7 +302,10 @@ class View(BaseView):
         return self.network.sends(places, interleave)
 
     def _ranges(self) -> list[list[Any]]:
+        """Return the values of each field of a `Configuration`, apart from `stages`."""
+
         def choices(name: str, values: list[Any]) -> list[tuple[Any, ...]]:
+            """Return all values as one choice if the stages may differ, and else each alone."""
             return [tuple(values)] if name in self.search.per_stage else [(x,) for x in values]
 
         return [
@@ -298,11 +334,12 @@ class View(BaseView):
         """Return why these degrees do not divide the batch or the layers, or `None`."""
         if not self.training.pad and self.training.global_batch % (data * micro_batch):
             return "DP x micro-batch size does not divide the global batch"
-        if (
-            stages * interleave - 2 * (interleave - self.costs.least_layers(interleave))
-            > self.layers
-        ):
+
+        # The first and the last stage may each have a chunk without a layer.
+        empty_chunks = 2 * (interleave - self.costs.least_layers(interleave))
+        if stages * interleave - empty_chunks > self.layers:
             return "there are fewer layers than stages times chunks"
+
         if interleave > 1 and (stages == 1 or self.batches(data, micro_batch) % stages):
             return "interleaving needs PP above 1, and PP must divide the number of micro-batches"
         if self.costs.needs_full_pipeline and self.batches(data, micro_batch) < stages:
@@ -311,20 +348,22 @@ class View(BaseView):
 
     def cannot_run(self, index: int, tensor: int, micro_batch: int) -> str | None:
         """Return why a cluster cannot run this TP degree and micro-batch size, or `None`."""
-        cluster, model = self.clusters[index], self.model
-        width = cluster.gpus_per_domain
-        if width % tensor and (tensor % width or self.network.hop((index,)) is None):
+        cluster = self.clusters[index]
+
+        # A TP group divides an NVLink domain, or else consists of whole domains with a network.
+        domain = cluster.gpus_per_domain
+        if domain % tensor and (tensor % domain or self.network.hop((index,)) is None):
             return f"TP groups of {tensor} do not fit evenly into the nodes of {cluster.name}"
+
+        model = self.model
         if model is None:
-            if all(
-                (name, tensor, micro_batch) not in self.profiles
-                for name in (cluster.name, cluster.gpu.name)
-            ):
-                return f"{cluster.name} has no profile for TP {tensor}, micro-batch {micro_batch}"
-        elif (
-            math.gcd(model.heads, model.hidden, model.key_value_heads or 0, model.feed_forward or 0)
-            % tensor
-        ):
+            names = (cluster.name, cluster.gpu.name)
+            if any((name, tensor, micro_batch) in self.profiles for name in names):
+                return None
+            return f"{cluster.name} has no profile for TP {tensor}, micro-batch {micro_batch}"
+
+        widths = (model.heads, model.hidden, model.key_value_heads or 0, model.feed_forward or 0)
+        if math.gcd(*widths) % tensor:
             return f"TP {tensor} does not divide the heads and widths of the model"
         return None
 
@@ -364,41 +403,58 @@ class View(BaseView):
 
     def memory_limit(self, index: int, tensor: int) -> float:
         """Return the bytes that a stage may use on a GPU, with a tolerance for rounding."""
-        framework = (2e9 if tensor == 1 else 3e9) if self.sailor_fits else 0.0  # Sailor's allowance
-        return self.memory[index] * (1 + 1e-12) - framework
+        limit = self.memory[index] * (1 + 1e-12)
+        if self.sailor_fits:  # Sailor keeps 2 or 3 GB for the framework.
+            limit -= 2e9 if tensor == 1 else 3e9
+        return limit
 
 
 class Ranges:
-    """Sorted values of `context`, `expert`, `expert_tensor`, `sharding` and `shard_group`."""
+    """The search space of the degrees that only a `model` has.
+
+    These are `context`, `expert`, `expert_tensor`, `sharding` and `shard_group`. The `offers_`
+    methods take numbers or arrays, and say which values go together unless `search` lists them.
+    """
 
     def __init__(self, view: View) -> None:
         assert view.model is not None
-        self._search = search = view.search
-        powers = [2**power for power in range(view.gpus.bit_length())] or [1]
+        search = view.search
+        self._search = search
         uses_trainer = view.training.uses_trainer
+        powers_of_two = [2**power for power in range(view.gpus.bit_length())] or [1]
+
         max_context = 1 if uses_trainer else max(view.model.sequence // CONTEXT_TOKENS, 1)
-        self.contexts = sorted(set(search.context or (x for x in powers if x <= max_context)))
-        divides_experts = view.transformer.moe_layers and not uses_trainer
-        experts = (view.model.experts or 1) if divides_experts else 1
-        divisors = (x for x in range(1, min(experts, max(view.gpus, 1)) + 1) if experts % x == 0)
+        default_contexts = [degree for degree in powers_of_two if degree <= max_context]
+        self.contexts = sorted(set(search.context or default_contexts))
+
+        # The expert-parallel degree divides the number of experts.
+        experts = 1
+        if view.transformer.moe_layers and not uses_trainer:
+            experts = view.model.experts or 1
+        degrees = range(1, min(experts, max(view.gpus, 1)) + 1)
+        divisors = [degree for degree in degrees if experts % degree == 0]
         self.experts = sorted(set(search.expert or divisors))
+
         follows_tensor = view.transformer.moe_layers and "tensor" not in search.per_stage
         default_expert_tensors = [1, *view.tensors] if follows_tensor else [1]
         self.expert_tensors = sorted(set(search.expert_tensor or default_expert_tensors))
-        self.shard_groups = sorted(set(search.shard_group or powers))
+
+        self.shard_groups = sorted(set(search.shard_group or powers_of_two))
         domains = (view.clusters[index].gpus_per_domain for index in view.alive)
         self._smallest_domain = min(domains, default=1)
         self._needs_even_shards = bool(view.training.even_shards)
         self._min_tensor = view.tensors[0] if "tensor" in search.per_stage else None
+
         has_chunks = Layout(recipe=view.training).follows_torchtitan
         chooses_chunks = has_chunks and view.training.loss_chunks is None
         self.loss_chunks: list[int | None] = [1, LOSS_CHUNKS] if chooses_chunks else [None]
         """Chunks save the memory of the logits, but gather the output layer more often."""
+
         self.shardings: list[Sharding]
         if search.sharding is not None:
             self.shardings = list(dict.fromkeys(search.sharding))
         elif search.sharded_optimizer is not None:
-            self.shardings = ["optimizer" if x else "none" for x in view.shardings]
+            self.shardings = ["optimizer" if sharded else "none" for sharded in view.shardings]
         else:
             self.shardings = list(offered_shardings(view.training))
 

@@ -5,7 +5,7 @@ is a Monte Carlo estimate under uniform errors in all speeds and bandwidths.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -36,32 +36,45 @@ REASONS = {
     ),
 }
 
-NOISE, DRAWS = 0.1, 32
+NOISE = 0.1
+"""The largest relative error of a speed or rate in the estimate of robustness."""
+DRAWS = 32
+"""Samples of that estimate; a tuning value."""
+MOVES_PER_STAGE = 4
+"""Limits the moves of layers with which a sample is rebalanced; a tuning value."""
 NOTABLE_SAVING = 0.001
 """Share of the step from which the saving of a faster link is reported."""
 
 
-def _rates(instance: HeterogeneousTraining) -> dict[str, tuple[str, float]]:
-    """Return the name and B/s of every NIC and trunk by its path."""
-    nic_rates = {
-        f"clusters[{index}].nics[{nic_index}].bandwidth": (
-            f"the NICs of {cluster.name} on the fabric {nic.fabric}",
-            nic.bandwidth,
-        )
-        for index, cluster in enumerate(instance.clusters)
-        for nic_index, nic in enumerate(cluster.nics)
-    }
-    return nic_rates | {
-        f"links[{index}].trunk": (f"the trunk between {link.a} and {link.b}", link.trunk)
-        for index, link in enumerate(instance.links)
-        if link.trunk
-    }
+class _Link(NamedTuple):
+    """The NICs of a cluster on one fabric, or the trunk between two clusters."""
+
+    description: str
+    rate: float
+    """Bytes per second."""
+
+
+def _links(instance: HeterogeneousTraining) -> dict[str, _Link]:
+    """Return all NICs and then all trunks, by the path of the field that gives their rate."""
+    links = {}
+    for index, cluster in enumerate(instance.clusters):
+        for nic_index, nic in enumerate(cluster.nics):
+            description = f"the NICs of {cluster.name} on the fabric {nic.fabric}"
+            path = f"clusters[{index}].nics[{nic_index}].bandwidth"
+            links[path] = _Link(description, nic.bandwidth)
+
+    for index, link in enumerate(instance.links):
+        if link.trunk:
+            description = f"the trunk between {link.a} and {link.b}"
+            links[f"links[{index}].trunk"] = _Link(description, link.trunk)
+    return links
 
 
 def _scaled_view(instance: HeterogeneousTraining, factors: Mapping[str, float]) -> View:
     """Return the view of an instance whose values at some paths are multiplied."""
 
     def scaled(record: Any, path: str, name: str, **others: Any) -> Any:
+        """Return a record with its field `name` scaled, and with `others` replaced."""
         if (factor := factors.get(f"{path}.{name}")) is not None:
             others[name] = getattr(record, name) * factor
         return record.model_copy(update=others)
@@ -82,54 +95,69 @@ def _link_groups(instance: HeterogeneousTraining) -> dict[str, list[str]]:
 
     Equal NICs at both ends of a link save nothing alone, so a fabric is also raised as a whole.
     """
-    rates = _rates(instance)
+    paths = list(_links(instance))
     nics = (nic for cluster in instance.clusters for nic in cluster.nics)
     fabrics: dict[str, list[str]] = {}
-    for path, nic in zip(rates, nics, strict=False):
+    for path, nic in zip(paths, nics, strict=False):  # The trunks come last, and are left over.
         fabrics.setdefault(f"all NICs on {nic.fabric}", []).append(path)
 
-    shared = {name: paths for name, paths in fabrics.items() if len(paths) > 1}
-    return {path: [path] for path in rates} | shared
+    shared = {name: group for name, group in fabrics.items() if len(group) > 1}
+    return {path: [path] for path in paths} | shared
 
 
 def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
     """Return the seconds saved per extra GB/s of each NIC and trunk, over a rise of 1 %."""
-    time, rates = Iteration(instance.view, plan).time, _rates(instance)
+    time = Iteration(instance.view, plan).time
+    links = _links(instance)
+
     savings = {}
     for name, paths in _link_groups(instance).items():
-        rise = 0.01 * min(rates[path][1] for path in paths)
-        view = _scaled_view(instance, {path: 1 + rise / rates[path][1] for path in paths})
+        rise = 0.01 * min(links[path].rate for path in paths)
+        view = _scaled_view(instance, {path: 1 + rise / links[path].rate for path in paths})
         savings[name] = (time - Iteration(view, plan).time) / rise * 1e9
     return savings
 
 
 def _rebalanced_time(iteration: Iteration) -> float:
-    """Return the time after moving layers off the slowest stage for as long as that helps."""
-    best = iteration.time
-    for _ in range(4 * len(iteration.stages)):
-        plan, costs = iteration.plan, iteration.stages
-        sizes = [stage.layers for stage in plan.stages]
-        slowest = int(np.argmax([x.work for x in costs]))
-        receivers = [
-            (x.work * (1 + 1 / sizes[index]), index)
-            for index, x in enumerate(costs)
-            if index != slowest and x.memory * (1 + 1 / sizes[index]) <= x.memory_limit
-        ]
-        if (
-            not receivers
-            or sizes[slowest] <= plan.interleave
-            or min(receivers)[0] >= costs[slowest].work
-        ):
+    """Return the least time on the way, when layers are moved greedily off the slowest stage."""
+    best_time = iteration.time
+    for _ in range(MOVES_PER_STAGE * len(iteration.stages)):
+        moved = _with_layer_moved(iteration)
+        if moved is None:
             break
-        sizes[slowest] -= 1
-        sizes[min(receivers)[1]] += 1
-        stages = [
-            x.model_copy(update={"layers": n}) for x, n in zip(plan.stages, sizes, strict=True)
-        ]
-        iteration = Iteration(iteration.view, plan.model_copy(update={"stages": stages}))
+
+        iteration = Iteration(iteration.view, moved)
         if all(stage.memory <= stage.memory_limit for stage in iteration.stages):
-            best = min(best, iteration.time)
-    return best
+            best_time = min(best_time, iteration.time)
+    return best_time
+
+
+def _with_layer_moved(iteration: Iteration) -> PipelinePlan | None:
+    """Return the plan with a layer of its slowest stage on another one; `None` if none gains."""
+    plan = iteration.plan
+    costs = iteration.stages
+    layers = [stage.layers for stage in plan.stages]
+    slowest = int(np.argmax([cost.work for cost in costs]))
+
+    # Time and memory are estimated as proportional to a stage's layers.
+    receivers = []
+    for index, cost in enumerate(costs):
+        if index != slowest:
+            growth = 1 + 1 / layers[index]
+            if cost.memory * growth <= cost.memory_limit:
+                receivers.append((cost.work * growth, index))
+    if not receivers or layers[slowest] <= plan.interleave:
+        return None
+
+    new_work, receiver = min(receivers)
+    if new_work >= costs[slowest].work:
+        return None
+
+    layers[slowest] -= 1
+    layers[receiver] += 1
+    pairs = zip(plan.stages, layers, strict=True)
+    stages = [stage.model_copy(update={"layers": count}) for stage, count in pairs]
+    return plan.model_copy(update={"stages": stages})
 
 
 def robustness(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
@@ -137,17 +165,17 @@ def robustness(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str,
 
     Regret is the share by which the plan is slower than the same stages with rebalanced layers.
     """
-    paths = [
-        *_rates(instance),
-        *(f"clusters[{index}].speed" for index in range(len(instance.clusters))),
-    ]
-    times, regrets = [], []
+    speeds = [f"clusters[{index}].speed" for index in range(len(instance.clusters))]
+    paths = [*_links(instance), *speeds]
+
+    times = []
+    regrets = []
     for factors in np.random.default_rng(0).uniform(1 - NOISE, 1 + NOISE, (DRAWS, len(paths))):
-        iteration = Iteration(
-            _scaled_view(instance, dict(zip(paths, factors.tolist(), strict=True))), plan
-        )
+        view = _scaled_view(instance, dict(zip(paths, factors.tolist(), strict=True)))
+        iteration = Iteration(view, plan)
         times.append(iteration.time)
         regrets.append(iteration.time / _rebalanced_time(iteration) - 1 if iteration.time else 0.0)
+
     low, high = np.percentile(times, [5, 95]).tolist()
     return {
         "noise": NOISE,
@@ -187,31 +215,26 @@ def explain(
         return []
     if isinstance(plan, PipelinePlan):
         return list(_pipeline_reasons(instance, plan))
+
     if isinstance(plan, GraphPlan):
         assert instance.graph is not None
         seconds, memory = stage_loads(instance.graph, plan)
-        index = int(np.argmax(seconds))
-        used = readable(memory[index], MEMORY)
-        message = f"The stage takes {_time(seconds[index])} and uses {used} per device."
-        return [
-            Reason(
-                code="slowest-stage", constraint="graph", where=f"stage {index}", message=message
-            )
-        ]
-    assert instance.scattered is not None
-    sync, send = stage_seconds(instance.scattered, plan)
-    message = (
-        f"Its gradient synchronisation takes {_time(sync.max())}; transfers at all stage "
-        f"boundaries take {_time(send.sum())}."
-    )
-    return [
-        Reason(
-            code="slowest-stage",
-            constraint="scattered.regions",
-            where=f"stage {sync.argmax()}",
-            message=message,
+        slowest = int(np.argmax(seconds))
+        used = readable(memory[slowest], MEMORY)
+        constraint = "graph"
+        message = f"The stage takes {_time(seconds[slowest])} and uses {used} per device."
+    else:
+        assert instance.scattered is not None
+        sync, send = stage_seconds(instance.scattered, plan)
+        slowest = int(sync.argmax())
+        constraint = "scattered.regions"
+        message = (
+            f"Its gradient synchronisation takes {_time(sync.max())}; transfers at all stage "
+            f"boundaries take {_time(send.sum())}."
         )
-    ]
+
+    where = f"stage {slowest}"
+    return [Reason(code="slowest-stage", constraint=constraint, where=where, message=message)]
 
 
 def _time(seconds: float) -> str:
@@ -220,8 +243,19 @@ def _time(seconds: float) -> str:
 
 def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reason]:
     iteration = Iteration(instance.view, plan)
+    yield from _uplink_time(instance, iteration)
+    yield _slowest_stage(iteration)
+    yield from _fullest_stage(iteration)
+    yield from _faster_links(instance, iteration)
+    yield _under_noise(instance, plan)
+
+
+def _uplink_time(instance: HeterogeneousTraining, iteration: Iteration) -> Iterator[Reason]:
+    """Yield how much longer the plan takes than on non-blocking fabrics, if it does."""
     non_blocking = [pool.model_copy(update={"switches": {}}) for pool in instance.clusters]
-    added = iteration.time - Iteration(instance.view.with_fields(clusters=non_blocking), plan).time
+    view = instance.view.with_fields(clusters=non_blocking)
+    added = iteration.time - Iteration(view, iteration.plan).time
+
     if added > 1e-9 * iteration.time:
         message = (
             f"They add {_time(added)} to each step of this layout; another layout may gain more "
@@ -230,37 +264,53 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
         )
         where = "oversubscribed uplinks"
         yield Reason(code="uplink-time", constraint="cluster.fabrics", where=where, message=message)
-    stages = {
-        f"stage {index} on {cluster_names(iteration.view, iteration.places[index])}": stage
-        for index, stage in enumerate(iteration.stages)
-    }
-    where, stage = max(stages.items(), key=lambda item: item[1].work)
-    busy = stage.work * iteration.batches / iteration.time if iteration.time else 0.0
+
+
+def _slowest_stage(iteration: Iteration) -> Reason:
+    """Return for what share of the step the stage with the most work is busy."""
+    stages = iteration.stages
+    index = max(range(len(stages)), key=lambda index: stages[index].work)
+    busy = stages[index].work * iteration.batches / iteration.time if iteration.time else 0.0
+
     message = f"It is the slowest stage, and is busy for {100 * busy:.0f} % of the step."
     if len(stages) == 1:
         message = f"Its forward and backward passes take {100 * busy:.0f} % of the step."
-    yield Reason(code="slowest-stage", constraint="clusters", where=where, message=message)
-    where, stage = min(stages.items(), key=lambda item: item[1].memory_limit - item[1].memory)
-    if stage.memory:
-        spare = readable(max(stage.whole_limit - stage.memory, 0), MEMORY)
-        limit = readable(stage.whole_limit, MEMORY)
-        field = iteration.binding_memory_limit(list(stages).index(where))
-        is_reserved = field == "limits.reserved"
-        because = ", above which its reserved memory would not fit" if is_reserved else ""
-        message = f"Each GPU has {spare} left of the {limit} that it may allocate{because}."
-        if stage.headroom:
-            headroom = readable(stage.headroom, MEMORY)
-            message += f" `training.expert_load` takes {headroom} of what is left."
-        yield Reason(code="fullest-stage", constraint=field, where=where, message=message)
-    yield from _faster_links(instance, iteration)
-    yield _under_noise(instance, plan)
+    where = _stage_name(iteration, index)
+    return Reason(code="slowest-stage", constraint="clusters", where=where, message=message)
+
+
+def _fullest_stage(iteration: Iteration) -> Iterator[Reason]:
+    """Yield the free memory of the stage that has the least, unless its memory is unknown."""
+    free_memory = [stage.memory_limit - stage.memory for stage in iteration.stages]
+    index = free_memory.index(min(free_memory))
+    stage = iteration.stages[index]
+    if not stage.memory:
+        return
+
+    spare = readable(max(stage.whole_limit - stage.memory, 0), MEMORY)
+    limit = readable(stage.whole_limit, MEMORY)
+    field = iteration.binding_memory_limit(index)
+    message = f"Each GPU has {spare} left of the {limit} that it may allocate"
+    if field == "limits.reserved":
+        message += ", above which its reserved memory would not fit"
+    message += "."
+    if stage.headroom:
+        headroom = readable(stage.headroom, MEMORY)
+        message += f" `training.expert_load` takes {headroom} of what is left."
+
+    where = _stage_name(iteration, index)
+    yield Reason(code="fullest-stage", constraint=field, where=where, message=message)
+
+
+def _stage_name(iteration: Iteration, index: int) -> str:
+    return f"stage {index} on {cluster_names(iteration.view, iteration.places[index])}"
 
 
 def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iterator[Reason]:
     """Yield what each link would save at twice its rate, the largest saving first."""
-    rates, groups = _rates(instance), _link_groups(instance)
+    links = _links(instance)
     savings = {}
-    for name, paths in groups.items():
+    for name, paths in _link_groups(instance).items():
         doubled = _scaled_view(instance, dict.fromkeys(paths, 2.0))
         savings[name] = iteration.time - Iteration(doubled, iteration.plan).time
 
@@ -269,8 +319,8 @@ def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iter
             break
         yield Reason(
             code="link-worth",
-            constraint=name if name in rates else "clusters",
-            where=rates[name][0] if name in rates else name,
+            constraint=name if name in links else "clusters",
+            where=links[name].description if name in links else name,
             message=f"At twice the rate, this plan would take {_time(saved)} less per step.",
         )
 

@@ -23,15 +23,18 @@ REASONS = {
 }
 
 NOTICEABLE_BUBBLE = 0.05
+"""Share of the step from which the pipeline bubble gets a hint."""
 
 
 def idle_gpus(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, int]:
-    """Return how many usable GPUs a plan leaves out, for each cluster that has such."""
+    """Return how many GPUs a plan leaves idle, by the name of each cluster that has idle ones."""
     idle = [cluster.gpus for cluster in instance.view.clusters]
     for place in instance.view.places(plan):
         for part in place.parts:
             idle[part.cluster] -= part.replicas * place.tensor
-    return {x.name: count for x, count in zip(instance.clusters, idle, strict=True) if count > 0}
+
+    counts = zip(instance.clusters, idle, strict=True)
+    return {cluster.name: count for cluster, count in counts if count > 0}
 
 
 def idle_words(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | None:
@@ -39,20 +42,27 @@ def idle_words(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | Non
     idle = idle_gpus(instance, plan)
     if not idle:
         return None
-    where = ", ".join(f"{count:,} in `{name}`" for name, count in idle.items())
-    where = f" ({where})" if len(instance.view.alive) > 1 else ""
-    return f"The plan leaves {sum(idle.values()):,} of {instance.view.gpus:,} GPUs idle{where}."
+
+    sentence = f"The plan leaves {sum(idle.values()):,} of {instance.view.gpus:,} GPUs idle"
+    if len(instance.view.alive) > 1:
+        by_cluster = ", ".join(f"{count:,} in `{name}`" for name, count in idle.items())
+        sentence += f" ({by_cluster})"
+    return f"{sentence}."
 
 
 def hints(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reason]:
     """Yield what a well-formed plan leaves unused."""
     if idle := idle_words(instance, plan):
         yield Reason(code="gpus-idle", constraint="clusters", where="idle GPUs", message=idle)
+
+    # Interleaving needs a `model`, and at least two layers per stage.
     is_given = "interleave" in instance.search.model_fields_set or instance.search.is_pinned
     stages = len(plan.stages)
     if instance.model is None or is_given or 2 * stages > instance.model.layers:
         return
-    # Of 1F1B with equal stages. The metric `bubble_time` is 0 where the first stage is the busiest.
+
+    # This is the bubble of 1F1B with equal stages, (p - 1) / (m + p - 1) for m micro-batches. The
+    # metric `bubble_time` would not do, since it is 0 where the first stage is the busiest.
     bubble = (stages - 1) / (instance.view.batches(plan.data, plan.micro_batch) + stages - 1)
     if bubble > NOTICEABLE_BUBBLE:
         yield Reason(

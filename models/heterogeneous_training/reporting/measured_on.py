@@ -1,4 +1,9 @@
-"""The record `measured_on` of a trial run: its system, and what was predicted for it there."""
+"""Completes the measurements of an instance with the record `measured_on`.
+
+A measurement is a plan with the step time that a real run took. Its `measured_on` stores the system
+on which it ran, and the time and memory that were predicted for it there. The ratio of measured to
+predicted time thus stays valid when the user later changes the cluster or the model.
+"""
 
 from collections.abc import Mapping
 from typing import Any, cast
@@ -20,8 +25,9 @@ from planner.models.heterogeneous_training.view import View
 HIGHEST_RATIO = 100
 """Measured over predicted time above which a step time must have the wrong unit."""
 _CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
+"""The violations with which a plan could not even have been launched."""
 _CORRECTIONS = ("shared_nics", "shared_ring_nics")
-"""The fields of `training` that `MeasuredOn` records."""
+"""The fields of `training` that select between cost formulas, and that `MeasuredOn` records."""
 
 
 def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
@@ -43,64 +49,87 @@ def _corrections(record: Training | MeasuredOn) -> dict[str, Any]:
     return {name: getattr(record, name) for name in _CORRECTIONS}
 
 
-def _has_corrections_of(training: Training, on: MeasuredOn) -> bool:
-    return all(bool(getattr(on, name)) == bool(getattr(training, name)) for name in _CORRECTIONS)
+def _has_corrections_of(training: Training, record: MeasuredOn) -> bool:
+    """Return whether a record was predicted with the same formulas as the instance uses."""
+    return all(
+        bool(getattr(record, name)) == bool(getattr(training, name)) for name in _CORRECTIONS
+    )
 
 
 def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, list[Issue]]:
-    """Fill in or convert each `measured_on`; also return the runs that are impossible here."""
-    runs, issues = list(instance.measurements), []
+    """Return the instance with a current `measured_on` for each run, and the impossible runs.
+
+    A run without the record is taken to be of this instance. A record that was predicted with other
+    formulas is converted.
+    """
+    runs = list(instance.measurements)
+    issues = []
     unmeasured = instance.model_copy(update={"measurements": ()})
+
     for index, run in enumerate(runs):
-        on = run.measured_on
-        if on and _has_corrections_of(unmeasured.view.training, on):
+        record = run.measured_on
+        if record and _has_corrections_of(unmeasured.view.training, record):
             continue
-        probe = next(unmeasured._preparations_for(run.plan))
-        evaluation = evaluate(probe, run.plan)
+
+        variant = next(unmeasured._preparations_for(run.plan))
+        evaluation = evaluate(variant, run.plan)
         cause = next((x for x in evaluation.violations if x.code in _CANNOT_START), None)
-        if on:
+
+        if record:
             # The run of another model or of a larger cluster cannot be predicted again.
             if cause is None and evaluation.objective.value is not None:
-                on = _converted(probe.view, run.plan, on)
-                runs[index] = run.model_copy(update={"measured_on": on})
+                converted = _converted(variant.view, run.plan, record)
+                runs[index] = run.model_copy(update={"measured_on": converted})
         elif cause:
             message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"
             fix = "Add the run to the instance on which it was made, and change that with --set."
             issues.append(issue("measurement-mismatch", ("measurements", index), message, fix))
-        elif run.step_time and (words := _impossible(probe.view, evaluation, run.step_time)):
-            issues.append(issue("out-of-range", ("measurements", index, "step_time"), *words))
+        elif objection := _impossible(variant.view, evaluation, run.step_time):
+            issues.append(issue("out-of-range", ("measurements", index, "step_time"), *objection))
         else:
-            runs[index] = run.model_copy(update={"measured_on": measured_on(probe.view, run.plan)})
+            new_record = measured_on(variant.view, run.plan)
+            runs[index] = run.model_copy(update={"measured_on": new_record})
+
     return instance.model_copy(update={"measurements": tuple(runs)}), issues
 
 
-def _converted(view: View, plan: PipelinePlan, on: MeasuredOn) -> MeasuredOn:
-    """Return a record whose predictions follow the corrections of the instance.
+def _converted(view: View, plan: PipelinePlan, record: MeasuredOn) -> MeasuredOn:
+    """Return a record whose predictions follow the formulas that the instance uses.
 
     They are scaled rather than replaced, because the instance may have changed since the run.
     """
     present = view.uncorrected
-    former_training = present.training.model_copy(update=_corrections(on))
+    recorded_training = present.training.model_copy(update=_corrections(record))
 
     def growth(speeds: Mapping[str, float]) -> float:
+        """Return the time by the instance's formulas over that by the record's, at pool speeds."""
         new = present.with_fields(clusters=at_speeds(present.clusters, speeds))
-        old = new.with_fields(training=former_training)
+        old = new.with_fields(training=recorded_training)
         return float(Iteration(new, plan).time / Iteration(old, plan).time)
 
-    changes = {
-        **_corrections(present.training),
-        "predicted_time": on.predicted_time * growth({}),
-        "fitted_time": on.fitted_time and on.fitted_time * growth(on.speeds),
-    }
-    return on.model_copy(update=changes)
+    changes = _corrections(present.training)
+    changes["predicted_time"] = record.predicted_time * growth({})
+    changes["fitted_time"] = record.fitted_time
+    if record.fitted_time:
+        changes["fitted_time"] = record.fitted_time * growth(record.speeds)
+    return record.model_copy(update=changes)
 
 
-def _impossible(view: View, evaluation: Evaluation, seconds: float) -> tuple[str, str] | None:
-    """Return why a plan cannot have taken a time, and the fix."""
+def _impossible(
+    view: View, evaluation: Evaluation, seconds: float | None
+) -> tuple[str, str] | None:
+    """Return why a plan cannot have had this step time, and the fix; `None` if it can."""
+    if not seconds:  # The run ran out of memory.
+        return None
     ratio = seconds / cast("float", evaluation.objective.value)
-    if (share := cast("float", evaluation.metrics["mfu"]) / ratio / mfu_at_peak(view)) > 1:
-        message = f"a step of {seconds:g} s needs {100 * share:.0f} % of the GPUs' peak FLOP/s"
+
+    share_of_peak = cast("float", evaluation.metrics["mfu"]) / ratio / mfu_at_peak(view)
+    if share_of_peak > 1:
+        message = (
+            f"a step of {seconds:g} s needs {100 * share_of_peak:.0f} % of the GPUs' peak FLOP/s"
+        )
         return message, "Give the time of a whole optimizer step, at this batch and sequence."
+
     if ratio > HIGHEST_RATIO:
         message = f"a step of {seconds:g} s is {ratio:,.0f} times its prediction"
         return message, f"If these are milliseconds, as in Megatron's log, write `{seconds:g}ms`."

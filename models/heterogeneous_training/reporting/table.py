@@ -1,7 +1,7 @@
 """The table of a plan, with one row per stage, and the definitions of its metrics."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import numpy as np
@@ -151,16 +151,12 @@ METRICS = {
 def table(instance: HeterogeneousTraining, plan: AnyPlan) -> Table:
     """Return the stages of a plan that has an objective."""
     if isinstance(plan, GridPlan):
-        mixes = [
-            ", ".join(f"{n} {name}" for name, n in sorted(Counter(row).items()))
-            for row in plan.regions
-        ]
+        mixes = [_counted_names(regions) for regions in plan.regions]
         columns = [Column("devices", np.array(mixes, dtype=object))]
     elif isinstance(plan, GraphPlan):
         assert instance.graph is not None
         seconds, memory = stage_loads(instance.graph, plan)
-        variants = [Counter(stage.layers.values()).items() for stage in plan.stages]
-        mixes = [", ".join(f"{n} {name}" for name, n in sorted(row)) for row in variants]
+        mixes = [_counted_names(stage.layers.values()) for stage in plan.stages]
         columns = [
             Column("layers", np.array(mixes, dtype=object)),
             Column("tensor", np.array([stage.tensor for stage in plan.stages])),
@@ -170,12 +166,19 @@ def table(instance: HeterogeneousTraining, plan: AnyPlan) -> Table:
         ]
     else:
         columns = _pipeline_columns(Iteration(instance.view, plan))
+
     return Table.of("stages", [Column("stage", np.arange(len(columns[0].values))), *columns])
+
+
+def _counted_names(names: Iterable[str]) -> str:
+    """Return `2 Ohio, 1 Tokyo`."""
+    return ", ".join(f"{count} {name}" for name, count in sorted(Counter(names).items()))
 
 
 def _pipeline_columns(iteration: Iteration) -> list[Column]:
     """Return the columns of the stages; a setting is shown only if the stages differ in it."""
-    stages, costs = iteration.plan.stages, iteration.stages
+    stages = iteration.plan.stages
+    costs = iteration.stages
     pools = [cluster_names(iteration.view, place) for place in iteration.places]
     tensor = [stage.tensor for stage in stages]
     recompute = [stage.recompute for stage in stages]

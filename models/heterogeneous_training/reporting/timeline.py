@@ -1,5 +1,8 @@
 """Gantt chart of a simulated iteration: passes, transfers, gradient sync and optimizer steps."""
 
+from collections.abc import Iterator
+from typing import NamedTuple
+
 import numpy as np
 
 from planner.models.base.errors import CapabilityError
@@ -14,37 +17,42 @@ GROUPS = ("forward", "backward", "transfer", "gradients", "update")
 _FORWARD, _BACKWARD, _TRANSFER, _GRADIENTS, _UPDATE = range(len(GROUPS))
 
 
+class _Bar(NamedTuple):
+    """An activity in the chart, from `start` to `end` in seconds."""
+
+    lane: int
+    group: int
+    start: float
+    end: float
+    label: str
+
+
 def timeline(instance: HeterogeneousTraining, plan: AnyPlan) -> Timeline:
-    """Return a lane per stage, and one per boundary that takes time; a closed form has none."""
+    """Return a lane per stage, and one per boundary between stages that takes time.
+
+    Raises `CapabilityError` where the time comes from a closed formula, and not from a schedule.
+    """
     if not isinstance(plan, PipelinePlan) or instance.sailor_network:
         raise CapabilityError(
             "this instance is evaluated by a closed form and has no schedule; export `table`"
         )
-    iteration, count = Iteration(instance.view, plan), len(plan.stages)
-    names, bars = [], []
-    for index, stage in enumerate(iteration.stages):
-        names += [
-            f"{index}: {cluster_names(iteration.view, iteration.places[index])}",
-            f"{index} to {(index + 1) % count}",
-        ]
-        for chunk, batch, is_forward, start, end, sent, arrival in stage.passes:
-            label = f"{'F' if is_forward else 'B'}{batch}"
-            if plan.interleave > 1:
-                label += f".{chunk // count}"
-            bars.append((2 * index, _FORWARD if is_forward else _BACKWARD, start, end, label))
-            if arrival > sent:
-                boundary_lane = (2 * index + (1 if is_forward else -1)) % (2 * count)
-                bars.append((boundary_lane, _TRANSFER, sent, arrival, label))
-        for activity, seconds in (_GRADIENTS, stage.sync), (_UPDATE, stage.update):
-            start, end = end, end + seconds
-            if end > start:
-                bars.append((2 * index, activity, start, end, GROUPS[activity]))
+    iteration = Iteration(instance.view, plan)
+    stages = len(plan.stages)
+
+    # Lane 2 s is stage s, and lane 2 s + 1 the boundary after it.
+    names = []
+    bars: list[_Bar] = []
+    for index in range(stages):
+        names.append(f"{index}: {cluster_names(iteration.view, iteration.places[index])}")
+        names.append(f"{index} to {(index + 1) % stages}")
+        bars += _bars_of_stage(iteration, index)
+
     lane, group, starts, ends, labels = zip(*bars, strict=True)
-    used, lanes = np.unique(lane, return_inverse=True)
+    used_lanes, renumbered = np.unique(lane, return_inverse=True)
     return Timeline(
-        lanes=[names[x] for x in used],
+        lanes=[names[number] for number in used_lanes],
         groups=GROUPS,
-        lane=lanes,
+        lane=renumbered,
         group=np.array(group),
         start=np.array(starts),
         end=np.array(ends),
@@ -52,3 +60,34 @@ def timeline(instance: HeterogeneousTraining, plan: AnyPlan) -> Timeline:
         group_kind="activity",
         labels=labels,
     )
+
+
+def _bars_of_stage(iteration: Iteration, index: int) -> Iterator[_Bar]:
+    """Yield a stage's passes and their transfers, then its gradient sync and optimizer step."""
+    stage = iteration.stages[index]
+    stages = len(iteration.stages)
+    lane = 2 * index
+
+    for each in stage.passes:
+        # Activations cross the boundary after the stage, and gradients the one before it.
+        if each.is_forward:
+            label = f"F{each.batch}"
+            group = _FORWARD
+            boundary = lane + 1
+        else:
+            label = f"B{each.batch}"
+            group = _BACKWARD
+            boundary = lane - 1
+        if iteration.plan.interleave > 1:
+            label += f".{each.chunk // stages}"
+
+        yield _Bar(lane, group, each.start, each.end, label)
+        if each.arrival > each.sent:
+            yield _Bar(boundary % (2 * stages), _TRANSFER, each.sent, each.arrival, label)
+
+    start = stage.passes[-1].end
+    for group, seconds in (_GRADIENTS, stage.sync), (_UPDATE, stage.update):
+        end = start + seconds
+        if end > start:
+            yield _Bar(lane, group, start, end, GROUPS[group])
+        start = end

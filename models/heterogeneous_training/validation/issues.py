@@ -1,4 +1,9 @@
-"""Cross-field validation of a training instance; each error has a location and a suggested fix."""
+"""Cross-field validation of a training instance; each error has a location and a suggested fix.
+
+An instance has one of four forms: `clusters` with a `model`, whose costs are predicted; `clusters`
+with measured `profiles`; `scattered` devices; or a layer `graph`. A `model` is priced by its whole
+parallel layout (cost model 2, the default), or layer by layer as profiles are (`cost_model: 1`).
+"""
 
 from collections.abc import Hashable, Iterable, Iterator
 
@@ -42,11 +47,17 @@ INPUT_ERRORS = {
     ),
 }
 
-MAX_LAYERS, MAX_GPUS, MAX_BATCH, MAX_DEVICES = 512, 1_000_000, 100_000, 1_024
+MAX_LAYERS = 512
+MAX_GPUS = 1_000_000
+MAX_BATCH = 100_000
+MAX_DEVICES = 1_024
+"""The most `scattered` devices."""
 _COST_MODEL_1_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
-"""A window counts as full attention, with a warning."""
+"""The features that cost model 1 accepts. A window counts as full attention, with a warning."""
 _PEAKS = {"fp8": "peak_8bit", "mxfp8": "peak_8bit", "nvfp4": "peak_4bit"}
+"""By precision, the field of a GPU that gives its peak FLOP/s."""
 _SOFTWARE = ("precision", "framework", "overlap_tensor", "cuda_graphs", "recompute_modules")
+"""The fields of `training` that only cost model 2 prices."""
 Location = tuple[str | int, ...]
 
 
@@ -65,6 +76,7 @@ def find_issues(given: Fields) -> Iterator[Issue]:
             "Remove it, and write units.",
         )
     yield from _measurement_issues(given)
+
     others = "clusters", "links", "model", "profiles", "training", "search", "limits", "cost_model"
     if given.scattered is not None:
         yield from _unused(given, (*others, "sailor_network", "graph"), "scattered")
@@ -80,8 +92,10 @@ def _measurement_issues(given: Fields) -> Iterator[Issue]:
     if given.measurements and (given.model is None or given.cost_model != 2):
         message = "`measurements` need a `model` under cost model 2"
         yield issue("choice-unsupported", ("measurements",), message, "Remove them.")
+
     for index, run in enumerate(given.measurements):
-        if run.out_of_memory == (run.step_time is not None):
+        has_time = run.step_time is not None
+        if run.out_of_memory == has_time:
             message = "exactly one of `step_time` and `out_of_memory: true` is needed"
             fix = "Give the time of a run that succeeded, as in `step_time: 13 s`."
             yield issue("one-of", ("measurements", index), message, fix)
@@ -96,7 +110,9 @@ def _job_issues(given: Fields) -> Iterator[Issue]:
                 f"`{name}` is missing",
                 "Add it; `planner new heterogeneous_training` shows how.",
             )
-    if (given.model is None) != bool(given.profiles):
+
+    has_model = given.model is not None
+    if has_model == bool(given.profiles):
         yield issue(
             "one-of",
             ("model",),
@@ -106,7 +122,12 @@ def _job_issues(given: Fields) -> Iterator[Issue]:
     if given.model is not None:
         yield from _at_most(("model", "layers"), given.model.layers, MAX_LAYERS, "layers")
         yield from _unused(given, ("sailor_network",), "model")
-    yield from layout_issues(given) if prices_layouts(given) else per_layer_issues(given)
+
+    if prices_layouts(given):
+        yield from layout_issues(given)
+    else:
+        yield from per_layer_issues(given)
+
     if given.training is not None:
         yield from _at_most(
             ("training", "global_batch"),
@@ -114,6 +135,7 @@ def _job_issues(given: Fields) -> Iterator[Issue]:
             MAX_BATCH,
             "samples (not tokens)",
         )
+
     yield from _cluster_issues(given)
     yield from _link_issues(given)
     if given.profiles:
@@ -123,14 +145,17 @@ def _job_issues(given: Fields) -> Iterator[Issue]:
 
 
 def _unsupported_features(model: Model) -> Iterator[Issue]:
-    """Yield an error if the model has parts whose time and memory are not predicted."""
-    if not any(getattr(model, field) for field in Variants.model_fields.keys() - {"settings"}):
+    """Yield an error if the model has parts whose time and memory cost model 1 cannot predict."""
+    variant_fields = Variants.model_fields.keys() - {"settings"}
+    if not any(getattr(model, field) for field in variant_fields):
+        return  # It is a plain transformer.
+    if shape_issues := list(_shape_issues(model)):
+        yield from shape_issues
         return
-    if misshapen := list(_shape_issues(model)):
-        yield from misshapen
-        return
+
     features = model.transformer().features
-    if unpriced := [each for name, each in features.items() if name not in _COST_MODEL_1_FEATURES]:
+    unpriced = [each for name, each in features.items() if name not in _COST_MODEL_1_FEATURES]
+    if unpriced:
         parts = ", ".join(f"{each.phrase} (`{each.field}`)" for each in unpriced)
         yield issue(
             "model-unsupported",
@@ -152,12 +177,14 @@ def _shape_issues(model: Model) -> Iterator[Issue]:
 def layout_issues(given: Fields) -> Iterator[Issue]:
     """Yield what does not go together under cost model 2."""
     assert given.model is not None
-    yield from (misshapen := list(_shape_issues(given.model)))
-    if given.training is not None and not misshapen:
+    shape_issues = list(_shape_issues(given.model))
+    yield from shape_issues
+    if given.training is not None and not shape_issues:
         yield from data_issues(given.training, given.model.sequence)
         yield from option_issues(given.training, given.model.transformer())
     if given.search.sharding is not None and given.search.sharded_optimizer is not None:
         yield _unsupported(("search", "sharded_optimizer"), "search.sharding")
+
     precision = given.training.precision if given.training else "bf16"
     if (peak := _PEAKS.get(precision)) is None:
         return
@@ -178,14 +205,17 @@ def per_layer_issues(given: Fields) -> Iterator[Issue]:
         yield from _unused(given, ("cost_model",), beside)
     else:
         yield from _unsupported_features(given.model)
+
     for name in ("context", "expert", "expert_tensor", "sharding", "shard_group", "spread_stages"):
         if getattr(given.search, name) is not None:
             yield _unsupported(("search", name), beside)
+
     if given.training is None:
         return
     if given.training.framework == "megatron" and given.search.extra_warmup:
         yield _unsupported(("search", "extra_warmup"), "training.framework: megatron")
-    # Measured layers include the effect of these fields, and launch files repeat them.
+
+    # With `profiles` these fields are allowed: the measurements include them, and exports use them.
     software = _SOFTWARE if given.model is not None else ()
     for name in dict.fromkeys((*software, *given.training.fine_tuning_options)):
         if getattr(given.training, name) != Training.model_fields[name].default:
@@ -193,6 +223,7 @@ def per_layer_issues(given: Fields) -> Iterator[Issue]:
 
 
 def _unused(given: Fields, names: Iterable[str], beside: str) -> Iterator[Issue]:
+    """Yield an error for each of these fields that is set, since `beside` excludes it."""
     for name in names:
         if getattr(given, name) != Fields.model_fields[name].default:
             yield _unsupported((name,), beside)
@@ -225,6 +256,7 @@ def _cluster_issues(given: Fields) -> Iterator[Issue]:
         ("clusters",), sum(cluster.gpus for cluster in given.clusters), MAX_GPUS, "GPUs"
     )
     yield from protocol_issues("clusters", (cluster.nics for cluster in given.clusters))
+
     hosts: set[str] = set()
     for index, cluster in enumerate(given.clusters):
         loc = "clusters", index
@@ -233,6 +265,7 @@ def _cluster_issues(given: Fields) -> Iterator[Issue]:
         for fabric in sorted(cluster.switches.keys() - {nic.fabric for nic in cluster.nics}):
             message = f"`{cluster.name}` has no NIC on `{fabric}`"
             yield issue("missing-key", (*loc, "switches"), message, "Name a fabric of its `nics`.")
+
         if twice := hosts.intersection(cluster.hosts):
             yield issue(
                 "name-repeated",
@@ -248,6 +281,7 @@ def _cluster_issues(given: Fields) -> Iterator[Issue]:
                 f"{len(cluster.hosts)} names for {cluster.nodes} nodes",
                 "Name every node, or none.",
             )
+
         if cluster.nodes > 1 and not cluster.nics and not given.sailor_network:
             yield issue(
                 "missing-key",
@@ -280,18 +314,23 @@ def _link_issues(given: Fields) -> Iterator[Issue]:
     fabrics = {each.name: {nic.fabric for nic in each.nics} for each in given.clusters}
     # These have an issue of their own, whose fix may also give their links a fabric.
     without_nics = {each.name for each in given.clusters if each.nodes > 1 and not each.nics}
-    seen: dict[frozenset[str], set[str]] = {}
+
+    linked_fabrics: dict[frozenset[str], set[str]] = {}
     for index, link in enumerate(given.links):
         loc = "links", index
-        if unknown := [
+        unknown = [
             *_unknown_cluster(given, (*loc, "a"), link.a),
             *_unknown_cluster(given, (*loc, "b"), link.b),
-        ]:
+        ]
+        if unknown:
             yield from unknown
             continue
+
+        # A link without a `fabric` applies to all that its two clusters share.
         common = fabrics[link.a] & fabrics[link.b]
         link_fabrics = common & {link.fabric} if link.fabric else common
-        earlier = seen.setdefault(frozenset((link.a, link.b)), set())
+        earlier = linked_fabrics.setdefault(frozenset((link.a, link.b)), set())
+
         if link.a == link.b:
             yield issue("loop", loc, f"the link joins `{link.a}` to itself", "Name two clusters.")
         elif not link_fabrics and without_nics.isdisjoint((link.a, link.b)):
@@ -320,6 +359,7 @@ def _profile_issues(given: Fields) -> Iterator[Issue]:
             for profile in given.profiles
         ),
     )
+
     counts = [sum(layer.count for layer in each.layers) for each in given.profiles]
     yield from _at_most(("profiles",), counts[0], MAX_LAYERS, "layers")
     for index, profile in enumerate(given.profiles):
@@ -337,6 +377,7 @@ def _profile_issues(given: Fields) -> Iterator[Issue]:
                 "no layer takes any time",
                 "Give the measured times.",
             )
+
     for index, cluster in enumerate(given.clusters):
         if not any(profile.gpu in (cluster.name, cluster.gpu.name) for profile in given.profiles):
             yield issue(
@@ -345,6 +386,7 @@ def _profile_issues(given: Fields) -> Iterator[Issue]:
                 f"`{cluster.name}` has no profile",
                 f"Add one with `gpu: {cluster.name}`.",
             )
+
     if max(given.search.interleave) > 1:
         yield _unsupported(("search", "interleave"), "profiles")
     if "selective" in (given.search.recompute or ()):
@@ -352,32 +394,38 @@ def _profile_issues(given: Fields) -> Iterator[Issue]:
 
 
 def _sailor_issues(given: Fields) -> Iterator[Issue]:
+    """Check the options that Sailor's closed formula lacks, and the clusters of its curves."""
     yield from _unused(given, ("links",), "sailor_network")
+
     search = given.search
-    for loc, is_set in {
+    unsupported = {
         ("search", "extra_warmup"): search.extra_warmup,
         ("search", "sharded_optimizer"): any(search.sharded_optimizer or ()),
         ("search", "recompute"): "full" in (search.recompute or ()),
         ("training", "overlap_gradients"): given.training and given.training.overlap_gradients,
-    }.items():
+    }
+    for loc, is_set in unsupported.items():
         if is_set:
             yield _unsupported(loc, "sailor_network")
+
     for index, fit in enumerate(given.sailor_network):
         yield from _unknown_cluster(given, ("sailor_network", index, "sender"), fit.sender)
         yield from _unknown_cluster(given, ("sailor_network", index, "receiver"), fit.receiver)
 
 
 def _scattered_issues(given: Scattered) -> Iterator[Issue]:
-    loc, size = ("scattered", "regions"), len(given.regions)
+    loc = ("scattered", "regions")
+    size = len(given.regions)
     yield from _repeated(loc, (region.name for region in given.regions))
-    yield from _at_most(
-        loc, sum(region.devices for region in given.regions), MAX_DEVICES, "devices"
-    )
+    devices = sum(region.devices for region in given.regions)
+    yield from _at_most(loc, devices, MAX_DEVICES, "devices")
+
     for index, region in enumerate(given.regions):
-        empty = {other for other, rate in enumerate(region.bandwidth) if rate is None}
-        if {len(region.latency), len(region.bandwidth)} != {size} or empty - (
-            {index} if region.devices < 2 else set()
-        ):
+        missing = {other for other, rate in enumerate(region.bandwidth) if rate is None}
+        if region.devices < 2:  # A single device needs no bandwidth within its region.
+            missing.discard(index)
+
+        if missing or len(region.latency) != size or len(region.bandwidth) != size:
             yield issue(
                 "matrix-shape",
                 (*loc, index),
@@ -387,9 +435,11 @@ def _scattered_issues(given: Scattered) -> Iterator[Issue]:
 
 
 def _graph_issues(given: LayerGraph) -> Iterator[Issue]:
-    loc, names = ("graph", "layers"), [layer.name for layer in given.layers]
+    loc = ("graph", "layers")
+    names = [layer.name for layer in given.layers]
     yield from _repeated(loc, names)
     yield from _at_most(("graph", "devices"), given.devices, 16_384, "devices")
+
     for index, layer in enumerate(given.layers):
         variants = (*loc, index, "variants")
         yield from _repeated(
@@ -404,6 +454,7 @@ def _graph_issues(given: LayerGraph) -> Iterator[Issue]:
         for name in sorted(synced - given.neighbours[layer.name].keys()):
             fix = "In `sync`, name its inputs and the layers that it feeds."
             yield issue("unknown-node", variants, f"`{name}` is not a neighbouring layer", fix)
+
     if not graph_bound(given):
         yield issue("profile-mismatch", loc, "no layer takes any time", "Give the measured times.")
     if len(given.cuts()) > MAX_CUTS:

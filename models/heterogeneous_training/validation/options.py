@@ -1,4 +1,8 @@
-"""Validation of the fine-tuning options of a recipe against its framework and its model."""
+"""Validation of the fine-tuning options of a recipe against its framework and its model.
+
+A recipe is the field `training`. "Trainer" is that of Hugging Face, which runs the frameworks
+`transformers` and `deepspeed`; its adapters (LoRA) come from the library PEFT.
+"""
 
 from collections.abc import Iterator
 
@@ -10,7 +14,9 @@ from planner.models.descriptions.job import DATA_OPTIONS, Recipe
 from planner.models.descriptions.transformer import Transformer
 
 _ONLY_IN_PEFT = ("also_trained", "target_modules", "target_parameters", "modules_to_save")
+"""The fields of an adapter that need Trainer."""
 _NOT_IN_TRAINER = ("precision", "cuda_graphs", "recompute_modules", "dispatcher", "loss_chunks")
+"""The fields of a recipe that are not priced for Trainer."""
 
 
 def _conflict(field: str, message: str, fix: str, record: str = "training") -> Issue:
@@ -29,12 +35,16 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
     if recipe.quantised_experts and not recipe.is_quantised:
         fix = "Set `frozen_precision` to `nf4` or `int8`, or remove it."
         yield _conflict("quantised_experts", "no weights are quantised", fix)
+
     if recipe.offload != "none" or recipe.offload_weights:
         yield from _offload_issues(recipe)
-    for name in _NOT_IN_TRAINER if recipe.uses_trainer else ():
-        if getattr(recipe, name) != Recipe.model_fields[name].default:
-            fix = "Remove it, or use the framework `megatron` or `torchtitan`."
-            yield _conflict(name, f"this `{name}` is not planned for `{framework}`", fix)
+
+    if recipe.uses_trainer:
+        for name in _NOT_IN_TRAINER:
+            if getattr(recipe, name) != Recipe.model_fields[name].default:
+                fix = "Remove it, or use the framework `megatron` or `torchtitan`."
+                yield _conflict(name, f"this `{name}` is not planned for `{framework}`", fix)
+
     yield from _adapter_issues(recipe, model)
     if model.prediction_layers and (recipe.adapter or Layout(recipe=recipe).has_moving_peak):
         message = "fine-tuning is planned without multi-token prediction"
@@ -42,17 +52,26 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
 
 
 def _adapter_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
-    framework = recipe.effective_framework
-    if recipe.adapter and not trainable_parameters(model, recipe):
-        paths = (x.path for kind in widths_of(model).kinds for x in kind.projections if x.targets)
-        fix = f"Its modules include {', '.join(dict.fromkeys(paths))}."
-        if recipe.adapter.named_targets is None:
+    """Check that an adapter has matrices to train, and only fields that the framework supports."""
+    adapter = recipe.adapter
+    if adapter is None:
+        return
+
+    if not trainable_parameters(model, recipe):
+        projections = [each for kind in widths_of(model).kinds for each in kind.projections]
+        paths = dict.fromkeys(each.path for each in projections if each.targets)
+        fix = f"Its modules include {', '.join(paths)}."
+        if adapter.named_targets is None:
             fix = "Add `q` or `v` to `targets`, which never select routed experts."
         yield _conflict("adapter", "the model has none of the targeted matrices", fix)
-    for name in _ONLY_IN_PEFT if recipe.adapter and not recipe.uses_trainer else ():
-        if getattr(recipe.adapter, name):
+
+    if recipe.uses_trainer:
+        return
+    for name in _ONLY_IN_PEFT:
+        if getattr(adapter, name):
+            message = f"`{name}` is not planned for `{recipe.effective_framework}`"
             fix = "Remove it, or use the framework `transformers` or `deepspeed`."
-            yield _conflict("adapter", f"`{name}` is not planned for `{framework}`", fix)
+            yield _conflict("adapter", message, fix)
 
 
 def data_issues(recipe: Recipe, sequence: int) -> Iterator[Issue]:
@@ -69,14 +88,17 @@ def data_issues(recipe: Recipe, sequence: int) -> Iterator[Issue]:
 
 
 def _offload_issues(recipe: Recipe) -> Iterator[Issue]:
-    framework, has_state = recipe.effective_framework, recipe.offload != "none"
-    is_fsdp = framework == "transformers" and has_state and recipe.offload_weights
+    """Check the offload of optimizer state or weights to the host, by DeepSpeed or FSDP2."""
+    framework = recipe.effective_framework
+    offloads_state = recipe.offload != "none"
+    is_fsdp = framework == "transformers" and offloads_state and recipe.offload_weights
     if framework != "deepspeed" and not is_fsdp:
         fix = "Use the framework `deepspeed`; FSDP2 needs both `offload` and `offload_weights`."
         yield _conflict("offload", f"offload is not planned for `{framework}`", fix)
-    if has_state and recipe.optimizer != "adamw":
+
+    if offloads_state and recipe.optimizer != "adamw":
         fix = "Use `adamw`, or remove `offload`."
         yield _conflict("optimizer", f"`{recipe.optimizer}` does not run on the host", fix)
-    if has_state and not (recipe.master_weights or recipe.adapter or is_fsdp):
+    if offloads_state and not (recipe.master_weights or recipe.adapter or is_fsdp):
         fix = "Remove it, or remove `offload`."
         yield _conflict("master_weights", "the host keeps the optimizer state in 32 bits", fix)

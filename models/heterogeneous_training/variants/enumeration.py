@@ -13,6 +13,7 @@ from typing import Any
 
 from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.machines import Scattered
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan, Stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import GridPlan
@@ -20,12 +21,14 @@ from planner.models.heterogeneous_training.search_space.placements import SCOPE,
 from planner.models.heterogeneous_training.view import Configuration, View
 
 SCOPES = (SCOPE, None)
+"""The scopes of the bounds that must hold for all enumerated plans."""
 MAX_PLANS = 20_000
-_MAX_LAYERS, _MAX_GPUS = 12, 32
+_MAX_LAYERS = 12
+_MAX_GPUS = 32
 
 
 def plans_of(view: View, config: Configuration, **further: Any) -> Iterator[PipelinePlan]:
-    """Yield all plans of a configuration with a contiguous placement, feasible or not.
+    """Yield all plans of a configuration whose stages are on consecutive GPUs, feasible or not.
 
     `further` are the fields of the plans that a `Configuration` does not have.
     """
@@ -34,67 +37,74 @@ def plans_of(view: View, config: Configuration, **further: Any) -> Iterator[Pipe
     rules = Placements(view, config.tensors, config.data * context)
     if view.indivisible(config.data, config.micro_batch, config.interleave, count):
         return
+
+    # A placement is a list of one state per stage. It is extended stage by stage.
     placements = [[state] for state in rules.first(count)]
     for _ in range(count - 1):
         placements = [[*states, new] for states in placements for new in rules.after(states[-1])]
+
+    # A context-parallel group must not be split between two clusters.
     placements = [
-        placement
-        for placement in placements
-        if not any(replicas % context for y in placement for *_, replicas in y.place.parts)
+        states
+        for states in placements
+        if all(part.replicas % context == 0 for state in states for part in state.place.parts)
     ]
+
+    # Extra warm-up never increases along the pipeline, and the last stage has none.
+    extra_warmups = range(view.search.extra_warmup, -1, -1)
     for states, cuts, recomputes, extras in product(
         placements,
         combinations(range(1, view.layers), count - 1),
         product(config.recomputes, repeat=count),
-        combinations_with_replacement(range(view.search.extra_warmup, -1, -1), count - 1),
+        combinations_with_replacement(extra_warmups, count - 1),
     ):
-        stages = tuple(
+        layers = [end - start for start, end in pairwise((0, *cuts, view.layers))]
+        stages = [
             Stage(
                 hosts=view.hosts(state.place, context),
-                layers=end - start,
+                layers=layers[index],
                 tensor=state.place.tensor,
-                recompute=recompute,
-                extra_warmup=extra,
+                recompute=recomputes[index],
+                extra_warmup=(*extras, 0)[index],
             )
-            for state, (start, end), recompute, extra in zip(
-                states, pairwise((0, *cuts, view.layers)), recomputes, (*extras, 0), strict=True
-            )
-        )
+            for index, state in enumerate(states)
+        ]
         yield config.plan(stages, **further)
 
 
-def _plans(instance: HeterogeneousTraining) -> Iterator[PipelinePlan | GridPlan]:
-    if (grid := instance.scattered) is None:
-        view = instance.view
-        for family, stages, more in product(
-            view.families(), view.pipelines, _further_degrees(view)
-        ):
-            sharded = more.get("sharding", "optimizer") != "none" and family.sharded
-            yield from plans_of(view, family._replace(stages=stages, sharded=sharded), **more)
-        return
-    names = [region.name for region in grid.regions for _ in range(region.devices)]
-    for pick in permutations(names, grid.stages * grid.replicas):
-        yield GridPlan(regions=tuple(pick[at :: grid.stages] for at in range(grid.stages)))
+def _pipeline_plans(view: View) -> Iterator[PipelinePlan]:
+    for family, stages, further in product(view.families(), view.pipelines, _further_degrees(view)):
+        sharded = family.sharded and further.get("sharding") != "none"
+        yield from plans_of(view, family._replace(stages=stages, sharded=sharded), **further)
+
+
+def _grid_plans(grid: Scattered) -> Iterator[GridPlan]:
+    """Yield every assignment of devices to the grid of stages and replicas."""
+    device_regions = [region.name for region in grid.regions for _ in range(region.devices)]
+    for chosen in permutations(device_regions, grid.stages * grid.replicas):
+        yield GridPlan(regions=tuple(chosen[stage :: grid.stages] for stage in range(grid.stages)))
 
 
 def optimum(instance: HeterogeneousTraining) -> float | None:
     """Return the least time; `None` where there is no plan, there are too many, or for a graph."""
     if instance.graph is not None:
         return None
-    if instance.scattered is None and (
-        instance.view.layers > _MAX_LAYERS or instance.view.gpus > _MAX_GPUS
-    ):
+
+    candidates: Iterator[PipelinePlan | GridPlan]
+    if instance.scattered is not None:
+        candidates = _grid_plans(instance.scattered)
+    elif instance.view.layers > _MAX_LAYERS or instance.view.gpus > _MAX_GPUS:
         return None
-    plans = list(islice(_plans(instance), MAX_PLANS + 1))
-    evaluations = (evaluate(instance, plan) for plan in set(plans) if len(plans) <= MAX_PLANS)
-    return min(
-        (
-            evaluation.objective.value or 0.0
-            for evaluation in evaluations
-            if not evaluation.violations
-        ),
-        default=None,
-    )
+    else:
+        candidates = _pipeline_plans(instance.view)
+
+    plans = list(islice(candidates, MAX_PLANS + 1))
+    if len(plans) > MAX_PLANS:
+        return None
+
+    evaluations = (evaluate(instance, plan) for plan in set(plans))
+    times = [each.objective.value or 0.0 for each in evaluations if not each.violations]
+    return min(times, default=None)
 
 
 def _further_degrees(view: View) -> list[dict[str, Any]]:
@@ -108,9 +118,11 @@ def _further_degrees(view: View) -> list[dict[str, Any]]:
         "expert_tensor": ranges.expert_tensors,
         "loss_chunks": ranges.loss_chunks,
     }
-    return [
-        dict(zip(values, degrees, strict=True), sharding=sharding, shard_group=group)
-        for degrees in product(*values.values())
-        for sharding in ranges.shardings
-        for group in [None, *(ranges.shard_groups if sharding in FSDP else ())]
-    ]
+
+    choices = []
+    for degrees, sharding in product(product(*values.values()), ranges.shardings):
+        fields: dict[str, Any] = dict(zip(values, degrees, strict=True), sharding=sharding)
+        choices.append(fields | {"shard_group": None})
+        if sharding in FSDP:
+            choices += [fields | {"shard_group": group} for group in ranges.shard_groups]
+    return choices

@@ -9,6 +9,7 @@ def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[s
     """Return an instance as a user would write it: predicted, profiled or scattered."""
 
     def pick(*values: Any) -> Any:
+        """Return one of the values at random; a repeated one is more likely."""
         return values[rng.integers(len(values))]
 
     def log_uniform(low: float, high: float, unit: str) -> str:
@@ -19,7 +20,8 @@ def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[s
         "schema_version": 1,
         "name": "sample",
     }
-    if rng.random() < 0.15:
+
+    if rng.random() < 0.15:  # Scattered devices in three regions.
         regions = [
             {
                 "name": name,
@@ -38,7 +40,10 @@ def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[s
                 **sizes,
             }
         }
-    names, tensors = "abcdef"[:clusters], pick([1], [1], [1, 2])
+
+    # Small clusters with a fabric of their own each, joined by Ethernet.
+    names = "abcdef"[:clusters]
+    tensors = pick([1], [1], [1, 2])
     instance["clusters"] = [
         {
             "name": name,
@@ -64,6 +69,7 @@ def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[s
             "latency": log_uniform(0.01, 10, "ms"),
         }
     ]
+
     instance["training"] = {
         "global_batch": pick(2, 6, 12, 24),
         "collectives": pick("flat", "best"),
@@ -80,6 +86,8 @@ def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[s
         "mixed_stages": pick(False, True, True),
         **pick({}, {"extra_warmup": pick(1, 2)}, {"per_stage": [pick("tensor", "recompute")]}),
     }
+
+    # Half of the jobs have a model, and the others measured profiles.
     if rng.random() < 0.5:
         instance["search"]["interleave"] = pick([1], [1, 2], [2])
         return instance | {

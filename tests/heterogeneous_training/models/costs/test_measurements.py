@@ -28,7 +28,7 @@ from planner.models.heterogeneous_training.proofs.certificate import (
     PeriodCertificate,
 )
 from planner.models.heterogeneous_training.proofs.check import check_certificate
-from planner.models.heterogeneous_training.variants.enumeration import _plans, optimum
+from planner.models.heterogeneous_training.variants.enumeration import _pipeline_plans, optimum
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 
@@ -345,7 +345,9 @@ def test_the_search_and_its_proof_agree_with_brute_force(seed):
     extra = rng.choice([{}, {"interleave": [1, 2]}, {"per_stage": "tensor"}])
     job["search"] = JOB["search"] | extra | {"untried_margin": 0}
     plain = pl.load(job)
-    times = {x: time for x in _plans(plain) if (time := evaluate(plain, x).objective.value)}
+    times = {
+        x: time for x in _pipeline_plans(plain.view) if (time := evaluate(plain, x).objective.value)
+    }
     tried = rng.sample(sorted(times, key=times.get)[:25], 4)
     runs = [(x, rng.choice([None, 0.7, 0.9, 1, 1.3, 3])) for x in tried]
     instance = pl.load(measured(*runs, job=job))
