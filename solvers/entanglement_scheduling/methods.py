@@ -1,4 +1,14 @@
-"""The registry of methods, in the order in which `auto` considers them.
+"""The registry of solution methods, in the order in which the method `auto` considers them.
+
+There are three kinds of plan, each with its own methods and baselines:
+
+- a periodic timetable, which is a resource-constrained project scheduling problem (RCPSP);
+- standing reservations, in which each admitted demand keeps its own memories;
+- an allocation of memories to routers, for requests that arrive at random.
+
+In each `Method`, `entry` names the function to run, and `opening` a function that gives a quick
+initial solution. `refuses` returns why the method cannot solve an instance, and `fits` why `auto`
+should choose it. `wins_on` names an example instance on which it beats all other methods.
 
 The published schedulers are those of Skrzypczyk and Wehner, arXiv 2111.13124.
 """
@@ -159,9 +169,12 @@ _FIXED_POOL_METHODS = (
         options=_PREEMPTION_OPTIONS,
     ),
 )
+"""The timetable methods that need a given number of qubits at each node."""
+
 _TIMETABLE_METHODS = _ALLOCATING_METHODS + tuple(
     replace(method, refuses=sizes.refusing_budget(method.refuses)) for method in _FIXED_POOL_METHODS
 )
+
 _RESERVATION_METHODS = (
     Method(
         name="reservations",
@@ -184,8 +197,12 @@ _RESERVATION_METHODS = (
         refuses=sizes.refuses_reservations,
     ),
 )
+
 METHODS = (
-    *(replace(each, refuses=sizes.timetables_only(each.refuses)) for each in _TIMETABLE_METHODS),
+    *(
+        replace(method, refuses=sizes.timetables_only(method.refuses))
+        for method in _TIMETABLE_METHODS
+    ),
     *_RESERVATION_METHODS,
     Method(
         name="exchange",
@@ -207,17 +224,24 @@ METHODS = (
 
 
 def variants(instance: EntanglementScheduling, method: str) -> dict[str, EntanglementScheduling]:
-    """Return the modes that a method plans, each with the timing that the method needs."""
+    """Return the variants of an instance that a method should solve, by the name of their mode.
+
+    An empty result means that the method solves the instance as it is. In a fitted instance, the
+    duration of each link generation is chosen together with its demand's period.
+    """
     if method in ("published", "operations") and instance._is_fitted:
         # They build their own protocols, from generations of one length per link setting.
         return {"timetable": instance._with_uniform_timing()}
-    named = {}
-    may_reserve = method == "auto" or any(each.name == method for each in _RESERVATION_METHODS)
+
+    is_auto = method == "auto"
+    may_reserve = is_auto or any(known.name == method for known in _RESERVATION_METHODS)
+    is_search = is_auto or any(known.name == method for known in _ALLOCATING_METHODS)
+
+    by_mode = {}
     if may_reserve and instance.mode == "auto" and instance._allows_reservations:
-        named["reservations"] = instance._with_fields(mode="reservations")
-    is_search = method == "auto" or any(each.name == method for each in _ALLOCATING_METHODS)
+        by_mode["reservations"] = instance._with_fields(mode="reservations")
     if is_search and instance._is_fitted and instance.mode != "reservations":
-        named["timetable"] = instance._for_search(method)
-    elif named and method == "auto":
-        named["timetable"] = instance
-    return named
+        by_mode["timetable"] = instance._for_search(method)
+    elif by_mode and is_auto:
+        by_mode["timetable"] = instance
+    return by_mode

@@ -1,7 +1,13 @@
-"""Conversion of a baseline's schedules to an answer: plan, objective and a bound valid for it."""
+"""Conversion of a baseline's schedules to an answer: plan, objective and a bound valid for it.
+
+The baselines schedule periodic tasks, each of which is one demand with one protocol. A preemptive
+baseline may pause a protocol, so that a repetition runs in several pieces.
+
+The root bound of the utilisation LP covers only non-preemptive plans of the candidate protocols.
+A baseline that preempts, or that brings its own protocols, gets the weaker `general_certificate`.
+"""
 
 import math
-from collections.abc import Sequence
 
 import numpy as np
 
@@ -20,9 +26,10 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.baselines.pieces import Execution
 from planner.solvers.entanglement_scheduling.common.edf.admission import AdmissionResult
 from planner.solvers.entanglement_scheduling.common.edf.plans import (
-    admitted_rows,
+    ScheduledTask,
     protocol_column,
     schedule_of,
+    scheduled_tasks,
 )
 from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
@@ -36,17 +43,20 @@ def non_preemptive_answer(
     instance: EntanglementScheduling, admitted: AdmissionResult[int], run: Run
 ) -> Answer:
     """Return the answer for a non-preemptive schedule, or the root proof of infeasibility."""
-    view, proof, rows = instance.view, proof_of(instance, run), admitted_rows(admitted)
+    view = instance.view
+    proof = proof_of(instance, run)
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
-    tasks = [task for task, _, _ in rows]
-    uses_candidates = all(task.candidate is None or _uses_candidate(view, task) for task in tasks)
+
+    tasks = [row.task for row in scheduled_tasks(admitted)]
+    certificate = proof.certificate
+    if not all(_uses_candidate(view, task) for task in tasks):
+        certificate = general_certificate(view, certificate)
+
     return Answer(
         plan=schedule_of(view, admitted),
         objective=_objective(instance, tasks, [task.length for task in tasks]),
-        certificate=proof.certificate
-        if uses_candidates
-        else general_certificate(view, proof.certificate),
+        certificate=certificate,
         stopped_by=run.stopping() if admitted.is_stopped else None,
         deterministic=not admitted.is_stopped,
     )
@@ -56,13 +66,14 @@ def preemptive_answer(
     instance: EntanglementScheduling, admitted: AdmissionResult[Execution], run: Run
 ) -> Answer:
     """Return the answer for a preemptive schedule."""
-    view, proof, rows = instance.view, proof_of(instance, run), admitted_rows(admitted)
-    tasks = [task for task, _, _ in rows]
-    columns = [
-        _piece_columns(view, row, executions, hyperperiod)
-        for row, (_, executions, hyperperiod) in enumerate(rows)
-    ]
-    row, repetition, begin, end, start = np.concatenate([np.zeros((5, 0), np.int64), *columns], 1)
+    view = instance.view
+    proof = proof_of(instance, run)
+    scheduled = scheduled_tasks(admitted)
+    tasks = [entry.task for entry in scheduled]
+
+    columns = [_piece_columns(view, row, entry) for row, entry in enumerate(scheduled)]
+    no_pieces = np.zeros((5, 0), np.int64)
+    row, repetition, begin, end, start = np.concatenate([no_pieces, *columns], axis=1)
     protocol, protocols = protocol_column(tasks)
     plan = PreemptedPlan(
         demand=np.array([task.index for task in tasks], dtype=np.int64),
@@ -74,12 +85,13 @@ def preemptive_answer(
         protocol=None if view.is_rigid else protocol,
         protocols=protocols,
     )
-    spans = [max(_makespan(execution) for execution in executions) for _, executions, _ in rows]
+
+    latencies = [max(map(_makespan, entry.repetitions)) for entry in scheduled]
     # The proof of infeasibility may not hold under preemption.
     certificate = None if proof.infeasible else general_certificate(view, proof.certificate)
     return Answer(
         plan=plan,
-        objective=_objective(instance, tasks, spans),
+        objective=_objective(instance, tasks, latencies),
         certificate=certificate,
         stopped_by=run.stopping() if admitted.is_stopped else None,
         deterministic=not admitted.is_stopped,
@@ -87,49 +99,56 @@ def preemptive_answer(
 
 
 def _uses_candidate(view: View, task: PeriodicTask) -> bool:
-    """Return whether a task's protocol is among the candidates of its demand."""
-    used = None if task.candidate is None else task.candidate.protocol
-    return any(candidate.protocol == used for candidate in view.candidates[task.index])
+    """Return whether a task is rigid, or its protocol is among the candidates of its demand."""
+    if task.candidate is None:
+        return True
+    protocol = task.candidate.protocol
+    return any(candidate.protocol == protocol for candidate in view.candidates[task.index])
 
 
-def _piece_columns(
-    view: View, row: int, executions: Sequence[Execution], hyperperiod: int
-) -> IntArray:
+def _piece_columns(view: View, row: int, scheduled: ScheduledTask[Execution]) -> IntArray:
     """Return (row, repetition, begin, end, start) of the pieces of one task, (5, pieces)."""
-    pieces = [(row, k, *piece) for k, execution in enumerate(executions) for piece in execution]
-    once = np.array(pieces, dtype=np.int64).T
-    step = np.array([0, len(executions), 0, 0, hyperperiod])[:, None]
-    turns = range(view.hyperperiod // hyperperiod)
-    return np.concatenate([once + turn * step for turn in turns], axis=1)
+    pieces = []
+    for repetition, execution in enumerate(scheduled.repetitions):
+        pieces += [(row, repetition, begin, end, start) for begin, end, start in execution]
+    first_cycle = np.array(pieces, dtype=np.int64).T
+
+    # Repeat the task's cycle over the instance's hyperperiod; only repetition and start advance.
+    step = np.array([0, len(scheduled.repetitions), 0, 0, scheduled.hyperperiod])[:, None]
+    cycles = view.hyperperiod // scheduled.hyperperiod
+    return np.concatenate([first_cycle + cycle * step for cycle in range(cycles)], axis=1)
 
 
 def _makespan(execution: Execution) -> int:
-    """Return the slots from the first to the last of a repetition."""
+    """Return the slots from the start to the end of a repetition, including its pauses."""
     _, _, first_start = execution[0]
     begin, end, last_start = execution[-1]
     return last_start + end - begin - first_start
 
 
 def _objective(
-    instance: EntanglementScheduling, tasks: list[PeriodicTask], spans: list[int]
+    instance: EntanglementScheduling, tasks: list[PeriodicTask], latencies: list[int]
 ) -> float | None:
-    """Return the objective value of tasks whose longest repetitions take `spans` slots.
+    """Return the objective value of tasks whose longest repetitions take `latencies` slots.
 
-    The goodput of protocols that pause is left to the evaluator: it depends on how long pairs wait.
+    `None` leaves the value to the evaluator: the goodput of rigid tasks, and that of protocols
+    that pause, which depends on how long their pairs wait.
     """
     demands = [instance.view.demands[task.index] for task in tasks]
     if instance.objective == "latency":
-        return float(sum(spans))
+        return float(sum(latencies))
     if instance.objective == "demands":
         return float(len(tasks))
     if instance.objective == "weight":
         return math.fsum(demand.weight for demand in demands)
     if instance.objective == "throughput":
         return math.fsum(demand.rate for demand in demands)
-    pauses = any(span > task.length for task, span in zip(tasks, spans, strict=True))
-    candidates = [task.candidate for task in tasks if task.candidate is not None]
-    if pauses or instance.view.is_rigid:
+
+    # Goodput is the rate of attempts times their success probability.
+    has_pauses = any(latency > task.length for task, latency in zip(tasks, latencies, strict=True))
+    if has_pauses or instance.view.is_rigid:
         return None
+    candidates = [task.candidate for task in tasks if task.candidate is not None]
     pairs = zip(demands, candidates, strict=True)
     return math.fsum(demand.rate * candidate.quality.success for demand, candidate in pairs)
 
@@ -147,10 +166,13 @@ def general_certificate(view: View, certificate: Certificate | None) -> Certific
     """
     if not isinstance(certificate, UtilisationCertificate):
         return certificate
-    duals, none = certificate.price, np.zeros(0)
+
+    duals = certificate.price
     if view.is_rigid:
-        value = dual_bound(view, duals, (), none, alternatives_of(view))
-        return UtilisationCertificate(value=value, price=duals, clique_price=none)
+        no_clique_duals = np.zeros(0)
+        value = dual_bound(view, duals, (), no_clique_duals, alternatives_of(view))
+        return UtilisationCertificate(value=value, price=duals, clique_price=no_clique_duals)
+
     # Pools with even numbers are the communication qubits of the nodes.
     by_node = duals[::2].copy()
     bound = node_use_bound(view, by_node)

@@ -23,6 +23,7 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     proof = root_bound(view, run)
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
+
     admission = AdmissionControl(view, run, proof)
     waiting = sorted(admission.jobs.jobs, key=lambda job: (not job.mandatory, job.demand))
     for index, job in enumerate(waiting):
@@ -36,5 +37,6 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
                 solver_scope=search_scope(view),
                 backends=admission.backends,
             )
+
     proof = widen_scope(view, admission.schedule.starts, proof, run)
     return answer_for(view, admission.schedule.starts, proof, **admission.answer_fields())

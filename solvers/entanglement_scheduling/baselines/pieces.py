@@ -1,4 +1,9 @@
-"""Limited preemption: a protocol split into non-preemptive pieces at its preemption points."""
+"""Limited preemption: a protocol split into non-preemptive pieces at its preemption points.
+
+A protocol may pause only between operations, at the slots in `PeriodicTask.pauses`. The preemptive
+schedulers give each piece its own start. A qubit that stores a pair at the end of a piece stays
+occupied during the pause. A span (qubit, begin, end) reserves one qubit in the slots [begin, end).
+"""
 
 import itertools
 from dataclasses import dataclass
@@ -33,31 +38,32 @@ class Piece:
 
 def split_into_pieces(task: PeriodicTask, policy: ReservationPolicy) -> tuple[Piece, ...]:
     """Return the pieces of a task, in order."""
-    bounds = (0, *task.pauses, task.length)
     pieces = []
-    for begin, end in itertools.pairwise(bounds):
-        within = [
-            (qubit, max(first, begin) - begin, min(last, end) - begin)
-            for qubit, first, last in task.spans
-            if first < end and begin < last
+    for begin, end in itertools.pairwise((0, *task.pauses, task.length)):
+        # The task's spans, clipped to the piece and counted from its start.
+        clipped = [
+            (qubit, max(span_begin, begin) - begin, min(span_end, end) - begin)
+            for qubit, span_begin, span_end in task.spans
+            if span_begin < end and begin < span_end
         ]
-        kept = sorted(qubit for qubit, first, last in task.spans if first < end < last)
-        pieces.append(Piece(begin, end, _reserved(task, within, end - begin, policy), tuple(kept)))
+        kept = [qubit for qubit, span_begin, span_end in task.spans if span_begin < end < span_end]
+        reserved = _reserved(task, clipped, end - begin, policy)
+        pieces.append(Piece(begin, end, reserved, tuple(sorted(kept))))
     return tuple(pieces)
 
 
 def execution_of(pieces: tuple[Piece, ...], starts: list[int]) -> Execution:
     """Return the execution of a repetition, merging pieces that follow without a pause."""
-    runs: list[tuple[int, int, int]] = []
+    merged: list[tuple[int, int, int]] = []
     previous_end = None
     for piece, start in zip(pieces, starts, strict=True):
         if start == previous_end:
-            begin, _, first = runs.pop()
-            runs.append((begin, piece.end, first))
+            merged_begin, _, merged_start = merged.pop()
+            merged.append((merged_begin, piece.end, merged_start))
         else:
-            runs.append((piece.begin, piece.end, start))
+            merged.append((piece.begin, piece.end, start))
         previous_end = start + piece.length
-    return tuple(runs)
+    return tuple(merged)
 
 
 def uninterrupted_spans(pieces: tuple[Piece, ...]) -> tuple[Span, ...]:
@@ -70,9 +76,10 @@ def uninterrupted_spans(pieces: tuple[Piece, ...]) -> tuple[Span, ...]:
 
 
 def _reserved(
-    task: PeriodicTask, within: list[Span], length: int, policy: ReservationPolicy
+    task: PeriodicTask, clipped: list[Span], length: int, policy: ReservationPolicy
 ) -> tuple[Span, ...]:
+    """Return the spans that a piece reserves under a policy, given the spans that it needs."""
     if policy == "shape":
-        return tuple(within)
-    qubits = task.qubits if policy == "all" else {qubit for qubit, _, _ in within}
+        return tuple(clipped)
+    qubits = task.qubits if policy == "all" else {qubit for qubit, _, _ in clipped}
     return tuple((qubit, 0, length) for qubit in sorted(qubits))

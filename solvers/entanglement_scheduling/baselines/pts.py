@@ -3,6 +3,9 @@
 These are the periodic task schedulers of arXiv 2111.13124. PTS-NP-EDF runs the released repetition
 with the earliest deadline. PTS-CEDF is clairvoyant EDF (Ekelin 2006): it delays a repetition that
 would make the most critical one, whose latest start comes first, miss that start.
+
+Repetition k of a task is released in slot k * period, and its deadline is the next release. Both
+schedulers cover one hyperperiod, and call `tick` regularly, which raises if the time is up.
 """
 
 import heapq
@@ -14,26 +17,34 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTas
 
 
 def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:
-    """Return the starts of each repetition, or `None` where one misses its deadline."""
-    horizon, now = hyperperiod(tasks), 0
-    waiting = [(0, task.period, index) for index, task in enumerate(tasks)]
-    heapq.heapify(waiting)
-    ready: list[tuple[int, tuple[str, int], int]] = []
+    """Return the starts of each task's repetitions, or `None` if one misses its deadline."""
+    horizon = hyperperiod(tasks)
     starts: dict[int, list[int]] = {task.index: [] for task in tasks}
-    while waiting or ready:
+
+    # Heaps of (release, deadline, task) before the release, and (deadline, rank, task) after it.
+    future = [(0, task.period, index) for index, task in enumerate(tasks)]
+    heapq.heapify(future)
+    ready: list[tuple[int, tuple[str, int], int]] = []
+
+    now = 0
+    while future or ready:
         tick()
-        now = now if ready else max(now, waiting[0][0])
-        while waiting and waiting[0][0] <= now:
-            _, deadline, index = heapq.heappop(waiting)
+        if not ready:
+            next_release, _, _ = future[0]
+            now = max(now, next_release)
+        while future and future[0][0] <= now:
+            _, deadline, index = heapq.heappop(future)
             heapq.heappush(ready, (deadline, tasks[index].rank, index))
+
         deadline, _, index = heapq.heappop(ready)
         task = tasks[index]
         if now + task.length > deadline:
             return None
+
         starts[task.index].append(now)
-        if deadline < horizon:
-            heapq.heappush(waiting, (deadline, deadline + task.period, index))
         now += task.length
+        if deadline < horizon:
+            heapq.heappush(future, (deadline, deadline + task.period, index))
     return starts
 
 
@@ -49,7 +60,7 @@ class PendingJob:
     """Slot before which it is known not to start."""
     critical: int
     """Its key in the critical queue: the latest start, or later if that cannot be met."""
-    moves: int = 0
+    delays: int = 0
     """How often it was delayed."""
 
     @property
@@ -77,24 +88,30 @@ def criticality(job: PendingJob) -> tuple[int, tuple[str, int]]:
 
 def cedf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:
     """Return the starts with look-ahead, or `None` where a repetition misses its deadline."""
-    horizon, now = hyperperiod(tasks), 0
+    horizon = hyperperiod(tasks)
     queue = {task.index: pending_job(task, 0) for task in tasks}
     starts: dict[int, list[int]] = {task.index: [] for task in tasks}
+
+    now = 0
     while queue:
         tick()
         now = max(now, min(job.release for job in queue.values()))
         released = [job for job in queue.values() if job.release <= now]
         current = min(released, key=lambda job: (job.deadline, job.task.rank))
+        finish = now + current.task.length
+
+        # Delay the job if running it would make the most critical one miss its latest start.
         critical = min(queue.values(), key=criticality)
-        if critical is not current and now <= critical.latest < now + current.task.length:
-            if now + current.task.length > current.latest:
-                current.critical = now + current.task.length
+        if critical is not current and now <= critical.latest < finish:
+            if finish > current.latest:
+                current.critical = finish
             current.release = now + critical.task.length
             continue
+
         if now > current.latest:
             return None
         starts[current.task.index].append(now)
-        now += current.task.length
+        now = finish
         del queue[current.task.index]
         if current.deadline < horizon:
             queue[current.task.index] = pending_job(current.task, current.repetition + 1)

@@ -1,14 +1,16 @@
 """PTS-PB: uniprocessor earliest deadline first with a preemption budget (arXiv 2111.13124).
 
-Started repetitions form a queue, whose head runs. At each preemption point, the released repetition
-with the earliest deadline may start: either at the head, or for its first piece only, after which
-it waits at the tail. All queued repetitions must still meet their deadlines and pause for at most
-`budget` slots each, and none may need a qubit in which a paused one holds a pair. The published
-code differs in keeping no fixed order among paused repetitions.
+The whole network counts as one processor. A job is one repetition of a task's protocol, and
+consists of pieces between which it may pause, for at most `budget` slots in all.
+
+Started jobs form a queue, whose head runs. After each piece, the released job with the earliest
+deadline may start in one of two ways: at the head of the queue, or for its first piece only, after
+which it waits at the tail. All queued jobs must still meet their deadlines and budgets, and none
+may need a qubit in which a paused job stores a pair. The published code differs in keeping no fixed
+order among paused jobs.
 """
 
 import heapq
-import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -48,15 +50,17 @@ class ActiveJob:
         return self.task.length - self.next_piece.begin
 
     @property
-    def kept(self) -> frozenset[int]:
-        """Qubits that hold its pairs while it waits."""
-        return frozenset(self.pieces[len(self.starts) - 1].kept) if self.starts else frozenset()
+    def kept_qubits(self) -> frozenset[int]:
+        """Qubits that store its pairs while it waits."""
+        if not self.starts:
+            return frozenset()
+        return frozenset(self.pieces[len(self.starts) - 1].kept)
 
     @property
-    def needed(self) -> frozenset[int]:
-        """Qubits that its remaining pieces hold."""
-        rest = self.pieces[len(self.starts) :]
-        return frozenset(qubit for piece in rest for qubit, _, _ in piece.reserved)
+    def needed_qubits(self) -> frozenset[int]:
+        """Qubits that its remaining pieces reserve."""
+        remaining_pieces = self.pieces[len(self.starts) :]
+        return frozenset(qubit for piece in remaining_pieces for qubit, _, _ in piece.reserved)
 
 
 def preemptive_scheduler(budget: int) -> Scheduler[Execution]:
@@ -72,80 +76,104 @@ class _Processor:
     """Event-driven simulation of the single processor over one hyperperiod."""
 
     def __init__(self, tasks: Sequence[PeriodicTask], budget: int, tick: Tick) -> None:
-        self._tasks, self._budget, self._tick = tasks, budget, tick
+        self._tasks = tasks
+        self._budget = budget
+        self._tick = tick
         self._pieces = [split_into_pieces(task, "shape") for task in tasks]
-        self._horizon, self._now = hyperperiod(tasks), 0
-        self._waiting = [(0, task.period, index) for index, task in enumerate(tasks)]
-        heapq.heapify(self._waiting)
+        self._horizon = hyperperiod(tasks)
+        self._now = 0
+
+        # Heaps of (release, deadline, task) before the release, and (deadline, rank, task) after.
+        self._future = [(0, task.period, index) for index, task in enumerate(tasks)]
+        heapq.heapify(self._future)
         self._ready: list[tuple[int, tuple[str, int], int]] = []
+
         self._started: list[ActiveJob] = []
         self._executions: dict[int, list[Execution]] = {task.index: [] for task in tasks}
 
     def run(self) -> dict[int, list[Execution]] | None:
         """Return the execution of each repetition, or `None` if one misses its deadline."""
-        while self._waiting or self._ready or self._started:
+        while self._future or self._ready or self._started:
             self._tick()
             if not self._ready and not self._started:
-                self._now = max(self._now, self._waiting[0][0])
-            while self._waiting and self._waiting[0][0] <= self._now:
-                _, deadline, index = heapq.heappop(self._waiting)
+                next_release, _, _ = self._future[0]
+                self._now = max(self._now, next_release)
+            while self._future and self._future[0][0] <= self._now:
+                _, deadline, index = heapq.heappop(self._future)
                 heapq.heappush(self._ready, (deadline, self._tasks[index].rank, index))
-            if self._ready and not self._try_start():
-                return None
-            elif self._started:
+
+            if self._ready:
+                deadline, _, index = self._ready[0]
+                newcomer = ActiveJob(
+                    self._tasks[index], self._pieces[index], deadline, self._budget
+                )
+                if self._now + newcomer.remaining > deadline:
+                    return None
+                if self._try_start(newcomer):
+                    heapq.heappop(self._ready)
+                    if deadline < self._horizon:
+                        next_deadline = deadline + newcomer.task.period
+                        heapq.heappush(self._future, (deadline, next_deadline, index))
+
+            if self._started:
                 self._run_piece(self._started[0])
         return self._executions
 
-    def _try_start(self) -> bool:
-        """Start the most urgent repetition if allowed; return `False` if it is already too late."""
-        deadline, _, index = self._ready[0]
-        newcomer = ActiveJob(self._tasks[index], self._pieces[index], deadline, self._budget)
-        if self._now + newcomer.remaining > deadline:
-            return False
-        if self._tolerates_delay(newcomer.remaining) and not self._kept() & newcomer.needed:
+    def _try_start(self, newcomer: ActiveJob) -> bool:
+        """Queue a job at the head if allowed, or else at the tail; return whether it started."""
+        if self._may_preempt(newcomer):
             self._started.insert(0, newcomer)
-        elif self._may_wait(newcomer):
+            return True
+        if self._may_start_and_wait(newcomer):
             self._started.append(newcomer)
             self._run_piece(newcomer)
-        else:
             return True
-        heapq.heappop(self._ready)
-        if deadline < self._horizon:
-            period = self._tasks[index].period
-            heapq.heappush(self._waiting, (deadline, deadline + period, index))
-        return True
+        return False
 
-    def _may_wait(self, newcomer: ActiveJob) -> bool:
+    def _may_preempt(self, newcomer: ActiveJob) -> bool:
+        """Return whether a job may run to its end before all started jobs."""
+        if not self._tolerates_delay(newcomer.remaining):
+            return False
+        return self._kept_qubits().isdisjoint(newcomer.needed_qubits)
+
+    def _may_start_and_wait(self, newcomer: ActiveJob) -> bool:
         """Return whether a job may run its first piece now, and the rest after all started jobs."""
-        first, ahead = newcomer.next_piece, sum(job.remaining for job in self._started)
-        if len(newcomer.pieces) == 1 or ahead > newcomer.budget:
+        first = newcomer.next_piece
+        pause = sum(job.remaining for job in self._started)
+        if len(newcomer.pieces) == 1 or pause > newcomer.budget:
             return False
-        if self._now + ahead + newcomer.remaining > newcomer.deadline or not self._tolerates_delay(
-            first.length
-        ):
+        if self._now + pause + newcomer.remaining > newcomer.deadline:
             return False
-        held = {qubit for qubit, _, _ in first.reserved}
-        needed = frozenset[int]().union(*(job.needed for job in self._started))
-        return not self._kept() & held and not needed & set(first.kept)
+        if not self._tolerates_delay(first.length):
+            return False
+
+        # Neither side may use a qubit in which the other one stores a pair.
+        first_needs = {qubit for qubit, _, _ in first.reserved}
+        others_need = frozenset[int]().union(*(job.needed_qubits for job in self._started))
+        return self._kept_qubits().isdisjoint(first_needs) and others_need.isdisjoint(first.kept)
 
     def _tolerates_delay(self, slots: int) -> bool:
         """Return whether all started jobs keep their deadlines and budgets under this delay."""
-        waits = itertools.accumulate((job.remaining for job in self._started), initial=slots)
-        return all(
-            wait <= job.budget and self._now + wait + job.remaining <= job.deadline
-            for wait, job in zip(waits, self._started, strict=False)
-        )
+        wait = slots
+        for job in self._started:
+            finish = wait + job.remaining
+            if wait > job.budget or self._now + finish > job.deadline:
+                return False
+            wait = finish
+        return True
 
-    def _kept(self) -> frozenset[int]:
-        return frozenset[int]().union(*(job.kept for job in self._started))
+    def _kept_qubits(self) -> frozenset[int]:
+        return frozenset[int]().union(*(job.kept_qubits for job in self._started))
 
     def _run_piece(self, active: ActiveJob) -> None:
+        """Run a job's next piece, and charge its length to the budgets of the paused jobs."""
         piece = active.next_piece
         active.starts.append(self._now)
         self._now += piece.length
         for job in self._started:
             if job is not active:
                 job.budget -= piece.length
+
         if len(active.starts) == len(active.pieces):
             self._started.remove(active)
             self._executions[active.task.index].append(execution_of(active.pieces, active.starts))

@@ -1,8 +1,9 @@
 """RCPSP-CEDF: non-preemptive clairvoyant earliest deadline first, with qubits as resources.
 
-Each qubit has a critical queue of its pending repetitions, ordered by latest start. A repetition is
+A job is the next repetition of a periodic task. Jobs are placed in order of deadline, each in the
+earliest slot in which its qubits are free for the full protocol (arXiv 2111.13124, after Ekelin
+2006). Each qubit has a critical queue of its pending jobs, ordered by latest start. A job is
 delayed if running it now would make the head of one of its qubits' queues miss its latest start.
-Qubits are reserved for the full protocol (arXiv 2111.13124, after Ekelin 2006).
 """
 
 import heapq
@@ -29,9 +30,11 @@ class _CriticalQueues:
     """
 
     def __init__(self, tasks: Sequence[PeriodicTask], tick: Tick) -> None:
-        self._horizon, self._tick = hyperperiod(tasks), tick
-        self._occupation = QubitCalendar()
-        self._queue: dict[int, PendingJob] = {}
+        self._horizon = hyperperiod(tasks)
+        self._tick = tick
+        self._calendar = QubitCalendar()
+        self._pending: dict[int, PendingJob] = {}  # By the index of the task.
+
         self._by_deadline: list[Entry] = []
         self._by_release: list[Entry] = []
         self._critical: dict[int, list[Entry]] = {
@@ -42,68 +45,77 @@ class _CriticalQueues:
 
     def run(self) -> dict[int, list[int]] | None:
         """Place repetitions by earliest deadline, or by earliest release right after a delay."""
-        starts: dict[int, list[int]] = {index: [] for index in self._queue}
-        delayed = False
-        while self._queue:
+        starts: dict[int, list[int]] = {index: [] for index in self._pending}
+        was_delayed = False
+        while self._pending:
             self._tick()
-            job = self._peek(self._by_release if delayed else self._by_deadline)
+            job = self._peek(self._by_release if was_delayed else self._by_deadline)
             start = self._earliest_start(job)
-            delayed = self._delay_if_blocking(job, start)
-            if delayed:
+            was_delayed = self._delay_if_blocking(job, start)
+            if was_delayed:
                 continue
             if start is None:
                 return None
-            self._occupation.take(job.task.whole_length, start)
+
+            self._calendar.take(job.task.whole_length, start)
             starts[job.task.index].append(start)
-            del self._queue[job.task.index]
+            del self._pending[job.task.index]
             if job.deadline < self._horizon:
                 self._add(pending_job(job.task, job.repetition + 1))
         return starts
 
     def _add(self, job: PendingJob) -> None:
-        self._queue[job.task.index] = job
+        self._pending[job.task.index] = job
         self._push(job)
 
     def _push(self, job: PendingJob) -> None:
-        rest = (job.task.rank, job.moves, job)
-        heapq.heappush(self._by_deadline, ((job.deadline, job.release), *rest))
-        heapq.heappush(self._by_release, ((job.release, job.deadline), *rest))
+        """Enter a job into all heaps, with its present keys."""
+        payload = (job.task.rank, job.delays, job)
+        heapq.heappush(self._by_deadline, ((job.deadline, job.release), *payload))
+        heapq.heappush(self._by_release, ((job.release, job.deadline), *payload))
         for qubit in job.task.qubits:
-            heapq.heappush(self._critical[qubit], ((job.critical, job.deadline), *rest))
+            heapq.heappush(self._critical[qubit], ((job.critical, job.deadline), *payload))
 
     def _peek(self, entries: list[Entry]) -> PendingJob:
         """Return the first repetition of a heap, discarding stale entries."""
         while True:
-            _, _, moves, job = entries[0]
-            if moves == job.moves and self._queue.get(job.task.index) is job:
+            _, _, delays, job = entries[0]
+            if delays == job.delays and self._pending.get(job.task.index) is job:
                 return job
             heapq.heappop(entries)
 
     def _earliest_start(self, job: PendingJob) -> int | None:
         """Return the earliest start of a repetition, if one keeps its deadline."""
-        return self._occupation.earliest(job.task.whole_length, job.earliest, job.latest)
+        return self._calendar.earliest(job.task.whole_length, job.earliest, job.latest)
 
     def _delay_if_blocking(self, job: PendingJob, start: int | None) -> bool:
-        """Delay a job behind the earliest critical one if it would block it; return whether so."""
-        others = {self._peek(self._critical[qubit]).task.index for qubit in job.task.qubits}
-        competitors = []
-        for index in others - {job.task.index}:
-            other = self._queue[index]
-            other_start = self._earliest_start(other)
-            if other_start is not None:
-                other.earliest = other_start
-                competitors.append((other_start, other.latest, other.task.rank))
-        if not competitors:
+        """Delay a job if its `start` would block a critical rival; return whether it was delayed.
+
+        A job without a feasible start (`None`) counts as blocking.
+        """
+        # The rival is the job that can start first among the heads of this job's critical queues.
+        heads = {self._peek(self._critical[qubit]).task.index for qubit in job.task.qubits}
+        candidates = []
+        for index in heads - {job.task.index}:
+            head = self._pending[index]
+            head_start = self._earliest_start(head)
+            if head_start is not None:
+                head.earliest = head_start
+                candidates.append((head_start, head.latest, head.task.rank, index))
+        if not candidates:
             return False
-        other_start, _, (_, index) = min(competitors)
-        other = self._queue[index]
-        behind = other_start + other.task.length
-        in_time = start is not None and start + job.task.length <= other.latest
-        if in_time or behind <= job.earliest:
+        rival_start, _, _, index = min(candidates)
+        rival = self._pending[index]
+
+        rival_end = rival_start + rival.task.length
+        ends_in_time_for_rival = start is not None and start + job.task.length <= rival.latest
+        if ends_in_time_for_rival or rival_end <= job.earliest:
             return False
-        if job.earliest + job.task.length > job.latest:
-            job.critical = job.earliest + job.task.length
-        job.earliest = job.release = behind
-        job.moves += 1
+
+        earliest_end = job.earliest + job.task.length
+        if earliest_end > job.latest:
+            job.critical = earliest_end
+        job.earliest = job.release = rival_end
+        job.delays += 1
         self._push(job)
         return True

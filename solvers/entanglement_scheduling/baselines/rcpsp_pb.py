@@ -1,9 +1,10 @@
 """Serial schedule generation by earliest deadline first, with a preemption budget.
 
-Each repetition is placed piece by piece, in the earliest slots with free qubits. Its pauses may add
-up to the budget, and qubits that hold pairs stay reserved during them (the published code frees
-some). RCPSP-PB-block, RCPSP-PBS and RCPSP-PB of arXiv 2111.13124 differ only in their
-`ReservationPolicy`.
+A protocol consists of pieces, between which it may pause. Each repetition is placed piece by piece,
+in the earliest slots with free qubits. Its pauses may add up to the budget, and qubits that store
+pairs stay reserved during them (the published code frees some). RCPSP-PB-block, RCPSP-PBS and
+RCPSP-PB of arXiv 2111.13124 differ only in their `ReservationPolicy`, which says which qubits a
+running piece reserves.
 """
 
 from collections.abc import Sequence
@@ -23,88 +24,102 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTas
 
 def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Execution]:
     """Return the scheduler that lets every repetition pause for `budget` slots in all."""
-    pieces: dict[int, tuple[Piece, ...]] = {}
-    unbroken: dict[int, tuple[Span, ...]] = {}
+    # Admission control schedules the same tasks many times, so both are cached by task.
+    pieces_of: dict[int, tuple[Piece, ...]] = {}
+    unpaused_spans_of: dict[int, tuple[Span, ...]] = {}
 
     def schedule(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[Execution]] | None:
         for task in tasks:
-            if task.index not in pieces:
-                pieces[task.index] = split_into_pieces(task, policy)
-                unbroken[task.index] = uninterrupted_spans(pieces[task.index])
-        occupation, releases = QubitCalendar(), ReleaseQueue(tasks)
+            if task.index not in pieces_of:
+                pieces_of[task.index] = split_into_pieces(task, policy)
+                unpaused_spans_of[task.index] = uninterrupted_spans(pieces_of[task.index])
+
+        calendar = QubitCalendar()
+        releases = ReleaseQueue(tasks)
         executions: dict[int, list[Execution]] = {task.index: [] for task in tasks}
         while (job := releases.pop()) is not None:
             tick()
             index, repetition = job
             task = tasks[index]
-            task_pieces, release = pieces[task.index], repetition * task.period
-            first = occupation.earliest(
-                task_pieces[0].reserved, release, release + task.period - task.length
-            )
-            if first is None:
+            pieces = pieces_of[task.index]
+            release = repetition * task.period
+            deadline = release + task.period
+            earliest = calendar.earliest(pieces[0].reserved, release, deadline - task.length)
+            if earliest is None:
                 return None
-            if occupation.earliest(unbroken[task.index], first, first) is not None:
-                occupation.take(unbroken[task.index], first)
-                releases.held([(qubit, first + end) for qubit, _, end in unbroken[task.index]])
-                executions[task.index].append(((0, task.length, first),))
+
+            # If the whole protocol fits where its first piece does, it needs no pause.
+            spans = unpaused_spans_of[task.index]
+            if calendar.earliest(spans, earliest, earliest) is not None:
+                calendar.take(spans, earliest)
+                releases.advance([(qubit, earliest + end) for qubit, _, end in spans])
+                executions[task.index].append(((0, task.length, earliest),))
                 continue
-            starts = place_pieces(occupation, task_pieces, first, release + task.period, budget)
+
+            starts = place_pieces(calendar, pieces, earliest, deadline, budget)
             if starts is None:
                 return None
-            releases.held(_reserve(occupation, task_pieces, starts).items())
-            executions[task.index].append(execution_of(task_pieces, starts))
+            reserved_until = _reserve(calendar, pieces, starts)
+            releases.advance(reserved_until.items())
+            executions[task.index].append(execution_of(pieces, starts))
         return executions
 
     return schedule
 
 
 def place_pieces(
-    occupation: QubitCalendar, pieces: tuple[Piece, ...], release: int, deadline: int, budget: int
+    calendar: QubitCalendar, pieces: tuple[Piece, ...], release: int, deadline: int, budget: int
 ) -> list[int] | None:
-    """Return the earliest starts of all pieces, or `None` where the deadline is missed.
+    """Return the earliest starts of all pieces, or `None` if the deadline is missed.
 
     Every constraint is a lower bound on one start that grows with the other starts. Raising starts
     until none is violated therefore reaches the least fixed point.
     """
     starts = [release + piece.begin for piece in pieces]
-    length, index = pieces[-1].end, 0
+    protocol_length = pieces[-1].end
+
+    index = 0
     while index < len(pieces):
         piece = pieces[index]
-        latest = deadline - (length - piece.begin)
-        start = occupation.earliest(piece.reserved, starts[index], latest)
+        latest = deadline - (protocol_length - piece.begin)
+        start = calendar.earliest(piece.reserved, starts[index], latest)
         if start is None:
             return None
         starts[index] = start
-        if index:
-            ready = starts[index - 1] + pieces[index - 1].length
-            taken = [occupation.last_taken(qubit, ready, start) for qubit in pieces[index - 1].kept]
-            free = max((slot for slot in taken if slot is not None), default=ready)
-            if free > ready:
-                # A qubit that must hold a pair during the pause is busy: delay the previous piece.
-                starts[index - 1] += free - ready
+
+        # If a qubit that must store a pair is busy during the pause, delay the previous piece.
+        if index > 0:
+            previous = pieces[index - 1]
+            pause_begin = starts[index - 1] + previous.length
+            busy_until = [calendar.last_taken(qubit, pause_begin, start) for qubit in previous.kept]
+            free_from = max((slot for slot in busy_until if slot is not None), default=pause_begin)
+            if free_from > pause_begin:
+                starts[index - 1] += free_from - pause_begin
                 index -= 1
                 continue
+
+        # If the pauses exceed the budget, delay the first piece and start again.
         if start - starts[0] > piece.begin + budget:
-            # The pauses exceed the budget: delay the first piece and start again.
             starts[0] = start - piece.begin - budget
             index = 0
             continue
-        if index + 1 < len(pieces):
-            starts[index + 1] = max(starts[index + 1], start + piece.length)
+
         index += 1
+        if index < len(pieces):
+            starts[index] = max(starts[index], start + piece.length)
     return starts
 
 
 def _reserve(
-    occupation: QubitCalendar, pieces: tuple[Piece, ...], starts: list[int]
+    calendar: QubitCalendar, pieces: tuple[Piece, ...], starts: list[int]
 ) -> dict[int, int]:
     """Reserve the qubits of the pieces and pauses; return until when each qubit is held."""
-    until: dict[int, int] = {}
+    reserved_until: dict[int, int] = {}
     next_starts = [*starts[1:], starts[-1] + pieces[-1].length]
     for piece, start, next_start in zip(pieces, starts, next_starts, strict=True):
-        kept = tuple((qubit, piece.length, next_start - start) for qubit in piece.kept)
-        spans = piece.reserved + kept
-        occupation.take(spans, start)
+        pause_spans = tuple((qubit, piece.length, next_start - start) for qubit in piece.kept)
+        spans = piece.reserved + pause_spans
+        calendar.take(spans, start)
         for qubit, _, end in spans:
-            until[qubit] = max(until.get(qubit, 0), start + end)
-    return until
+            reserved_until[qubit] = max(reserved_until.get(qubit, 0), start + end)
+    return reserved_until

@@ -3,6 +3,11 @@
 Each combines admission in order of arrival with one scheduler. Demands use their shortest candidate
 protocol, so that the results are comparable with those of other methods; only `published_pipeline`
 uses the protocols of the published search.
+
+The periodic task schedulers (`pts_*`) treat the whole network as one processor, so all tasks are
+scheduled `together`. The `rcpsp_*` schedulers treat each qubit as a resource. In the names, NP is
+non-preemptive, CEDF clairvoyant earliest deadline first, FPR full protocol reservation, and PB a
+preemption budget. A piece is a part of a protocol between two points at which it may pause.
 """
 
 from planner.models.base.errors import refuse
@@ -91,9 +96,8 @@ def _run_non_preemptive(
     together: bool = False,
 ) -> Answer:
     tasks = periodic_tasks(instance.view, choose)
-    return non_preemptive_answer(
-        instance, admit(tasks, schedule, run.check, together=together), run
-    )
+    admitted = admit(tasks, schedule, run.check, together=together)
+    return non_preemptive_answer(instance, admitted, run)
 
 
 def _run_rcpsp_pb(instance: EntanglementScheduling, run: Run, policy: ReservationPolicy) -> Answer:
@@ -108,10 +112,12 @@ def _run_preemptive(
     together: bool = False,
 ) -> Answer:
     tasks = periodic_tasks(instance.view, choose_shortest)
-    return preemptive_answer(instance, admit(tasks, schedule, run.check, together=together), run)
+    admitted = admit(tasks, schedule, run.check, together=together)
+    return preemptive_answer(instance, admitted, run)
 
 
 def _budget(run: Run) -> int:
+    """Return the validated preemption budget, in slots."""
     value = run.options.get("budget", DEFAULT_PREEMPTION_BUDGET)
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:
         message = f"{value!r} is not a number of slots"

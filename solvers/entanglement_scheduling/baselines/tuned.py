@@ -1,4 +1,12 @@
-"""The scheduling baseline: earliest deadline first in its best periods."""
+"""The baseline of a timetable: tuned earliest deadline first (EDF), in the periods that suit it.
+
+The planner chooses each demand's period, and fits the durations of its link generations to that
+period. These choices need not suit EDF, so a fair comparison takes the best EDF plan among
+
+1. the planner's periods;
+2. one period that all demands share;
+3. generations of one length, as in the published pipeline, if there are few demands.
+"""
 
 from typing import NamedTuple, cast
 
@@ -19,7 +27,7 @@ from planner.solvers.entanglement_scheduling.search.timing.fitted import common_
 
 
 class TimedPlan(NamedTuple):
-    """A plan, and the instance with the periods in which it counts."""
+    """A plan, and the instance whose slot length and periods it refers to."""
 
     instance: EntanglementScheduling
     plan: SchedulePlan
@@ -34,18 +42,22 @@ def may_choose_periods(instance: EntanglementScheduling) -> bool:
 
 
 def in_best_periods(instance: EntanglementScheduling) -> TimedPlan:
-    """Return the scheduler's best plan in the instance's periods, or in periods of its own."""
-    view, plans = instance.view, []
+    """Return the best EDF plan; `suits_edf` or `may_choose_periods` must hold for the instance."""
+    view = instance.view
+    plans = []
     if suits_edf(instance):
         plans.append(TimedPlan(instance, tuned_edf_plan(instance)))
+
     if may_choose_periods(instance):
+        # The planner's own search for periods may have computed the common period already.
         prepared = cast("EntanglementScheduling", view.instance)
         common = prepared._common_edf or common_period_edf(prepared)
         retimed = cast("EntanglementScheduling", common.instance)
-        plans.append(TimedPlan(retimed, _plan_of_rows(common.warm_start)))
+        plans.append(TimedPlan(retimed, _plan_of(common.warm_start)))
         if len(view.demands) <= MAX_PLAIN_DEMANDS:
             plans += _in_uniform_timing(prepared)
-    return max(plans, key=lambda own: admission_score(view, own.plan.demand.tolist()))
+
+    return max(plans, key=lambda timed: admission_score(view, timed.plan.demand.tolist()))
 
 
 def _in_uniform_timing(fitted: EntanglementScheduling) -> list[TimedPlan]:
@@ -57,30 +69,39 @@ def _in_uniform_timing(fitted: EntanglementScheduling) -> list[TimedPlan]:
     uniform = fitted._with_chosen("protocols", distillation=())
     uniform = uniform._with_chosen("hardware", link_success="uniform", slot=slot)
     uniform = uniform._with_chosen("limits", periods=None)
+
     try:
         plans = [tuned_edf_plan(uniform), _with_published_protocols(uniform.view)]
     except PlannerError:
         return []
-    # The published protocols take no notice of decoherence.
+
+    # The published protocols ignore decoherence, so they may miss their fidelity.
     return [TimedPlan(uniform, plan) for plan in plans if not evaluate(uniform, plan).violations]
 
 
 def _with_published_protocols(view: View) -> SchedulePlan:
-    chosen = {j: own for j in range(len(view.demands)) if (own := choose_published(view, j))}
-    modes = {j: Modes(int(view.period[j]), [own.shape]) for j, own in chosen.items()}
+    """Return the tuned EDF plan in which each demand runs the protocol of the published search."""
+    protocols, modes = {}, {}
+    for demand in range(len(view.demands)):
+        candidate = choose_published(view, demand)
+        if candidate is not None:
+            protocols[demand] = candidate.protocol
+            modes[demand] = Modes(int(view.period[demand]), [candidate.shape])
+
     scheduled = tuned_edf(view, modes)
-    return _plan_of_rows({j: (chosen[j].protocol, own.starts) for j, own in scheduled.items()})
+    return _plan_of({demand: (protocols[demand], row.starts) for demand, row in scheduled.items()})
 
 
-def _plan_of_rows(rows: WarmStart) -> SchedulePlan:
+def _plan_of(timetable: WarmStart) -> SchedulePlan:
     """Return the plan of some protocols and their starts, without a search for candidates."""
-    admitted = sorted(rows)
+    admitted = sorted(timetable)
     protocols = []
     starts: list[int] = []
     for demand in admitted:
-        protocol, times = rows[demand]
+        protocol, times = timetable[demand]
         protocols.append(protocol)
         starts += times
+
     return SchedulePlan(
         demand=np.array(admitted, dtype=np.int64),
         start=np.array(starts, dtype=np.int64),

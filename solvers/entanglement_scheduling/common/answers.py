@@ -1,4 +1,13 @@
-"""Conversion between the searches' start times and plans, and assembly of a method's answer."""
+"""Conversion between the searches' schedules and plans, and assembly of a method's answer.
+
+A search holds a schedule as `Starts`: for each admitted demand, the index of its alternative
+(candidate protocol) and the first slot of each repetition. The user receives a `SchedulePlan`,
+which lists the starts over the whole hyperperiod, in an `Answer` with the objective value and the
+certificate of a bound.
+
+The scope of a bound is the set of plans for which it is valid. Most bounds cover only plans that
+use the candidate protocols; `widen_scope` looks for one that covers all plans.
+"""
 
 import math
 from collections.abc import Collection
@@ -41,37 +50,52 @@ def tile_starts(view: View, demand: int, times: tuple[int, ...]) -> IntArray:
 def plan_of(view: View, starts: Starts) -> SchedulePlan:
     """Return the plan of a schedule, tiling starts of a shorter cycle over the hyperperiod."""
     admitted = sorted(starts)
-    times = [
-        np.zeros(0, np.int64),
-        *(tile_starts(view, demand, starts[demand][1]) for demand in admitted),
-    ]
-    protocol, protocols = None, tuple[Protocol, ...]()
+    all_times = [np.zeros(0, np.int64)]  # Lets the concatenation work for an empty schedule.
+    for demand in admitted:
+        _, times = starts[demand]
+        all_times.append(tile_starts(view, demand, times))
+
+    # The plan lists each distinct protocol once. Rigid tasks have none.
+    index_of: dict[Protocol, int] = {}
+    protocol_indices = None
     if not view.is_rigid:
-        index_of: dict[Protocol, int] = {}
-        chosen = [view.candidates[demand][starts[demand][0]].protocol for demand in admitted]
-        protocol = np.array([index_of.setdefault(used, len(index_of)) for used in chosen], np.int64)
-        protocols = tuple(index_of)
+        indices = []
+        for demand in admitted:
+            alternative, _ = starts[demand]
+            protocol = view.candidates[demand][alternative].protocol
+            indices.append(index_of.setdefault(protocol, len(index_of)))
+        protocol_indices = np.array(indices, np.int64)
+
     return SchedulePlan(
         demand=np.array(admitted, dtype=np.int64),
-        start=np.concatenate(times),
-        protocol=protocol,
-        protocols=protocols,
+        start=np.concatenate(all_times),
+        protocol=protocol_indices,
+        protocols=tuple(index_of),
     )
 
 
 def starts_of(view: View, plan: Plan | None) -> Starts | None:
-    """Return the starts of a feasible plan; `None` if it pauses or uses other protocols."""
+    """Return the schedule of a feasible plan.
+
+    The result is `None` unless the plan is a non-preemptive timetable of candidate protocols.
+    """
     if not isinstance(plan, SchedulePlan):
         return None
-    ends = np.cumsum(view.hyperperiod // view.period[plan.demand])
+
+    # `plan.start` lists the repetitions of one admitted demand after another.
+    repetitions = view.hyperperiod // view.period[plan.demand]
+    times_by_row = np.split(plan.start, np.cumsum(repetitions))[:-1]
+
     starts: Starts = {}
-    for row, times in enumerate(np.split(plan.start, ends)[:-1]):
-        demand, alternative = int(plan.demand[row]), 0
+    for row, times in enumerate(times_by_row):
+        demand = int(plan.demand[row])
+        alternative = 0
         if plan.protocol is not None:
-            protocols = [candidate.protocol for candidate in view.candidates_of(demand)]
-            if (protocol := plan.protocols[plan.protocol[row]]) not in protocols:
+            candidates = [candidate.protocol for candidate in view.candidates_of(demand)]
+            protocol = plan.protocols[plan.protocol[row]]
+            if protocol not in candidates:
                 return None
-            alternative = protocols.index(protocol)
+            alternative = candidates.index(protocol)
         starts[demand] = (alternative, tuple(times.tolist()))
     return starts
 
@@ -79,7 +103,9 @@ def starts_of(view: View, plan: Plan | None) -> Starts | None:
 def schedule_value(view: View, starts: Starts) -> float:
     """Return the objective value of a schedule."""
     value = alternative_values(view)
-    return math.fsum(float(value[demand][starts[demand][0]]) for demand in sorted(starts))
+    return math.fsum(
+        float(value[demand][alternative]) for demand, (alternative, _) in sorted(starts.items())
+    )
 
 
 def answer_for(view: View, starts: Starts | None, proof: CertifiedBound, **fields: Any) -> Answer:
@@ -87,11 +113,11 @@ def answer_for(view: View, starts: Starts | None, proof: CertifiedBound, **field
 
     It has no plan if `starts` is `None` or omits a mandatory demand.
     """
-    if starts is not None and not admits_mandatory(view, starts):
-        starts = None
+    if starts is None or not admits_mandatory(view, starts):
+        return Answer(certificate=proof.certificate, **fields)
     return Answer(
-        plan=None if starts is None else plan_of(view, starts),
-        objective=None if starts is None else schedule_value(view, starts),
+        plan=plan_of(view, starts),
+        objective=schedule_value(view, starts),
         certificate=proof.certificate,
         **fields,
     )
@@ -103,11 +129,14 @@ def widen_scope(view: View, starts: Starts, proof: CertifiedBound, run: Run) -> 
     Otherwise, or if the run must stop, return `proof`, which may cover only candidate protocols.
     """
     certificate = proof.certificate
-    if certificate is not None and scope_of_bound(view, certificate) is None:
+    covers_all_plans = certificate is not None and scope_of_bound(view, certificate) is None
+    if covers_all_plans:
         return proof
     if run.stopping() is not None or not admits_mandatory(view, starts):
         return proof
-    general, gap = any_protocol_bound(view, run), min(run.budget.gap, CLOSED)
+
+    general = any_protocol_bound(view, run)
+    gap = min(run.budget.gap, CLOSED)
     if general.bound is None or not is_closed(schedule_value(view, starts), general.bound, gap):
         return proof
     return replace(proof, certificate=general.certificate, bound=general.bound)
@@ -116,17 +145,16 @@ def widen_scope(view: View, starts: Starts, proof: CertifiedBound, run: Run) -> 
 def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
     """Suggest the method `operations` if demands are rejected and its plans may beat the bound."""
     view, plan, certificate = instance.view, answer.plan, answer.certificate
-    admitted = set(plan.demand.tolist()) if isinstance(plan, SchedulePlan) else None
+
     # Retiming operations resolves contention; it rarely serves a demand that has no protocol.
     servable = {index for index, candidates in view.known_candidates.items() if candidates}
-    refuses_some = admitted is not None and bool(servable - admitted)
-    is_scoped = certificate is not None and scope_of_bound(view, certificate) is not None
-    if (
-        not (refuses_some and is_scoped)
-        or view.is_fitted
-        or refusing_budget(refuses_operations)(instance) is not None
-    ):
+    rejects_servable = isinstance(plan, SchedulePlan) and bool(servable - set(plan.demand.tolist()))
+    has_limited_scope = certificate is not None and scope_of_bound(view, certificate) is not None
+    if not (rejects_servable and has_limited_scope):
         return answer
+    if view.is_fitted or refusing_budget(refuses_operations)(instance) is not None:
+        return answer
+
     note = (
         "The method `operations` is not limited to the candidate protocols, and may admit more "
         "if one lane per demand is enough."
@@ -148,10 +176,15 @@ def enumeration_certificate(instance: EntanglementScheduling) -> EnumerationCert
 def other_mode_warnings(
     instance: EntanglementScheduling, planned: str, other_kind: str, value: float | None
 ) -> tuple[PlanWarning, ...]:
-    """Warn that a solver model plans one of two modes, unless its value serves every demand."""
-    is_open = instance.mode == "auto" and instance._allows_reservations
-    if not is_open or agrees(value or 0.0, demand_values(instance.view).sum()):
+    """Warn that a solver model plans only one of two modes, unless it serves every demand.
+
+    `planned` describes this model's mode, `other_kind` names the formulation of the other mode, and
+    `value` is the objective of this model's solution, if it has one.
+    """
+    allows_both_modes = instance.mode == "auto" and instance._allows_reservations
+    if not allows_both_modes or agrees(value or 0.0, demand_values(instance.view).sum()):
         return ()
+
     message = (
         f"This model plans only {planned}, and `mode: auto` allows another mode that may serve "
         f"more. Also solve the model of the kind `{other_kind}`."

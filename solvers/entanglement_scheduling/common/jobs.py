@@ -1,4 +1,10 @@
-"""Demands as multi-mode periodic jobs with integer values, the input of the searches."""
+"""Demands as multi-mode periodic jobs with integer values, the input of the searches.
+
+Time is divided into slots, and a schedule repeats after the hyperperiod. A job is a demand for
+entangled pairs that runs once per period if it is admitted. Each of its modes is one alternative
+(candidate protocol), whose shape says when it holds qubits of which pool. A pool is a set of
+interchangeable qubits at one node. Values are scaled to integers, because CP-SAT needs them.
+"""
 
 import math
 from collections.abc import Sequence
@@ -25,8 +31,9 @@ class Mode:
     alternative: int
     """Its index among the demand's `View.shapes`."""
     length: int
+    """Slots from its start to its end."""
     held: tuple[tuple[int, Segments], ...]
-    """(pool, intervals), pools ascending; intervals of one pool may overlap where it holds more."""
+    """(pool, intervals), pools ascending. Each interval holds one qubit, so they may overlap."""
     value: int
     """Objective coefficient, multiplied by `JobSet.scale`."""
 
@@ -39,6 +46,7 @@ class Job:
     """Its index in the workload."""
     period: int
     jitter: int | None
+    """Slots by which consecutive starts may deviate from the period; `None` for no limit."""
     mandatory: bool
     modes: tuple[Mode, ...]
 
@@ -55,7 +63,9 @@ class JobSet:
     jobs: tuple[Job, ...]
     hyperperiod: int
     wraps: bool
+    """Whether time is cyclic, so that a repetition may wrap around the end of the hyperperiod."""
     minimises: bool
+    """Whether the values are latencies, whose sum is minimised."""
     capacity: tuple[int, ...]
     """Qubits per pool."""
     scale: int
@@ -77,35 +87,30 @@ class JobSet:
 
 
 def jobs_of(view: View) -> JobSet:
-    """Return a job for each demand that has an alternative within its period and the pools.
+    """Return a job for each demand with an alternative that fits into its period and the pools.
 
     Values are scaled exactly if possible. Otherwise they are rounded up when maximising and down
     when minimising, so that the solver's bound stays valid.
     """
     minimises = view.instance.objective == "latency"
-    coefficients = alternative_values(view)
-    scale = integer_scale([float(coefficient) for row in coefficients for coefficient in row])
+    values = alternative_values(view)
+    scale = integer_scale([float(value) for row in values for value in row])
     rounded = math.floor if minimises else math.ceil
     capacity = view.capacity.tolist()
-    jobs = tuple(
-        Job(
-            demand=index,
-            period=demand.period,
-            jitter=demand.jitter,
-            mandatory=demand.mandatory,
-            modes=tuple(
-                Mode(a, shape.length, _intervals_by_pool(shape), rounded(as_decimal(value) * scale))
-                for a, (shape, value) in enumerate(zip(shapes, row.tolist(), strict=True))
-                if shape.length <= demand.period and _fits(shape, capacity)
-            ),
-        )
-        for index, (demand, shapes, row) in enumerate(
-            zip(view.demands, view.shapes, coefficients, strict=True)
-        )
-    )
+
+    jobs = []
+    for index, demand in enumerate(view.demands):
+        modes = []
+        alternatives = zip(view.shapes[index], values[index].tolist(), strict=True)
+        for alternative, (shape, value) in enumerate(alternatives):
+            if shape.length <= demand.period and _fits(shape, capacity):
+                scaled = rounded(as_decimal(value) * scale)
+                modes.append(Mode(alternative, shape.length, _intervals_by_pool(shape), scaled))
+        jobs.append(Job(index, demand.period, demand.jitter, demand.mandatory, tuple(modes)))
+
     # The order of its variables steers CP-SAT, so it must not be that of the user's list.
-    served = tuple(jobs[index] for index in view.canonical_order if jobs[index].modes)
-    return JobSet(served, view.hyperperiod, view.wraps, minimises, tuple(capacity), scale)
+    servable = tuple(jobs[index] for index in view.canonical_order if jobs[index].modes)
+    return JobSet(servable, view.hyperperiod, view.wraps, minimises, tuple(capacity), scale)
 
 
 def as_decimal(value: float) -> Fraction:
@@ -119,6 +124,7 @@ def integer_scale(values: Sequence[float]) -> int:
     # Floats would overflow beside a scale of hundreds of digits.
     if sum(abs(as_decimal(coefficient)) for coefficient in values) * scale <= MAX_SCALED_TOTAL:
         return scale
+
     total = sum(abs(coefficient) for coefficient in values)
     return int(10 ** max(0, math.floor(math.log10(MAX_SCALED_TOTAL / max(total, 1e-12)))))
 
@@ -129,9 +135,11 @@ def _fits(shape: Shape, capacity: list[int]) -> bool:
 
 
 def max_overlap(spans: Segments) -> int:
-    """Return the most intervals that share a slot."""
+    """Return the largest number of intervals that share a slot."""
+    # In one slot, ends sort before begins, so intervals that only touch do not overlap.
+    events = [(begin, 1) for begin, _ in spans] + [(end, -1) for _, end in spans]
     level = peak = 0
-    for _, step in sorted([(b, 1) for b, _ in spans] + [(e, -1) for _, e in spans]):
+    for _, step in sorted(events):
         level += step
         peak = max(peak, level)
     return peak

@@ -1,6 +1,14 @@
 """Estimates of model sizes, by which methods refuse an instance and `auto` selects one.
 
-None of them needs the search for candidate protocols.
+A timetable has three main methods. `windows` is a CP-SAT model with a start for every repetition,
+whose size is its number of interval variables. `strict` has one start (phase) per demand, and a
+constraint for each pair of alternatives (candidate protocols). `lns` is a large neighbourhood
+search, which keeps a table of the free qubits of every pool in every slot.
+
+A `refuses_*` function returns the reason why a method cannot be used, or `None` if it can. A
+`fits_*` function returns the reason why `auto` should choose the method, or `None` if it should
+not. None of them needs the slow search for candidate protocols. Rigid tasks are workloads that
+state their qubit usage directly, and so have no such search.
 """
 
 from collections.abc import Callable
@@ -8,6 +16,7 @@ from collections.abc import Callable
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 
+# All limits are tuning values.
 MAX_TABLE_CELLS = 50_000_000
 """Largest table of free qubits, in pools times slots."""
 MAX_QUICK_TASKS = 100
@@ -15,31 +24,33 @@ MAX_QUICK_TASKS = 100
 MAX_INTERVALS = 150_000
 """Most interval variables in the CP-SAT model of `windows`."""
 SMALL_MODEL_INTERVALS = 40_000
-"""Intervals up to which the model with windows is the first choice."""
+"""Intervals up to which `windows` is the first choice."""
 LNS_MIN_DEMANDS, LNS_MIN_INTERVALS = 25, 10_000
 """Demands and intervals from which large neighbourhood search beats a single model."""
 INITIAL_NEIGHBOURHOOD = 12
 """Demands that the first round of large neighbourhood search frees."""
 MAX_PAIRS = 1_000_000
-"""Most pairs of alternatives that are compared phase by phase."""
+"""Most pairs of alternatives in the CP-SAT model of `strict`."""
 MAX_EDF_DEMANDS, MAX_EDF_SLOTS = 300, 20_000
-"""Sizes up to which earliest deadline first runs in the periods of a timetable."""
+"""Most demands, and longest hyperperiod, for the baseline earliest deadline first (EDF)."""
 MAX_PLAIN_TASKS, MAX_PLAIN_DEMANDS, MAX_PLAIN_INTERVALS = 30, 12, 20_000
-"""The same in the published setting: rates count attempts, or generations have one length."""
+"""Limits for EDF as published, where rates count attempts or all generations have one length."""
 _INTERVALS_PER_PROTOCOL = 12
-"""Rough number of intervals that a candidate protocol has on scarce pools."""
+"""Rough number of interval variables for one repetition of a candidate protocol."""
+
 Refusal = Callable[[EntanglementScheduling], str | None]
+"""Returns why a method cannot solve an instance, or `None` if it can."""
 
 
 def estimate_intervals(instance: EntanglementScheduling) -> int:
-    """Return about how many intervals a model with windows has."""
+    """Return about how many interval variables the model of `windows` has."""
     view = instance.view
-    counts = [view.hyperperiod // demand.period for demand in view.demands]
+    repetitions = [view.hyperperiod // demand.period for demand in view.demands]
     if view.is_rigid:
-        held = [len(shapes[0].pool) for shapes in view.shapes]
+        per_repetition = [len(shapes[0].pool) for shapes in view.shapes]
     else:
-        held = [_INTERVALS_PER_PROTOCOL * instance.protocols.most] * len(counts)
-    return sum(count * segments for count, segments in zip(counts, held, strict=True))
+        per_repetition = [_INTERVALS_PER_PROTOCOL * instance.protocols.most] * len(repetitions)
+    return sum(count * size for count, size in zip(repetitions, per_repetition, strict=True))
 
 
 def suits_edf(instance: EntanglementScheduling) -> bool:
@@ -47,18 +58,19 @@ def suits_edf(instance: EntanglementScheduling) -> bool:
     view = instance.view
     if view.hyperperiod > MAX_EDF_SLOTS:
         return False
+
     demands = len(view.demands)
     intervals = estimate_intervals(instance)
     if view.counts_pairs:
         return demands <= MAX_EDF_DEMANDS and intervals <= MAX_INTERVALS
-    most = MAX_PLAIN_TASKS if view.is_rigid else MAX_PLAIN_DEMANDS
-    return demands <= most and intervals <= MAX_PLAIN_INTERVALS
+    max_demands = MAX_PLAIN_TASKS if view.is_rigid else MAX_PLAIN_DEMANDS
+    return demands <= max_demands and intervals <= MAX_PLAIN_INTERVALS
 
 
 def estimate_pairs(instance: EntanglementScheduling) -> int:
     """Return how many pairs of alternatives there may be."""
-    most = 1 if instance.view.is_rigid else instance.protocols.most
-    return (most * len(instance.view.demands)) ** 2 // 2
+    alternatives_per_demand = 1 if instance.view.is_rigid else instance.protocols.most
+    return (alternatives_per_demand * len(instance.view.demands)) ** 2 // 2
 
 
 def refusing_budget(refuses: Refusal) -> Refusal:
@@ -80,8 +92,9 @@ def timetables_only(refuses: Refusal) -> Refusal:
     def extended(instance: EntanglementScheduling) -> str | None:
         if instance.workload.kind == "requests":
             return "random requests have no timetable; use the method `exchange`"
-        why = "it plans a timetable, and `mode` is `reservations`"
-        return why if instance.mode == "reservations" else refuses(instance)
+        if instance.mode == "reservations":
+            return "it plans a timetable, and `mode` is `reservations`"
+        return refuses(instance)
 
     return extended
 
@@ -122,10 +135,9 @@ def refuses_operations(instance: EntanglementScheduling) -> str | None:
             "success probability is not additive over operations; `windows` chooses among "
             "candidate protocols"
         )
-    if (
-        _INTERVALS_PER_PROTOCOL * sum(view.hyperperiod // demand.period for demand in view.demands)
-        > MAX_INTERVALS
-    ):
+
+    repetitions = sum(view.hyperperiod // demand.period for demand in view.demands)
+    if _INTERVALS_PER_PROTOCOL * repetitions > MAX_INTERVALS:
         return "there are too many repetitions; `lns` plans them with candidate protocols"
     return None
 
@@ -141,7 +153,7 @@ def is_quick(instance: EntanglementScheduling) -> bool:
 
 
 def has_many_demands(instance: EntanglementScheduling) -> bool:
-    """Return whether a local search may improve on what one model has found."""
+    """Return whether `lns` may improve on a single model: many demands, and no qubit budget."""
     return len(instance.view.demands) > INITIAL_NEIGHBOURHOOD and not instance.view.network.spare
 
 
@@ -159,9 +171,9 @@ def fits_strict(instance: EntanglementScheduling) -> str | None:
         return None
     if all(demand.jitter == 0 for demand in instance.view.demands):
         return "jitter is zero, so only the phases have to be chosen"
-    if estimate_intervals(instance) > SMALL_MODEL_INTERVALS and not table_fits_memory(
-        instance.view
-    ):
+
+    is_large_for_windows = estimate_intervals(instance) > SMALL_MODEL_INTERVALS
+    if is_large_for_windows and not table_fits_memory(instance.view):
         return "the hyperperiod is long, and phases do not depend on it"
     return None
 

@@ -1,11 +1,19 @@
 """The utilisation LP with clique cuts, whose duals certify the root bound or infeasibility.
 
-x_ja is the fraction of demand j, of period p_j, that its alternative (protocol) a serves:
+The LP ignores start times, and limits only the mean use of each pool of qubits. Pool 2v is the
+communication qubits of node v, and pool 2v + 1 its storage qubits. Demand j runs once per period of
+p_j slots. Its alternative (candidate protocol) a has the value v_ja, and takes busy_jaq qubit-slots
+of pool q. With x_ja as the fraction of demand j that alternative a serves:
 
     maximise    sum v_ja x_ja
     subject to  sum (busy_jaq / p_j) x_ja <= C_q   for each pool q of C_q qubits
                 sum_a x_ja <= 1                    for each demand (= 1 if mandatory)
                 sum_{j in K, a} x_ja <= 1          for each clique K of conflicting demands
+
+Two demands conflict if no schedule has both. The duals of the pools, which certificates call
+`price`, also suggest two further bounds. The knapsack bound admits demands integrally on one pool.
+The node-use bound charges each demand the least qubit time that any protocol needs, so it is not
+limited to the candidates. `table` is always the `Alternatives` of all demands, one per LP column.
 """
 
 from collections.abc import Iterator
@@ -44,6 +52,9 @@ DUAL_SCALES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0)
 """Multiples of the LP duals tried in the node-use bound, whose protocols may need less time."""
 KNAPSACK_POOLS = 4
 """Number of pools, by decreasing dual value, whose knapsack bound is tried."""
+ZERO_TOLERANCE = 1e-9
+"""LP values up to this count as zero."""
+
 Cliques = tuple[tuple[int, ...], ...]
 
 
@@ -66,26 +77,30 @@ NO_BOUND = CertifiedBound()
 def root_bound(view: View, run: Run) -> CertifiedBound:
     """Return the best verifiable bound without branching, or a certificate of infeasibility."""
     table = alternatives_of(view)
-    impossible = _unserved_certificate(view, table)
-    if impossible is not None:
-        return CertifiedBound(impossible, infeasible=True)
-    pairs = find_conflicts(view)
+
+    # The mandatory demands are infeasible if one has no protocol, two conflict, or all overload.
+    unserved = _unserved_certificate(view, table)
+    if unserved is not None:
+        return CertifiedBound(unserved, infeasible=True)
+
+    conflicts = find_conflicts(view)
     mandatory = [demand.mandatory for demand in view.demands]
-    for first, second in pairs:
+    for first, second in conflicts:
         if mandatory[first] and mandatory[second]:
             return CertifiedBound(ConflictCertificate(first=first, second=second), infeasible=True)
-    cliques = clique_cover(pairs)
+
+    cliques = clique_cover(conflicts)
     if any(mandatory):
-        excess = _overload_certificate(view, table, run)
-        if excess is not None:
-            return CertifiedBound(excess, infeasible=True, cliques=cliques)
+        overloaded = _overload_certificate(view, table, run)
+        if overloaded is not None:
+            return CertifiedBound(overloaded, infeasible=True, cliques=cliques)
+
     if view.instance.objective == "latency":
         return _latency_bound(view, cliques)
+
     utilisation, fractional = solve_utilisation_lp(view, table, cliques, run)
-    best = min(
-        [*_stronger_certificates(view, table, utilisation), utilisation],
-        key=lambda option: option.value,
-    )
+    certificates = [*_stronger_certificates(view, utilisation), utilisation]
+    best = min(certificates, key=lambda certificate: certificate.value)
     return CertifiedBound(best, best.value, cliques=cliques, fractional=fractional)
 
 
@@ -98,6 +113,7 @@ def any_protocol_bound(view: View, run: Run) -> CertifiedBound:
         value = chain_bound(view)
         certificate = None if value is None else ChainCertificate(value=value)
         return CertifiedBound(certificate, value)
+
     utilisation, _ = solve_utilisation_lp(view, alternatives_of(view), (), run)
     certificates = [utilisation] if view.is_rigid else _node_use_certificates(view, utilisation)
     best = min(certificates, key=lambda option: option.value, default=None)
@@ -110,16 +126,21 @@ def clique_cover(pairs: list[tuple[int, int]]) -> Cliques:
     for first, second in pairs:
         adjacency.setdefault(first, set()).add(second)
         adjacency.setdefault(second, set()).add(first)
+
     cliques: list[tuple[int, ...]] = []
     covered: set[tuple[int, int]] = set()
     for first, second in pairs:
         if (first, second) in covered:
             continue
-        members, common = [first, second], adjacency[first] & adjacency[second]
+
+        # Grow the edge by the common neighbour that keeps the most common neighbours.
+        members = [first, second]
+        common = adjacency[first] & adjacency[second]
         while common:
             member = max(common, key=lambda vertex: (len(adjacency[vertex] & common), -vertex))
             members.append(member)
             common &= adjacency[member]
+
         members.sort()
         covered |= {(a, b) for a in members for b in members if a < b}
         cliques.append(tuple(members))
@@ -127,6 +148,7 @@ def clique_cover(pairs: list[tuple[int, int]]) -> Cliques:
 
 
 def _unserved_certificate(view: View, table: Alternatives) -> UnservedCertificate | None:
+    """Return a certificate that a mandatory demand has no usable alternative, if there is one."""
     served = set(table.demand.tolist())
     for index, demand in enumerate(view.demands):
         if demand.mandatory and index not in served:
@@ -137,26 +159,35 @@ def _unserved_certificate(view: View, table: Alternatives) -> UnservedCertificat
 def solve_utilisation_lp(
     view: View, table: Alternatives, cliques: Cliques, run: Run
 ) -> tuple[UtilisationCertificate, dict[tuple[int, int], float]]:
-    """Return the LP's dual certificate and primal solution; the duals are 0 if the solve fails."""
-    pools, rows = len(view.pools), len(view.demands)
-    mandatory = np.array([1.0 if demand.mandatory else -np.inf for demand in view.demands])
-    duals, clique_duals = np.zeros(pools), np.zeros(len(cliques))
+    """Return the LP's dual certificate, and its non-zero x by (demand, alternative).
+
+    If the solve fails, the duals are zero, which still gives a valid bound.
+    """
+    pools, demands = len(view.pools), len(view.demands)
+    duals = np.zeros(pools)
+    clique_duals = np.zeros(len(cliques))
     fractional: dict[tuple[int, int], float] = {}
+
     if len(table.demand):
+        # The rows are the pools, then the demands, then the cliques.
+        demand_lower = np.array([1.0 if demand.mandatory else -np.inf for demand in view.demands])
         row_lower = np.concatenate(
-            [np.full(pools, -np.inf), mandatory, np.full(len(cliques), -np.inf)]
+            [np.full(pools, -np.inf), demand_lower, np.full(len(cliques), -np.inf)]
         )
-        row_upper: FloatArray = np.concatenate([view.capacity, np.ones(rows + len(cliques))])
-        matrix, ones = pool_matrix(view, table, cliques), np.ones(len(table.demand))
-        outcome = solve_pool_lp(view, -table.value, matrix, (row_lower, row_upper), ones, run)
+        row_upper: FloatArray = np.concatenate([view.capacity, np.ones(demands + len(cliques))])
+        matrix = pool_matrix(view, table, cliques)
+        upper = np.ones(len(table.demand))
+        outcome = solve_pool_lp(view, -table.value, matrix, (row_lower, row_upper), upper, run)
+
+        # The solver minimises the negated value, so its duals have the opposite sign.
         if outcome.duals is not None:
             duals = np.maximum(0.0, -outcome.duals[:pools])
-            clique_duals = np.maximum(0.0, -outcome.duals[pools + rows :])
+            clique_duals = np.maximum(0.0, -outcome.duals[pools + demands :])
         if outcome.values is not None:
-            fractional = {
-                (int(table.demand[a]), int(table.index[a])): float(outcome.values[a])
-                for a in np.flatnonzero(outcome.values > 1e-9).tolist()
-            }
+            for column in np.flatnonzero(outcome.values > ZERO_TOLERANCE).tolist():
+                key = int(table.demand[column]), int(table.index[column])
+                fractional[key] = float(outcome.values[column])
+
     return _utilisation_certificate(view, table, duals, cliques, clique_duals), fractional
 
 
@@ -164,50 +195,56 @@ def solve_pool_lp(
     view: View,
     cost: FloatArray,
     matrix: Any,
-    rows: tuple[Any, Any],
+    row_bounds: tuple[Any, Any],
     column_upper: FloatArray,
     run: Run,
 ) -> Outcome:
-    """Minimise an LP over non-negative x whose first rows are the pools, within the qubit budget.
+    """Minimise `cost` over non-negative x, for a sparse `matrix` whose first rows are the pools.
 
-    Each node's capacity counts all spare qubits, so a further column takes away those that it does
-    not get. The outcome has neither these columns nor the row of their sum.
+    A qubit budget has S spare qubits that may go to any of the n nodes, and `view.capacity` counts
+    all of them at every node. The LP therefore gets a column 0 <= w_v <= S for the spare qubits
+    that node v does not receive, and the row sum_v w_v >= (n - 1) S. The outcome has neither.
     """
     from scipy import sparse
 
     from planner.solvers.engines.highs import solve_lp
 
-    spare, nodes = view.network.spare, len(view.network.names)
+    row_lower, row_upper = row_bounds
+    spare = view.network.spare
     if not spare:
-        return solve_lp(cost, matrix, *rows, np.zeros(len(cost)), column_upper, run=run)
+        column_lower = np.zeros(len(cost))
+        return solve_lp(cost, matrix, row_lower, row_upper, column_lower, column_upper, run=run)
+
+    # Column w_v has a 1 in row 2v, the communication pool of node v.
+    nodes = len(view.network.names)
     withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, ::2]
     matrix = sparse.block_array([[matrix, withheld], [None, np.ones((1, nodes))]], format="csc")
-    rows = np.append(rows[0], (nodes - 1) * spare), np.append(rows[1], np.inf)
-    cost, column_upper = (
-        np.append(cost, np.zeros(nodes)),
-        np.append(column_upper, np.full(nodes, spare)),
-    )
-    outcome = solve_lp(cost, matrix, *rows, np.zeros(len(cost)), column_upper, run=run)
+    row_lower = np.append(row_lower, (nodes - 1) * spare)
+    row_upper = np.append(row_upper, np.inf)
+    cost = np.append(cost, np.zeros(nodes))
+    column_lower = np.zeros(len(cost))
+    column_upper = np.append(column_upper, np.full(nodes, spare))
+
+    outcome = solve_lp(cost, matrix, row_lower, row_upper, column_lower, column_upper, run=run)
     values = None if outcome.values is None else outcome.values[:-nodes]
-    return replace(
-        outcome, values=values, duals=None if outcome.duals is None else outcome.duals[:-1]
-    )
+    duals = None if outcome.duals is None else outcome.duals[:-1]
+    return replace(outcome, values=values, duals=duals)
 
 
 def _utilisation_certificate(
     view: View, table: Alternatives, duals: Any, cliques: Cliques, clique_duals: Any
 ) -> Any:
     """Return the certificate of a dual solution, without the cliques whose dual is zero."""
-    used = np.flatnonzero(clique_duals > 0).tolist()
-    kept = tuple(cliques[index] for index in used)
-    value = dual_bound(view, duals, kept, clique_duals[used], table)
+    binding = np.flatnonzero(clique_duals > 0).tolist()
+    binding_cliques = tuple(cliques[index] for index in binding)
+    value = dual_bound(view, duals, binding_cliques, clique_duals[binding], table)
     return UtilisationCertificate(
-        value=value, price=duals, cliques=kept, clique_price=clique_duals[used]
+        value=value, price=duals, cliques=binding_cliques, clique_price=clique_duals[binding]
     )
 
 
 def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
-    """Return the rows of pools, demands and cliques over the alternatives, sparse."""
+    """Return the LP's sparse constraint matrix, (pools + demands + cliques, alternatives)."""
     from scipy import sparse
 
     columns, demands = len(table.demand), len(view.demands)
@@ -215,21 +252,23 @@ def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     by_demand = sparse.csr_array(
         (np.ones(columns), (table.demand, np.arange(columns))), (demands, columns)
     )
-    member = sparse.lil_array((len(cliques), demands))
+
+    # The row of a clique is the sum of the rows of its demands.
+    membership = sparse.lil_array((len(cliques), demands))
     for row, clique in enumerate(cliques):
-        member[row, list(clique)] = 1.0
-    return sparse.vstack([use, by_demand, member.tocsr() @ by_demand], format="csc")
+        membership[row, list(clique)] = 1.0
+    return sparse.vstack([use, by_demand, membership.tocsr() @ by_demand], format="csc")
 
 
-def _stronger_certificates(view: View, table: Alternatives, utilisation: Any) -> Iterator[Any]:
-    """Yield node-use bounds that match the LP's, as their scope is wider, and tighter knapsacks."""
-    yield from (
-        option
-        for option in _node_use_certificates(view, utilisation)
-        if option.value <= utilisation.value
-    )
-    order = np.argsort(-utilisation.price * view.capacity, kind="stable")[:KNAPSACK_POOLS].tolist()
-    for pool in order:
+def _stronger_certificates(view: View, utilisation: Any) -> Iterator[Any]:
+    """Yield the certificates that are preferable to the LP's certificate `utilisation`."""
+    # A node-use bound wins a tie, since it holds for all protocols.
+    for certificate in _node_use_certificates(view, utilisation):
+        if certificate.value <= utilisation.value:
+            yield certificate
+
+    by_dual_value = np.argsort(-utilisation.price * view.capacity, kind="stable")
+    for pool in by_dual_value[:KNAPSACK_POOLS].tolist():
         if utilisation.price[pool] > 0:
             value = knapsack_bound(view, pool)
             if value is not None and value < utilisation.value:
@@ -252,19 +291,19 @@ def _overload_certificate(view: View, table: Alternatives, run: Run) -> Overload
     """
     from scipy import sparse
 
+    pools, demands = len(view.pools), len(view.demands)
     mandatory = np.array([demand.mandatory for demand in view.demands])
     columns = np.flatnonzero(mandatory[table.demand])
-    full = pool_matrix(view, table, ())
-    pools = len(view.pools)
-    used = full[:, columns].tocsc()
-    grow = sparse.csc_array(
-        np.concatenate([-view.capacity, np.zeros(len(view.demands))]).reshape(-1, 1)
-    )
-    matrix = sparse.hstack([used, grow], format="csc")
+
+    # Minimise the last variable, g, subject to (use of pool q) - g C_q <= 0.
+    usage = pool_matrix(view, table, ())[:, columns].tocsc()
+    growth = sparse.csc_array(np.concatenate([-view.capacity, np.zeros(demands)]).reshape(-1, 1))
+    matrix = sparse.hstack([usage, growth], format="csc")
     row_lower = np.concatenate([np.full(pools, -np.inf), np.where(mandatory, 1.0, 0.0)])
-    row_upper = np.concatenate([np.zeros(pools), np.ones(len(view.demands))])
+    row_upper = np.concatenate([np.zeros(pools), np.ones(demands)])
     cost = np.append(np.zeros(len(columns)), 1.0)
     column_upper = np.append(np.ones(len(columns)), np.inf)
+
     outcome = solve_pool_lp(view, cost, matrix, (row_lower, row_upper), column_upper, run)
     if outcome.duals is None or outcome.objective is None or outcome.objective <= 1.0:
         return None

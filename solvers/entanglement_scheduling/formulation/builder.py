@@ -1,4 +1,12 @@
-"""The builders of `planner.formulate`: names and decoding of `timetable` and `reservations`."""
+"""The builders of `planner.formulate`, which hand a solver model to the user for extension.
+
+`CP` gives the CP-SAT model of a periodic timetable (see `timetable`), and `ILP` the PuLP model of
+standing reservations (see `reservations`). Each builder labels the variables with the names of
+demands and nodes, and supplies a function that decodes a solution into a plan.
+
+Both models only choose among candidates that were computed beforehand, without the user's added
+constraints. If a solution rejects a demand, a warning says how to obtain other candidates.
+"""
 
 from functools import partial
 from typing import Any
@@ -12,61 +20,93 @@ from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import ReservationPlan, SchedulePlan
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
+from planner.models.entanglement_scheduling.view import View
 from planner.solvers.engines.names import name_variables
 from planner.solvers.engines.pulp_arrays import put_values
 from planner.solvers.entanglement_scheduling.common import sizes
 from planner.solvers.entanglement_scheduling.common.answers import other_mode_warnings, plan_of
-from planner.solvers.entanglement_scheduling.common.jobs import jobs_of, max_overlap
+from planner.solvers.entanglement_scheduling.common.jobs import JobSet, jobs_of, max_overlap
 from planner.solvers.entanglement_scheduling.formulation import reservations
 from planner.solvers.entanglement_scheduling.formulation.timetable import add_admission, build_model
+from planner.solvers.entanglement_scheduling.formulation.timetable_variables import IntervalModel
 from planner.solvers.formulation import Builder, Formulation
 
 
 def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
+    """Return the CP-SAT model of a timetable, with variables labelled by demand."""
     view = instance.view
     jobs = jobs_of(view)
+    # The user's constraints may distinguish demands that are otherwise interchangeable.
     cp = build_model(jobs, break_symmetry=False)
     admitted = add_admission(cp, view)
 
     protocol: dict[tuple[str, int], Any] = {}
-    chosen_start: dict[tuple[str, int], Any] = {}
+    start_variable: dict[tuple[str, int], Any] = {}
     start: dict[tuple[str, int], Any] = {}
-    nodes = view.network.names
-    memories: dict[tuple[str, str], Any] = {(j, node): 0 for j in admitted for node in nodes}
-    route: dict[tuple[str, int], tuple[str, ...]] = {}
     for job, literals, starts in zip(jobs.jobs, cp.admit, cp.start, strict=True):
         name = view.demands[job.demand].name
         for mode, literal in zip(job.modes, literals, strict=True):
             protocol[name, mode.alternative] = literal
-            for pool, spans in mode.held:
-                memories[name, nodes[view.pool_node[pool]]] += max_overlap(spans) * literal
-            if not view.is_rigid:
-                source, _, _ = view.demands[job.demand].ends_and_fidelity
-                links = view.candidates_of(job.demand)[mode.alternative].path
-                passed = nodes_on(view.network, list(links), source)
-                route[name, mode.alternative] = tuple(nodes[node] for node in passed)
-        chosen_start |= {(name, repetition): variable for repetition, variable in enumerate(starts)}
-        for repetition in range(jobs.hyperperiod // job.period):
-            is_chosen = repetition < len(starts)
-            later = repetition * job.period
-            start[name, repetition] = starts[repetition] if is_chosen else starts[0] + later
 
-    variables = name_variables({"admitted": admitted, "protocol": protocol, "start": chosen_start})
+        # A strictly periodic job has a variable only for its first start.
+        for repetition in range(jobs.hyperperiod // job.period):
+            if repetition < len(starts):
+                start[name, repetition] = start_variable[name, repetition] = starts[repetition]
+            else:
+                start[name, repetition] = starts[0] + repetition * job.period
+
+    variables = name_variables(
+        {"admitted": admitted, "protocol": protocol, "start": start_variable}
+    )
+    scope = "every schedule"
+    if not view.is_rigid:
+        scope += " of the candidate protocols"
     return Formulation(
         library="cpsat",
         model=cp.model,
-        variables=variables | {"start": start, "memories": memories},
-        data={"route": route},
+        variables=variables | {"start": start, "memories": _peak_memories(view, cp)},
+        data={"route": _protocol_routes(view, jobs)},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),
         scale=1 / jobs.scale,
         accuracy="exact" if view.is_rigid else "restriction",
-        scope="every schedule" + ("" if view.is_rigid else " of the candidate protocols"),
+        scope=scope,
         bound_scope=search_scope(view),
         decode=lambda values: plan_of(view, cp.starts(values)),
         warnings=partial(other_mode_warnings, instance, "a timetable", "reservations"),
         _fixed_choices=partial(_fixed_periods, instance),
     )
+
+
+def _peak_memories(view: View, cp: IntervalModel) -> dict[tuple[str, str], Any]:
+    """Return by (demand, node) the chosen protocol's peak qubits, summed over the node's pools."""
+    nodes = view.network.names
+    memories: dict[tuple[str, str], Any] = {
+        (demand.name, node): 0 for demand in view.demands for node in nodes
+    }
+    for job, literals in zip(cp.jobs.jobs, cp.admit, strict=True):
+        name = view.demands[job.demand].name
+        for mode, literal in zip(job.modes, literals, strict=True):
+            for pool, spans in mode.held:
+                memories[name, nodes[view.pool_node[pool]]] += max_overlap(spans) * literal
+    return memories
+
+
+def _protocol_routes(view: View, jobs: JobSet) -> dict[tuple[str, int], tuple[str, ...]]:
+    """Return by (demand, alternative) the nodes of the protocol's route; rigid tasks have none."""
+    if view.is_rigid:
+        return {}
+
+    routes = {}
+    for job in jobs.jobs:
+        demand = view.demands[job.demand]
+        source, _, _ = demand.ends_and_fidelity
+        for mode in job.modes:
+            links = view.candidates_of(job.demand)[mode.alternative].path
+            nodes = nodes_on(view.network, list(links), source)
+            names = tuple(view.network.names[node] for node in nodes)
+            routes[demand.name, mode.alternative] = names
+    return routes
 
 
 def _fixed_periods(
@@ -75,6 +115,7 @@ def _fixed_periods(
     """Warn that a rejected demand may need another period, or a detour that was left out."""
     if plan is not None and len(plan.demand) == len(instance.view.demands):
         return None
+
     if instance._is_fitted and not instance.protocols.widened:
         field = "protocols.widened"
         cause = "The model has no detours or distillation, which would make it too large."
@@ -83,6 +124,7 @@ def _fixed_periods(
         cause = "Periods and routes were chosen before the constraints, and others may serve more."
     else:
         return None
+
     fix = (
         "Where you can, remove links or set a demand's `mandatory` in the instance instead. "
         "A number in `protocols.routes` lets long detours distil too."
@@ -98,15 +140,19 @@ def _with_detours(instance: EntanglementScheduling) -> EntanglementScheduling:
     """Return the instance with detours and distillation, unless their model would be too large."""
     if not instance._is_fitted or instance.protocols.widened:
         return instance
+
     widened = instance._with_chosen("protocols", widened=True)
     view = widened.view
-    intervals = sum(
-        view.hyperperiod // demand.period * len(shape.pool)
-        for demand, shapes in zip(view.demands, view.shapes, strict=True)
-        for shape in shapes
-    )
-    pairs = sum(map(len, view.shapes)) ** 2 // 2
-    return widened if intervals <= sizes.MAX_INTERVALS and pairs <= sizes.MAX_PAIRS else instance
+    intervals = 0
+    for demand, shapes in zip(view.demands, view.shapes, strict=True):
+        repetitions = view.hyperperiod // demand.period
+        intervals += repetitions * sum(len(shape.pool) for shape in shapes)
+    alternatives = sum(map(len, view.shapes))
+    pairs = alternatives**2 // 2
+
+    if intervals <= sizes.MAX_INTERVALS and pairs <= sizes.MAX_PAIRS:
+        return widened
+    return instance
 
 
 CP = Builder(
@@ -120,20 +166,26 @@ CP = Builder(
 def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
     """Return the ILP of standing reservations, with values scaled to at most 1."""
     view = instance.view
-    network, value = view.network, demand_values(view)
+    value = demand_values(view)
     scale = float(value.max()) or 1.0
     ilp = reservations.build_model(view, value / scale)
-    candidates = {(j, k): each for j, own in ilp.candidates.items() for k, each in enumerate(own)}
+
+    candidates = {}
+    for name, of_demand in ilp.candidates.items():
+        for index, candidate in enumerate(of_demand):
+            candidates[name, index] = candidate
 
     def decode(values: FloatArray) -> ReservationPlan:
         put_values(ilp.model, values)
-        taken = (each for key, each in candidates.items() if ilp.candidate[key].value() > 0.5)
-        return ReservationPlan(reservations=tuple(x for each in taken for x in each.reservations))
+        chosen = [
+            reservation
+            for key, candidate in candidates.items()
+            if ilp.candidate[key].value() > 0.5
+            for reservation in candidate.reservations
+        ]
+        return ReservationPlan(reservations=tuple(chosen))
 
-    def route(candidate: Candidate) -> tuple[str, ...]:
-        paths = (nodes_of(view, x)[:: -1 if x.reverse else 1] for x in candidate.reservations)
-        return tuple(dict.fromkeys(network.names[node] for path in paths for node in path))
-
+    routes = {key: _candidate_nodes(view, candidate) for key, candidate in candidates.items()}
     variables = name_variables(
         {"admitted": ilp.admitted, "candidate": ilp.candidate, "qubits": ilp.qubits}
     )
@@ -142,7 +194,7 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
         model=ilp.model,
         variables=variables | {"memories": ilp.memories},
         constraints=ilp.constraints,
-        data={"route": {key: route(each) for key, each in candidates.items()}},
+        data={"route": routes},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),
         scale=scale,
@@ -155,6 +207,17 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
     )
 
 
+def _candidate_nodes(view: View, candidate: Candidate) -> tuple[str, ...]:
+    """Return the distinct nodes on a candidate's routes, each read from the demand's source."""
+    nodes: list[int] = []
+    for reservation in candidate.reservations:
+        path = nodes_of(view, reservation)
+        if reservation.reverse:
+            path = path[::-1]
+        nodes += path
+    return tuple(dict.fromkeys(view.network.names[node] for node in nodes))
+
+
 def _fixed_routes(
     instance: EntanglementScheduling, plan: ReservationPlan | None
 ) -> PlanWarning | None:
@@ -163,6 +226,7 @@ def _fixed_routes(
     serves_all = plan is not None and len(plan.demand) == len(instance.view.demands)
     if serves_all or "auto" not in (rules.routes, rules.reservation_routes):
         return None
+
     message = (
         "The routes were chosen without the added constraints, and others may serve more. Set "
         "`protocols.routes` to a number, such as 20."

@@ -1,13 +1,18 @@
 """The RCPSP of the method `operations`, in which single operations have free times, for CP-SAT.
 
-A demand generates one pair on each link of its route, and swaps at each inner node. Repetitions are
-strictly periodic and have one lane. The constraints have no names, as no user receives this model.
+A demand generates one entangled pair on each link of its route, and swaps at each inner node. Each
+of the pair's two qubits (halves) waits at its node until it is swapped or delivered, and decoheres
+meanwhile. The protocol repeats strictly periodically, with one lane (no parallel copies). The
+constraints have no names, as no user receives this model.
+
+Fidelity F is tracked by the Werner parameter w = (4 F - 1) / 3. Swaps multiply it, so the loss
+-ln w is a sum over links, waits and swaps, and its limit is a linear constraint.
 
 Sets and data
-    j, r        demands, and the candidate routes of each
+    j, r        demands, which need the Werner parameter w_j, and the candidate routes of each
     l, o        links of a route, and their settings, with d_o slots, success p_o and Werner
                 parameter w_o
-    q           pools of C_q qubits
+    q           pools of C_q qubits: 2v for communication at node v, and 2v + 1 for storage
 
 Variables
     used        u_r in {0, 1}
@@ -28,9 +33,8 @@ Constraints
 """
 
 import math
-from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.protocols.physics import herald_loss
@@ -59,33 +63,44 @@ class RouteVariables:
     links: tuple[int, ...]
     nodes: tuple[int, ...]
     used: Any
+    """Literal: whether the demand takes this path."""
     start: list[Any]
-    """Per link."""
+    """Per link, the first slot of its generation."""
     setting: list[list[Any]]
-    """Per link and setting."""
+    """Per link, the literal of each setting."""
     swap: list[Any]
     """Start of the swap at each inner node."""
     end: Any
+    """Slot in which the pair is delivered."""
     halves: list[tuple[Half, Half]]
     """Per link, at the node nearer to the source first."""
 
 
+class _Generation(NamedTuple):
+    """The variables of one link's generation, in slots."""
+
+    start: Any
+    duration: Any
+    end: Any
+
+
 class OperationModel:
-    """The CP-SAT model, built route by route."""
+    """The CP-SAT model, built route by route; a half may wait `max_wait` slots, or any if None."""
 
     def __init__(self, view: View, max_wait: int | None) -> None:
-        cp_model = load_cp_model()
-
-        self.view, self.max_wait = view, max_wait
-        self.model = cp_model.CpModel()
+        self.view = view
+        self.max_wait = max_wait
+        self.model = load_cp_model().CpModel()
         self.routes: list[RouteVariables] = []
-        self._spans: dict[int, list[Any]] = {}
+        self._intervals_by_pool: dict[int, list[Any]] = {}
 
     def add_route(
         self, demand: int, links: tuple[int, ...], nodes: tuple[int, ...]
     ) -> RouteVariables:
-        """Add a path that may serve a demand."""
-        model, view, period = self.model, self.view, self.view.demands[demand].period
+        """Add a path that may serve a demand, with the constraints 1 to 4."""
+        model, view = self.model, self.view
+        period = view.demands[demand].period
+
         used = model.new_bool_var("")
         start = [model.new_int_var(0, period - 1, "") for _ in links]
         swap = [model.new_int_var(0, period, "") for _ in links[1:]]
@@ -97,44 +112,12 @@ class OperationModel:
         ]
         route = RouteVariables(demand, links, nodes, used, start, setting, swap, end, halves)
 
-        loss = list(self._add_precedences(route))
-        self._add_fidelity(route, loss)
+        losses = self._add_precedences(route)
+        self._add_fidelity(route, losses)
         if view.counts_pairs:
             self._add_success(route)
         self.routes.append(route)
         return route
-
-    def _add_fidelity(self, route: RouteVariables, loss: list[Any]) -> None:
-        """(3) Limit the terms of -ln w, together with the noise of the swaps."""
-        swap_loss = math.ceil(len(route.swap) * self.view.network.physics.swap_noise * LOG_SCALE)
-        min_fidelity = self.view.demands[route.demand].min_fidelity
-        assert min_fidelity is not None
-        # A fidelity of 1/4 is that of pure noise, and needs no constraint.
-        if 4 * min_fidelity > 1:
-            budget = math.floor(-math.log((4 * min_fidelity - 1) / 3) * LOG_SCALE)
-            self.model.add(sum(loss) + swap_loss <= budget).only_enforce_if(route.used)
-
-    def _add_success(self, route: RouteVariables) -> None:
-        """(4) Require the success probability at which one lane delivers the demand's rate."""
-        network, demand = self.view.network, self.view.demands[route.demand]
-        least = float(demand.request.least_success(demand.period))
-        swapping = network.physics.swap_success ** len(route.swap)
-        if least > swapping:
-            self.model.add(route.used == 0)
-            return
-        failures = [
-            math.ceil(-math.log(option.success) * LOG_SCALE) * literal
-            for link, chosen in zip(route.links, route.setting, strict=True)
-            for option, literal in zip(network.settings[link], chosen, strict=True)
-        ]
-        self.model.add(sum(failures) <= math.floor(math.log(swapping / least) * LOG_SCALE))
-
-    def _herald_loss(self, setting: LinkSetting) -> float:
-        """Return the loss from a herald to the end of its generation, in the worse memory."""
-        physics = self.view.network.physics
-        decay = 2 / min(physics.storage_time, physics.communication_time)
-        duration = setting.slots * physics.slot
-        return herald_loss(setting.rate, duration, decay) if physics.herald_wait else 0.0
 
     def _new_half(self, node: int, used: Any) -> Half:
         stored = self.model.new_bool_var("")
@@ -143,82 +126,148 @@ class OperationModel:
             self.model.add(stored == 0)
         return Half(node, stored)
 
-    def _add_precedences(self, route: RouteVariables) -> Iterator[Any]:
-        """(1) Add a route's precedences and reservations, and yield the terms of -ln w."""
-        model, network = self.model, self.view.network
-        slots = network.physics_on(route.links).swap_slots
-        last = len(route.links) - 1
-        for swap in route.swap:
-            model.add(swap + slots <= route.end).only_enforce_if(route.used)
-        for index, link in enumerate(route.links):
-            settings, chosen = network.settings[link], route.setting[index]
-            model.add(sum(chosen) == route.used)
-            for option, literal in zip(settings, chosen, strict=True):
-                parameter = (4 * option.fidelity - 1) / 3
-                if parameter <= 0:
-                    model.add(literal == 0)
-                    continue
-                yield (
-                    math.ceil((self._herald_loss(option) - math.log(parameter)) * LOG_SCALE)
-                    * literal
-                )
-            longest = max(option.slots for option in settings)
-            duration = model.new_int_var(0, longest, "")
-            model.add(duration == sum(o.slots * c for o, c in zip(settings, chosen, strict=True)))
-            generated = model.new_int_var(0, self._period(route), "")
-            model.add(generated == route.start[index] + duration).only_enforce_if(route.used)
-            model.add(generated <= route.end).only_enforce_if(route.used)
-            for side, half in enumerate(route.halves[index]):
-                inner = index - 1 + side
-                is_end = (index, side) in ((0, 0), (last, 1))
-                use = route.end if is_end else route.swap[inner]
-                free = use if is_end else use + slots
-                yield self._add_reservations(
-                    route, half, route.start[index], generated, duration, use, free
-                )
-
     def _period(self, route: RouteVariables) -> int:
         return self.view.demands[route.demand].period
 
-    def _add_reservations(
-        self,
-        route: RouteVariables,
-        half: Half,
-        begin: Any,
-        generated: Any,
-        duration: Any,
-        use: Any,
-        free: Any,
+    def _add_precedences(self, route: RouteVariables) -> list[Any]:
+        """(1) Add a route's precedences and reservations, and return the terms of its loss."""
+        swap_slots = self.view.network.physics_on(route.links).swap_slots
+        for swap in route.swap:
+            self.model.add(swap + swap_slots <= route.end).only_enforce_if(route.used)
+
+        losses = []
+        for index in range(len(route.links)):
+            losses += self._add_setting_choice(route, index)
+            generation = self._add_generation(route, index)
+
+            # Link i joins the nodes at the positions i and i + 1 of the route.
+            for position, half in enumerate(route.halves[index], start=index):
+                if position in (0, len(route.links)):
+                    consumed = released = route.end
+                else:
+                    consumed = route.swap[position - 1]
+                    released = consumed + swap_slots
+                losses.append(self._add_wait(route, half, generation, consumed))
+                self._add_reservations(route, half, generation, released)
+        return losses
+
+    def _add_setting_choice(self, route: RouteVariables, index: int) -> list[Any]:
+        """Choose one setting for a link of a used route; return the loss term of each setting."""
+        settings, literals = self.view.network.settings[route.links[index]], route.setting[index]
+        self.model.add(sum(literals) == route.used)
+
+        losses = []
+        for setting, literal in zip(settings, literals, strict=True):
+            werner = (4 * setting.fidelity - 1) / 3
+            if werner <= 0:
+                self.model.add(literal == 0)
+            else:
+                loss = self._herald_loss(setting) - math.log(werner)
+                losses.append(math.ceil(loss * LOG_SCALE) * literal)
+        return losses
+
+    def _herald_loss(self, setting: LinkSetting) -> float:
+        """Return the loss from a herald to the end of its generation, in the worse memory."""
+        physics = self.view.network.physics
+        if not physics.herald_wait:
+            return 0.0
+        decay = 2 / min(physics.storage_time, physics.communication_time)  # Both halves decay.
+        return herald_loss(setting.rate, setting.slots * physics.slot, decay)
+
+    def _add_generation(self, route: RouteVariables, index: int) -> _Generation:
+        """Give a link's generation the duration of its setting, and end it within the protocol."""
+        model = self.model
+        slots = [setting.slots for setting in self.view.network.settings[route.links[index]]]
+        by_setting = zip(slots, route.setting[index], strict=True)
+        duration = model.new_int_var(0, max(slots), "")
+        model.add(duration == sum(length * literal for length, literal in by_setting))
+
+        end = model.new_int_var(0, self._period(route), "")
+        model.add(end == route.start[index] + duration).only_enforce_if(route.used)
+        model.add(end <= route.end).only_enforce_if(route.used)
+        return _Generation(route.start[index], duration, end)
+
+    def _add_wait(
+        self, route: RouteVariables, half: Half, generation: _Generation, consumed: Any
     ) -> Any:
-        """(2) Reserve the qubits of a half from generation to use; return its decoherence loss."""
-        model, physics, period = self.model, self.view.network.physics, self._period(route)
+        """Let a half wait until the slot `consumed`, and return its loss by decoherence."""
+        model, physics = self.model, self.view.network.physics
+        period = self._period(route)
+
+        # The wait is non-negative, so the generation precedes the swap or delivery.
         wait = model.new_int_var(0, period, "")
-        model.add(wait == use - generated).only_enforce_if(route.used)
+        model.add(wait == consumed - generation.end).only_enforce_if(route.used)
         if self.max_wait is not None:
             model.add(wait <= self.max_wait)
-        storage_decay, communication_decay = [
-            math.ceil(physics.slot / time * LOG_SCALE)
-            for time in (physics.storage_time, physics.communication_time)
-        ]
+
+        storage_decay = math.ceil(physics.slot / physics.storage_time * LOG_SCALE)
+        communication_decay = math.ceil(physics.slot / physics.communication_time * LOG_SCALE)
         loss = model.new_int_var(0, max(storage_decay, communication_decay) * period, "")
         model.add(loss >= storage_decay * wait).only_enforce_if(half.stored)
         model.add(loss >= communication_decay * wait).only_enforce_if(half.stored.negated())
-        held, busy, until = (model.new_int_var(0, period, "") for _ in range(3))
-        model.add(held == free - begin).only_enforce_if(route.used)
-        model.add(busy == duration).only_enforce_if(half.stored)
-        model.add(busy == held).only_enforce_if(route.used, half.stored.negated())
-        model.add(until == begin + busy).only_enforce_if(route.used)
-        stop = model.new_int_var(0, period, "")
-        model.add(stop == begin + held).only_enforce_if(route.used)
-        for k in range(self.view.hyperperiod // period):
-            first = begin + k * period
-            self._add_interval(2 * half.node, first, busy, until + k * period, route.used)
-            self._add_interval(2 * half.node + 1, first, held, stop + k * period, half.stored)
         return loss
 
+    def _add_reservations(
+        self, route: RouteVariables, half: Half, generation: _Generation, released: Any
+    ) -> None:
+        """(2) Reserve the qubits of a half from its generation until the slot `released`."""
+        model = self.model
+        period = self._period(route)
+        begin = generation.start
+
+        # A stored half frees its communication qubit after the generation; any other keeps it.
+        lifetime = model.new_int_var(0, period, "")
+        communication_slots = model.new_int_var(0, period, "")
+        communication_end = model.new_int_var(0, period, "")
+        model.add(lifetime == released - begin).only_enforce_if(route.used)
+        model.add(communication_slots == generation.duration).only_enforce_if(half.stored)
+        model.add(communication_slots == lifetime).only_enforce_if(
+            route.used, half.stored.negated()
+        )
+        model.add(communication_end == begin + communication_slots).only_enforce_if(route.used)
+
+        # Its storage qubit is reserved from the start, since the herald may come at any time.
+        storage_end = model.new_int_var(0, period, "")
+        model.add(storage_end == begin + lifetime).only_enforce_if(route.used)
+
+        for repetition in range(self.view.hyperperiod // period):
+            shift = repetition * period
+            start = begin + shift
+            self._add_interval(
+                2 * half.node, start, communication_slots, communication_end + shift, route.used
+            )
+            self._add_interval(2 * half.node + 1, start, lifetime, storage_end + shift, half.stored)
+
     def _add_interval(self, pool: int, begin: Any, size: Any, end: Any, literal: Any) -> None:
-        span = self.model.new_optional_interval_var(begin, size, end, literal, "")
-        self._spans.setdefault(pool, []).append(span)
+        interval = self.model.new_optional_interval_var(begin, size, end, literal, "")
+        self._intervals_by_pool.setdefault(pool, []).append(interval)
+
+    def _add_fidelity(self, route: RouteVariables, losses: list[Any]) -> None:
+        """(3) Limit the losses of links and waits, together with the noise of the swaps."""
+        swap_loss = math.ceil(len(route.swap) * self.view.network.physics.swap_noise * LOG_SCALE)
+        min_fidelity = self.view.demands[route.demand].min_fidelity
+        assert min_fidelity is not None
+
+        # A fidelity of 1/4 is that of pure noise, and needs no constraint.
+        if 4 * min_fidelity > 1:
+            max_loss = math.floor(-math.log((4 * min_fidelity - 1) / 3) * LOG_SCALE)
+            self.model.add(sum(losses) + swap_loss <= max_loss).only_enforce_if(route.used)
+
+    def _add_success(self, route: RouteVariables) -> None:
+        """(4) Require the success probability at which one lane delivers the demand's rate."""
+        network, demand = self.view.network, self.view.demands[route.demand]
+        required = float(demand.request.least_success(demand.period))
+        swaps_succeed = network.physics.swap_success ** len(route.swap)
+        if required > swaps_succeed:
+            self.model.add(route.used == 0)
+            return
+
+        # In logarithms: the sum of -ln p_o is at most ln(swaps_succeed / required).
+        terms = []
+        for link, literals in zip(route.links, route.setting, strict=True):
+            for setting, literal in zip(network.settings[link], literals, strict=True):
+                terms.append(math.ceil(-math.log(setting.success) * LOG_SCALE) * literal)
+        self.model.add(sum(terms) <= math.floor(math.log(swaps_succeed / required) * LOG_SCALE))
 
     def finish(self) -> Any:
         """Add the pool capacities and the choice of one route per demand; return the model."""
@@ -228,12 +277,12 @@ class OperationModel:
 
     def _add_capacity(self) -> None:
         """(5) Keep the reservations of each pool within its size."""
-        for pool, spans in self._spans.items():
+        for pool, intervals in self._intervals_by_pool.items():
             capacity = int(self.view.capacity[pool])
             if capacity == 1:
-                self.model.add_no_overlap(spans)
+                self.model.add_no_overlap(intervals)
             else:
-                self.model.add_cumulative(spans, [1] * len(spans), capacity)
+                self.model.add_cumulative(intervals, [1] * len(intervals), capacity)
 
     def _add_one_route(self) -> None:
         """(6) Use at most one route of each demand, and exactly one of a mandatory demand."""
@@ -260,6 +309,7 @@ def set_objective(builder: OperationModel) -> float:
             lengths.append(length)
         model.minimize(sum(lengths))
         return 1.0
+
     coefficients = {
         "throughput": [demand.rate for demand in view.demands],
         "demands": [1.0] * len(view.demands),

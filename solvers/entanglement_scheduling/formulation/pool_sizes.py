@@ -1,5 +1,10 @@
 """Master ILP of the qubit allocation, for CP-SAT: a protocol for each demand, and each pool's size.
 
+A qubit budget lets the planner choose each node's number of communication qubits. This ILP ignores
+start times, and proposes an allocation for which a scheduler then seeks a timetable (logic-based
+Benders decomposition). Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage
+qubits, so `[::2]` selects the pools that the budget covers.
+
 Sets and data
     j, m    demands with period p_j, and their candidate protocols with value v_jm
     q       pools; protocol m holds at most P_jmq of their qubits at once, and u_jmq on average
@@ -31,7 +36,7 @@ from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Mod
 
 
 class Choice(NamedTuple):
-    """One protocol for one demand; arrays go by pool."""
+    """The option to serve one demand with one protocol; the arrays have an entry per pool."""
 
     literal: Any
     job: Job
@@ -54,10 +59,16 @@ class PoolModel(NamedTuple):
 def build_model(
     view: View, jobs: JobSet, tried: Collection[tuple[int, ...]], *, is_relaxed: bool
 ) -> PoolModel:
-    """Return the ILP of the allocations that could improve on those `tried`."""
-    model, budget = load_cp_model().CpModel(), total_budget(view)
+    """Return the ILP of the allocations that could improve on those `tried`.
+
+    An allocation lists the communication qubits of each node. `is_relaxed` selects the relaxed form
+    of constraint 3.
+    """
+    model = load_cp_model().CpModel()
+    budget = total_budget(view)
     size = [
-        model.new_int_var(*ends, "") for ends in zip(min_sizes(view), view.capacity, strict=True)
+        model.new_int_var(minimum, maximum, "")
+        for minimum, maximum in zip(min_sizes(view), view.capacity, strict=True)
     ]
     communication = size[::2]
 
@@ -67,23 +78,27 @@ def build_model(
     ilp = PoolModel(model, communication, choices)
     _add_benders_cuts(ilp, view, tried)
 
-    value = (-1 if jobs.minimises else 1) * sum(
-        choice.mode.value * choice.literal for choice in choices
-    )
-    # Unless the bound is needed, the fewest qubits break ties.
-    model.maximize(value if is_relaxed else value * budget - sum(communication))
+    sign = -1 if jobs.minimises else 1
+    value = sign * sum(choice.mode.value * choice.literal for choice in choices)
+    if is_relaxed:
+        model.maximize(value)
+    else:
+        # No bound is read from this objective, so the fewest qubits may break ties.
+        model.maximize(value * budget - sum(communication))
     return ilp
 
 
 def _add_one_protocol(model: Any, view: View, jobs: JobSet, *, is_relaxed: bool) -> list[Choice]:
     """(2) Give each demand at most one protocol, and a mandatory demand exactly one."""
-    choices, pools = [], len(view.pools)
+    pools = len(view.pools)
+    choices = []
     for job in jobs.jobs:
         literals = [model.new_bool_var("") for _ in job.modes]
         model.add_linear_constraint(sum(literals), int(job.mandatory), 1)
         for mode, literal in zip(job.modes, literals, strict=True):
             shape = view.shapes[job.demand][mode.alternative]
             peak = peak_use(shape, pools)
+            # Reserving the peak for the whole period makes any start times feasible.
             reserved = shape.busy(pools) if is_relaxed else peak * job.period
             choices.append(Choice(literal, job, mode, peak, reserved))
     return choices
@@ -103,10 +118,17 @@ def _add_capacity(model: Any, size: list[Any], choices: list[Choice], hyperperio
 
 def _add_benders_cuts(ilp: PoolModel, view: View, tried: Collection[tuple[int, ...]]) -> None:
     """(4) Require more qubits than in each tried allocation at some node that can use them."""
-    usable = sum((choice.peak for choice in ilp.choices), np.zeros_like(view.capacity))[::2]
-    for other in tried:
-        extra = [ilp.communication[v] - int(other[v]) for v in np.flatnonzero(usable > other)]
-        ilp.model.add_max_equality(ilp.model.new_int_var(1, total_budget(view), ""), [0, *extra])
+    # No node can use more qubits than the peaks of all protocols together.
+    total_peak = sum((choice.peak for choice in ilp.choices), np.zeros_like(view.capacity))
+    usable = total_peak[::2]
+
+    for allocation in tried:
+        increases = [
+            ilp.communication[node] - int(allocation[node])
+            for node in np.flatnonzero(usable > allocation)
+        ]
+        largest_increase = ilp.model.new_int_var(1, total_budget(view), "")
+        ilp.model.add_max_equality(largest_increase, [0, *increases])
 
 
 def min_sizes(view: View) -> IntArray:

@@ -1,7 +1,8 @@
 """Standing reservations as a multiple-choice, multidimensional knapsack: an ILP in PuLP.
 
-The candidates are sets of reservations that were enumerated and priced before, each of which meets
-its demand's rate and fidelity. The program only chooses among these.
+A standing reservation gives a demand its own memories (communication qubits) at every node of a
+route. A candidate is a set of reservations that together meet one demand's rate and fidelity. The
+candidates are enumerated beforehand, and the program only chooses among them.
 
 Sets and data
     j          demands, with value v_j
@@ -45,10 +46,11 @@ class ReservationModel:
     memories: dict[tuple[str, str], Any] = field(default_factory=dict)
     """Per demand and node, the expression sum_k h_jkn x_jk."""
     constraints: dict[str, dict[str, Any]] = field(default_factory=dict)
+    """Name of a constraint family -> its row for each demand or node."""
 
 
 def build_model(view: View, value: FloatArray) -> ReservationModel:
-    """Return the ILP in which the demands have these values."""
+    """Return the ILP for the objective coefficients `value`, (demands,)."""
     import pulp
 
     ilp = ReservationModel(pulp.LpProblem("reservations", pulp.LpMaximize))
@@ -67,8 +69,9 @@ def add_admission(ilp: ReservationModel) -> None:
     import pulp
 
     rows = {}
-    for j, own in ilp.candidates.items():
-        rows[j] = pulp.lpSum(ilp.candidate[j, k] for k in range(len(own))) == ilp.admitted[j]
+    for j, candidates in ilp.candidates.items():
+        chosen = pulp.lpSum(ilp.candidate[j, k] for k in range(len(candidates)))
+        rows[j] = chosen == ilp.admitted[j]
     _add_rows(ilp, "admission", rows)
 
 
@@ -94,21 +97,27 @@ def _add_variables(ilp: ReservationModel, view: View) -> None:
     import pulp
 
     model, network = ilp.model, view.network
-    for j, spec in enumerate(view.demands):
-        own = ilp.candidates[spec.name] = list(candidates_of(view, j))
-        chosen = [model.add_variable(f"x{j}_{k}", cat="Binary") for k in range(len(own))]
-        ilp.candidate.update({(spec.name, k): x for k, x in enumerate(chosen)})
-        ilp.admitted[spec.name] = model.add_variable(f"a{j}", int(spec.mandatory), 1, "Integer")
+    for j, demand in enumerate(view.demands):
+        candidates = list(candidates_of(view, j))
+        ilp.candidates[demand.name] = candidates
+        chosen = [model.add_variable(f"x{j}_{k}", cat="Binary") for k in range(len(candidates))]
+        ilp.candidate.update({(demand.name, k): x for k, x in enumerate(chosen)})
+        ilp.admitted[demand.name] = model.add_variable(f"a{j}", int(demand.mandatory), 1, "Integer")
 
-        pairs = list(zip(chosen, own, strict=True))
-        for node, name in enumerate(network.names):
-            held = [(x, int(each.held[node])) for x, each in pairs if each.held[node]]
-            ilp.memories[spec.name, name] = pulp.LpAffineExpression(held)
+        for node, node_name in enumerate(network.names):
+            terms = [
+                (x, int(candidate.held[node]))
+                for x, candidate in zip(chosen, candidates, strict=True)
+                if candidate.held[node]
+            ]
+            ilp.memories[demand.name, node_name] = pulp.LpAffineExpression(terms)
 
-    for node, name in enumerate(network.names):
-        ilp.qubits[name] = model.add_variable(f"q{node}", int(network.minimum[node]), cat="Integer")
+    for node, node_name in enumerate(network.names):
+        minimum = int(network.minimum[node])
+        ilp.qubits[node_name] = model.add_variable(f"q{node}", minimum, cat="Integer")
 
 
 def _add_rows(ilp: ReservationModel, name: str, rows: dict[str, Any]) -> None:
+    """Add a family of constraints to the model, each named after the family and its key."""
     ilp.constraints[name] = rows
     ilp.model.extend(name_variables({name: rows})[name].values())

@@ -1,4 +1,10 @@
-"""Presolve: removal of redundant pool constraints, and decomposition into connected components."""
+"""Presolve: removal of redundant pool constraints, and decomposition into connected components.
+
+A pool is a set of interchangeable qubits at one node. A job is a periodic demand, which runs in one
+of several modes (protocols); a mode holds qubits of some pools in given intervals. A pool is scarce
+if its capacity constraint is needed: the jobs could overfill it, and no other pool's constraint
+prevents that. Jobs that are not connected through scarce pools can be scheduled independently.
+"""
 
 import math
 from collections.abc import Collection
@@ -31,6 +37,7 @@ def scarce_pools(jobs: JobSet, busy: Collection[int] = ()) -> list[ScarcePool]:
         for mode_index, mode in enumerate(job.modes):
             for pool, spans in mode.held:
                 usage.setdefault(pool, {})[index, mode_index] = spans
+
     pools = []
     for pool, held in sorted(usage.items()):
         capacity = jobs.capacity[pool]
@@ -54,14 +61,17 @@ def _peak_demand(held: PoolUsage) -> int:
 
 def _close_unusable_gaps(held: PoolUsage) -> PoolUsage:
     """Return the intervals, with the gaps closed that are too short for any other job."""
-    shortest_of: dict[int, int] = {}
+    shortest_of_job: dict[int, int] = {}
     for (index, _), spans in held.items():
         shortest = min(end - begin for begin, end in spans)
-        shortest_of[index] = min(shortest_of.get(index, shortest), shortest)
-    min_gap = {
-        index: min((size for other, size in shortest_of.items() if other != index), default=0)
-        for index in shortest_of
-    }
+        shortest_of_job[index] = min(shortest_of_job.get(index, shortest), shortest)
+
+    # A gap in one job is usable only if it can take the shortest interval of some other job.
+    min_gap = {}
+    for index in shortest_of_job:
+        of_others = (length for other, length in shortest_of_job.items() if other != index)
+        min_gap[index] = min(of_others, default=0)
+
     return {
         (index, mode_index): _close_gaps(spans, min_gap[index])
         for (index, mode_index), spans in held.items()
@@ -69,21 +79,26 @@ def _close_unusable_gaps(held: PoolUsage) -> PoolUsage:
 
 
 def _close_gaps(spans: Segments, min_gap: int) -> Segments:
-    closed = [spans[0]]
+    """Merge consecutive intervals that are fewer than `min_gap` slots apart."""
+    merged = [spans[0]]
     for begin, end in spans[1:]:
-        if 0 <= begin - closed[-1][1] < min_gap:
-            closed[-1] = (closed[-1][0], end)
+        previous_begin, previous_end = merged[-1]
+        if 0 <= begin - previous_end < min_gap:
+            merged[-1] = (previous_begin, end)
         else:
-            closed.append((begin, end))
-    return tuple(closed)
+            merged.append((begin, end))
+    return tuple(merged)
 
 
 def _undominated(pools: list[ScarcePool], busy: Collection[int]) -> list[ScarcePool]:
-    kept: list[ScarcePool] = []
-    for pool in sorted(pools, key=lambda pool: -sum(map(_total_length, pool.held.values()))):
-        if pool.pool in busy or not any(_dominates(other, pool) for other in kept):
-            kept.append(pool)
-    return sorted(kept, key=lambda pool: pool.pool)
+    """Return the pools that are `busy` or that no other pool dominates, ascending."""
+    # A pool can only be dominated by one that is held at least as long, so those come first.
+    longest_first = sorted(pools, key=lambda pool: -sum(map(_total_length, pool.held.values())))
+    undominated: list[ScarcePool] = []
+    for pool in longest_first:
+        if pool.pool in busy or not any(_dominates(other, pool) for other in undominated):
+            undominated.append(pool)
+    return sorted(undominated, key=lambda pool: pool.pool)
 
 
 def _total_length(spans: Segments) -> int:
@@ -91,25 +106,24 @@ def _total_length(spans: Segments) -> int:
 
 
 def _dominates(large: ScarcePool, small: ScarcePool) -> bool:
+    """Return whether both pools are single qubits, and a mode holds `small` only with `large`."""
     if large.capacity > 1 or small.capacity > 1:
         return False
-    return all(
-        key in large.held and all(_inside(span, large.held[key]) for span in spans)
-        for key, spans in small.held.items()
-    )
+
+    for job_mode, spans in small.held.items():
+        if job_mode not in large.held:
+            return False
+        if not all(_is_inside(begin, end, large.held[job_mode]) for begin, end in spans):
+            return False
+    return True
 
 
-def _inside(span: tuple[int, int], spans: Segments) -> bool:
-    return any(begin <= span[0] and span[1] <= end for begin, end in spans)
+def _is_inside(begin: int, end: int, spans: Segments) -> bool:
+    return any(outer_begin <= begin and end <= outer_end for outer_begin, outer_end in spans)
 
 
 def independent_components(jobs: JobSet) -> list[JobSet]:
-    """Return the components of jobs that share scarce pools, smallest first, by union-find.
-
-    A component gets the hyperperiod of its own periods if that loses no schedule: if all its jobs
-    are strictly periodic, or if time is not cyclic and no positive jitter limit couples consecutive
-    cycles. The first cycle of any schedule can then be repeated.
-    """
+    """Return the components of jobs that share scarce pools, smallest first, by union-find."""
     parent = list(range(len(jobs.jobs)))
 
     def root(index: int) -> int:
@@ -122,6 +136,7 @@ def independent_components(jobs: JobSet) -> list[JobSet]:
         users = [index for index, _ in pool.held]
         for index in users[1:]:
             parent[root(index)] = root(users[0])
+
     members: dict[int, list[int]] = {}
     for index in range(len(jobs.jobs)):
         members.setdefault(root(index), []).append(index)
@@ -133,8 +148,14 @@ def independent_components(jobs: JobSet) -> list[JobSet]:
 
 
 def _with_own_hyperperiod(component: JobSet) -> JobSet:
-    periodic = all(job.jitter == 0 for job in component.jobs)
-    plain = not component.wraps and all(job.jitter in (None, 0) for job in component.jobs)
-    if not periodic and not plain:
-        return component
-    return replace(component, hyperperiod=math.lcm(*(job.period for job in component.jobs)))
+    """Shorten a component's hyperperiod to the lcm of its own periods, if that loses no schedule.
+
+    The first cycle of any schedule can be repeated if all jobs are strictly periodic. The same
+    holds if no repetition wraps around and no positive jitter limit couples consecutive cycles.
+    """
+    jitters = [job.jitter for job in component.jobs]
+    is_strictly_periodic = all(jitter == 0 for jitter in jitters)
+    has_separate_cycles = not component.wraps and all(jitter in (None, 0) for jitter in jitters)
+    if is_strictly_periodic or has_separate_cycles:
+        return replace(component, hyperperiod=math.lcm(*(job.period for job in component.jobs)))
+    return component

@@ -1,4 +1,13 @@
-"""Symmetry breaking and dominance rules among periodic jobs with the same qubit usage."""
+"""Symmetry breaking and dominance rules among periodic jobs with the same qubit usage.
+
+A job is a demand that, if admitted, runs once per period in one of its modes (protocols). Its
+signature is everything that matters to a schedule except its period and value: its limits, and when
+each mode holds the scarce pools of qubits. Jobs with one signature give two kinds of cut:
+
+- Jobs that also agree in period and value are interchangeable, so the model may order them.
+- Jobs with longer periods can take over the starts of a job: two jobs of period 8 can replace one
+  of period 4. If they are worth at least as much, some optimal schedule prefers them.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -12,28 +21,27 @@ Key = tuple[object, ...]
 
 @dataclass(frozen=True, slots=True)
 class DominanceRule:
-    """A job that rejected jobs, whose periods are multiples of its own, could replace at no loss.
+    """A cut: `job` is admitted only if too few of its substitutes are rejected to replace it.
 
-    `others` lists (job index, repetitions). Some optimal schedule admits `job` only if it also
-    admits at least `least` of these repetitions, so that the rest are too few to replace it.
+    Some optimal schedule satisfies all such cuts. Repetitions are counted per hyperperiod.
     """
 
     job: int
-    others: tuple[tuple[int, int], ...]
-    least: int
+    substitutes: tuple[tuple[int, int], ...]
+    """(job index, repetitions) of jobs whose periods are multiples of that of `job`."""
+    min_repetitions: int
+    """If `job` is admitted, the admitted substitutes have at least this many repetitions."""
 
 
 def identical_pairs(jobs: JobSet, pools: list[ScarcePool]) -> Iterator[tuple[int, int]]:
     """Yield consecutive pairs of job indices within each class of interchangeable jobs."""
     signatures = _signatures(jobs, pools)
-    for group in _groups(
-        jobs,
-        lambda index: (
-            *signatures[index],
-            jobs.jobs[index].period,
-            tuple(mode.value for mode in jobs.jobs[index].modes),
-        ),
-    ):
+
+    def identity(index: int) -> Key:
+        job = jobs.jobs[index]
+        return *signatures[index], job.period, tuple(mode.value for mode in job.modes)
+
+    for group in _groups(jobs, identity):
         yield from pairwise(group)
 
 
@@ -44,13 +52,14 @@ def dominance_rules(jobs: JobSet, pools: list[ScarcePool]) -> Iterator[Dominance
     many repetitions in total. Every such exchange admits more jobs, so repeated exchanges end.
     """
     signatures = _signatures(jobs, pools)
-    eligible = [
+    eligible = {
         index
         for index, job in enumerate(jobs.jobs)
         if len(job.modes) == 1 and not job.mandatory and job.jitter in (None, 0)
-    ]
+    }
+
     for group in _groups(jobs, lambda index: signatures[index]):
-        members = [index for index in group if index in set(eligible)]
+        members = [index for index in group if index in eligible]
         for index in members:
             rule = _dominance_rule(jobs, index, members)
             if rule is not None:
@@ -58,42 +67,51 @@ def dominance_rules(jobs: JobSet, pools: list[ScarcePool]) -> Iterator[Dominance
 
 
 def _dominance_rule(jobs: JobSet, index: int, group: list[int]) -> DominanceRule | None:
-    job, count = jobs.jobs[index], jobs.hyperperiod // jobs.jobs[index].period
-    others, last = [], count
+    """Return the rule for one job, or `None` if the others of its group cannot replace it."""
+    job = jobs.jobs[index]
+    count = jobs.hyperperiod // job.period
+
+    # Collect substitutes whose numbers of repetitions each divide the one before. Rejected ones
+    # with at least `count` repetitions in all then include a subset with exactly `count`.
+    substitutes = []
+    smallest_count = count
     for other in sorted(group, key=lambda member: jobs.jobs[member].period):
         rival = jobs.jobs[other]
-        share = jobs.hyperperiod // rival.period
-        is_as_valuable = rival.modes[0].value * count >= job.modes[0].value * share
-        # Shares that divide one another add up to the count exactly as soon as they reach it.
-        if share < count and last % share == 0 and is_as_valuable:
-            others.append((other, share))
-            last = share
-    total = sum(share for _, share in others)
-    least = total - (count - last)
-    return DominanceRule(index, tuple(others), least) if others and least > 0 else None
+        rival_count = jobs.hyperperiod // rival.period
+        # Compare the values per repetition, without a division.
+        is_as_valuable = rival.modes[0].value * count >= job.modes[0].value * rival_count
+        if rival_count < count and smallest_count % rival_count == 0 and is_as_valuable:
+            substitutes.append((other, rival_count))
+            smallest_count = rival_count
+
+    # The rejected repetitions are a multiple of `smallest_count`, and must stay below `count`.
+    max_rejected = count - smallest_count
+    min_admitted = sum(repetitions for _, repetitions in substitutes) - max_rejected
+    if not substitutes or min_admitted <= 0:
+        return None
+    return DominanceRule(index, tuple(substitutes), min_admitted)
 
 
 def _signatures(jobs: JobSet, pools: list[ScarcePool]) -> list[Key]:
     """Return, per job, its limits and its usage of the scarce pools, as a hashable key."""
-    held: list[dict[int, list[object]]] = [{} for _ in jobs.jobs]
+    usage: dict[tuple[int, int], list[object]] = {}
     for pool in pools:
-        for (index, mode_index), spans in pool.held.items():
-            held[index].setdefault(mode_index, []).append((pool.pool, spans))
-    return [
-        (
-            job.jitter,
-            job.mandatory,
-            tuple(
-                (mode.length, tuple(held[index].get(mode_index, ())))
-                for mode_index, mode in enumerate(job.modes)
-            ),
+        for job_mode, spans in pool.held.items():
+            usage.setdefault(job_mode, []).append((pool.pool, spans))
+
+    signatures: list[Key] = []
+    for index, job in enumerate(jobs.jobs):
+        modes = tuple(
+            (mode.length, tuple(usage.get((index, mode_index), ())))
+            for mode_index, mode in enumerate(job.modes)
         )
-        for index, job in enumerate(jobs.jobs)
-    ]
+        signatures.append((job.jitter, job.mandatory, modes))
+    return signatures
 
 
-def _groups(jobs: JobSet, key: Callable[[int], Key]) -> Iterator[list[int]]:
+def _groups(jobs: JobSet, key: Callable[[int], Key]) -> list[list[int]]:
+    """Return the groups of two or more job indices with equal keys."""
     groups: dict[Key, list[int]] = {}
     for index in range(len(jobs.jobs)):
         groups.setdefault(key(index), []).append(index)
-    yield from (group for group in groups.values() if len(group) > 1)
+    return [group for group in groups.values() if len(group) > 1]

@@ -1,7 +1,9 @@
 """The timetable as a periodic multi-mode RCPSP with optional activities, for CP-SAT.
 
-The modes are candidate protocols that were enumerated and priced before, in periods that were also
-chosen before. The program only chooses among these, and sets their start times.
+Each admitted demand runs one protocol once in each of its windows, which last one period. The modes
+are its candidate protocols. They and the periods are computed beforehand, so the program only
+chooses among the modes, and sets their start slots. The resources are pools of interchangeable
+qubits. With `wrap`, time is cyclic, and a job's windows may begin in any slot.
 
 Sets and data
     j         demands (jobs), with period p_j and jitter limit J_j; the hyperperiod is H
@@ -71,7 +73,7 @@ def build_model(
     conflicts: Sequence[Sequence[int]] = (),
     break_symmetry: bool = True,
 ) -> IntervalModel:
-    """Return the model of all schedules.
+    """Return the CP-SAT model of the jobs, with constraints 1 to 7 and the objective.
 
     Parameters
     ----------
@@ -80,7 +82,7 @@ def build_model(
     busy
         Reservations of jobs that are not in the model.
     conflicts
-        Demands of which at most one can be admitted.
+        Groups of demands, of each of which at most one can be admitted.
     break_symmetry
         Whether to leave out schedules that differ only in interchangeable demands.
     """
@@ -91,11 +93,14 @@ def build_model(
     add_one_protocol(cp)
     _add_conflict_cuts(cp, conflicts)
 
+    # Only pools that the jobs could overfill need constraints.
     busy = busy or {}
     pools = scarce_pools(jobs, busy)
     for pool in pools:
         add_energy(cp, pool)
-    if not busy and all(len(starts) == 1 for starts in cp.start):
+
+    is_strictly_periodic = all(len(starts) == 1 for starts in cp.start)
+    if is_strictly_periodic and not busy:
         add_phase(cp, [pool for pool in pools if pool.capacity == 1])
         pools = [pool for pool in pools if pool.capacity > 1]
     for pool in pools:
@@ -132,9 +137,10 @@ def add_window(cp: IntervalModel, index: int) -> None:
 
     for mode, literal in zip(job.modes, cp.admit[index], strict=True):
         for k, start in enumerate(starts):
-            last = (k + 1) * job.period - mode.length
-            if wraps or start.proto.domain[1] > last:
-                cp.model.add(start - offset <= last).with_name("window").only_enforce_if(literal)
+            latest = (k + 1) * job.period - mode.length
+            domain_max = start.proto.domain[1]
+            if wraps or domain_max > latest:
+                cp.model.add(start - offset <= latest).with_name("window").only_enforce_if(literal)
 
     # Without an offset, the domains of the starts imply this.
     if wraps:
@@ -166,31 +172,36 @@ def add_one_protocol(cp: IntervalModel) -> None:
 def add_energy(cp: IntervalModel, pool: ScarcePool) -> None:
     """(4) Require that the total qubit time fits into a pool."""
     available = pool.capacity * cp.jobs.hyperperiod
-    terms, total_work = [], 0
-    for (index, mode_index), held in pool.held.items():
-        count = cp.jobs.hyperperiod // cp.jobs.jobs[index].period
-        work = count * sum(end - begin for begin, end in held)
+    terms = []
+    total_work = 0
+    for (index, mode_index), spans in pool.held.items():
+        repetitions = cp.jobs.hyperperiod // cp.jobs.jobs[index].period
+        work = repetitions * sum(end - begin for begin, end in spans)
         terms.append(work * cp.admit[index][mode_index])
         total_work += work
+
     if total_work > available:
         cp.model.add(sum(terms) <= available).with_name("energy")
 
 
 def add_capacity(cp: IntervalModel, pool: ScarcePool, busy: Sequence[tuple[int, int, int]]) -> None:
     """(5) Keep the intervals of a pool, with those that are `busy` already, within its size."""
-    model, spans = cp.model, spans_of(cp, pool)
-    intervals = [
-        model.new_optional_fixed_size_interval_var(begin, span.size, span.literal, "")
-        for span in spans
-        for begin in span.begins
-    ]
-    fixed = [model.new_fixed_size_interval_var(b, e - b, "") for b, e, _ in busy]
+    model = cp.model
+    intervals, heights = [], []
+    for span in spans_of(cp, pool):
+        for begin in span.begins:
+            intervals.append(
+                model.new_optional_fixed_size_interval_var(begin, span.size, span.literal, "")
+            )
+            heights.append(span.qubits)
+    for begin, end, qubits in busy:
+        intervals.append(model.new_fixed_size_interval_var(begin, end - begin, ""))
+        heights.append(qubits)
+
     if pool.capacity == 1:
-        model.add_no_overlap([*intervals, *fixed]).with_name("capacity")
+        model.add_no_overlap(intervals).with_name("capacity")
     else:
-        levels = [span.qubits for span in spans for _ in span.begins]
-        levels += [level for _, _, level in busy]
-        model.add_cumulative([*intervals, *fixed], levels, pool.capacity).with_name("capacity")
+        model.add_cumulative(intervals, heights, pool.capacity).with_name("capacity")
 
 
 def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
@@ -203,17 +214,20 @@ def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
 
     This takes one variable per job and one domain per pair, however long the hyperperiod is.
     """
-    held: dict[tuple[int, int], ModeIntervals] = {}
+    usage: dict[tuple[int, int], ModeIntervals] = {}
     for pool in pools:
-        for key, spans in pool.held.items():
-            held.setdefault(key, {})[pool.pool] = spans
-    for first, second in combinations(sorted(held), 2):
-        if first[0] == second[0] or not held[first].keys() & held[second].keys():
+        for job_mode, spans in pool.held.items():
+            usage.setdefault(job_mode, {})[pool.pool] = spans
+
+    for first, second in combinations(sorted(usage), 2):
+        first_job, _ = first
+        second_job, _ = second
+        if first_job == second_job or usage[first].keys().isdisjoint(usage[second]):
             continue
-        periods = [cp.jobs.jobs[index].period for index, _ in (first, second)]
-        free = free_differences(held[first], held[second], math.gcd(*periods))
-        if not free.all():
-            restrict_phase_difference(cp, first, second, free)
+        gcd = math.gcd(cp.jobs.jobs[first_job].period, cp.jobs.jobs[second_job].period)
+        is_free = free_differences(usage[first], usage[second], gcd)
+        if not is_free.all():
+            restrict_phase_difference(cp, first, second, is_free)
 
 
 def add_assignment(cp: IntervalModel, pool: ScarcePool) -> None:
@@ -234,7 +248,7 @@ def add_assignment(cp: IntervalModel, pool: ScarcePool) -> None:
 
 def add_admission(cp: IntervalModel, view: View) -> dict[str, Any]:
     """(8) Add and return a literal for each demand, by name, that tells whether it is admitted."""
-    literals = {job.demand: own for job, own in zip(cp.jobs.jobs, cp.admit, strict=True)}
+    literals = {job.demand: modes for job, modes in zip(cp.jobs.jobs, cp.admit, strict=True)}
     admitted = {demand.name: cp.model.new_bool_var("") for demand in view.demands}
     for index, demand in enumerate(view.demands):
         # A demand that no protocol serves is in no job, and would otherwise be dropped silently.
@@ -261,10 +275,11 @@ def _add_symmetry_breaking(cp: IntervalModel) -> None:
     model, jobs = cp.model, cp.jobs
     pools = scarce_pools(jobs)
     for first, second in identical_pairs(jobs, pools):
-        before, after = sum(cp.admit[first]), sum(cp.admit[second])
-        model.add(before >= after)
+        model.add(sum(cp.admit[first]) >= sum(cp.admit[second]))
         for literal in cp.admit[second]:
             model.add(cp.start[first][0] <= cp.start[second][0]).only_enforce_if(literal)
-    for exchange in dominance_rules(jobs, pools):
-        share = sum(share * cp.admit[other][0] for other, share in exchange.others)
-        model.add(share >= exchange.least).only_enforce_if(cp.admit[exchange.job][0])
+
+    # The jobs of these rules have only one mode.
+    for rule in dominance_rules(jobs, pools):
+        admitted = sum(repetitions * cp.admit[other][0] for other, repetitions in rule.substitutes)
+        model.add(admitted >= rule.min_repetitions).only_enforce_if(cp.admit[rule.job][0])

@@ -1,4 +1,12 @@
-"""The variables of the RCPSP in `timetable`: their domains, decoding and warm start."""
+"""The variables of the RCPSP in `timetable`: their domains, decoding and warm start.
+
+A job is a demand that, if admitted, runs one of its modes (protocols) once in each window of one
+period. It has a literal for each mode, and an integer start slot for each repetition within the
+hyperperiod. A strictly periodic job has only its first start, from which the others follow.
+
+In cyclic time (`JobSet.wraps`), a job's windows may begin at any offset, and a repetition may run
+past the end of the hyperperiod and continue at its beginning.
+"""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -34,19 +42,22 @@ class IntervalModel:
                 for mode, literal in zip(job.modes, admit, strict=True)
                 if values[literal.index] > 0.5
             ]
-            if chosen:
-                times = np.rint([values[variable.index] for variable in start]).astype(np.int64)
-                if len(times) == 1:
-                    count = self.jobs.hyperperiod // job.period
-                    times = times[0] + np.arange(count) * job.period
-                schedule[job.demand] = (chosen[0].alternative, tuple(times.tolist()))
+            if not chosen:
+                continue
+
+            times = np.rint([values[variable.index] for variable in start]).astype(np.int64)
+            if len(times) == 1:
+                repetitions = self.jobs.hyperperiod // job.period
+                times = times[0] + np.arange(repetitions) * job.period
+            schedule[job.demand] = (chosen[0].alternative, tuple(times.tolist()))
         return schedule
 
-    def hint(self, starts: Starts, *, refuse: bool = True) -> None:
-        """Warm-start from a schedule; with `refuse`, absent demands are hinted as rejected."""
+    def hint(self, starts: Starts, *, reject_absent: bool = True) -> None:
+        """Warm-start from a schedule; absent demands are hinted as rejected, or else not at all."""
         for job, admit, start in zip(self.jobs.jobs, self.admit, self.start, strict=True):
-            if job.demand not in starts and not refuse:
+            if job.demand not in starts and not reject_absent:
                 continue
+
             alternative, times = starts.get(job.demand, (None, ()))
             for mode, literal in zip(job.modes, admit, strict=True):
                 self.model.add_hint(literal, mode.alternative == alternative)
@@ -61,18 +72,23 @@ def new_variables(jobs: JobSet, *, strict: bool) -> IntervalModel:
     cp = IntervalModel(model, jobs, admit, start=[], offset=[])
 
     for job in jobs.jobs:
-        count, period = jobs.hyperperiod // job.period, job.period
-        offset, last = 0, slack_of(job)
-        if strict or job.jitter == 0 or count == 1:
+        period = job.period
+        count = jobs.hyperperiod // period
+        if strict or job.jitter == 0:
             count = 1
-            if jobs.wraps:
-                last = period - 1
+
+        # Repetition k starts at most `max_delay` slots after k periods.
+        offset = 0
+        max_delay = slack_of(job)
+        if jobs.wraps and count == 1:
+            max_delay = period - 1
         elif jobs.wraps:
             offset = model.new_int_var(0, period - 1, "")
-            last += period - 1
+            max_delay += period - 1
+
         cp.offset.append(offset)
         cp.start.append(
-            [model.new_int_var(k * period, k * period + last, "") for k in range(count)]
+            [model.new_int_var(k * period, k * period + max_delay, "") for k in range(count)]
         )
     return cp
 
@@ -83,7 +99,7 @@ def slack_of(job: Job) -> int:
 
 
 class Span(NamedTuple):
-    """An optional interval that holds some qubits of a pool, such as one for each lane."""
+    """An optional interval that holds `qubits` of a pool for `size` slots, if `literal` is true."""
 
     begins: list[Any]
     """Its start, and the start one hyperperiod earlier if it may wrap around."""
@@ -96,15 +112,24 @@ def spans_of(cp: IntervalModel, pool: ScarcePool) -> list[Span]:
     """Return the intervals in which any repetition of any mode would hold a pool."""
     jobs = cp.jobs
     spans: list[Span] = []
-    for (index, mode_index), held in pool.held.items():
-        job, literal = jobs.jobs[index], cp.admit[index][mode_index]
-        first, qubits_of = cp.start[index], Counter(held)
+    for (index, mode_index), intervals in pool.held.items():
+        job = jobs.jobs[index]
+        literal = cp.admit[index][mode_index]
+        starts = cp.start[index]
+        # Equal intervals, such as those of parallel copies of a protocol, become one span.
+        qubits_by_interval = Counter(intervals)
+
         for k in range(jobs.hyperperiod // job.period):
-            base, offset = (first[0], k * job.period) if len(first) == 1 else (first[k], 0)
-            latest = offset + base.proto.domain[1]
-            for (begin, end), qubits in qubits_of.items():
-                begins = [base + (offset + begin)]
-                if jobs.wraps and latest + end > jobs.hyperperiod:
-                    begins.append(base + (offset + begin - jobs.hyperperiod))
+            # Repetition k starts at variable + shift.
+            if len(starts) == 1:
+                variable, shift = starts[0], k * job.period
+            else:
+                variable, shift = starts[k], 0
+            latest_start = shift + variable.proto.domain[1]
+
+            for (begin, end), qubits in qubits_by_interval.items():
+                begins = [variable + (shift + begin)]
+                if jobs.wraps and latest_start + end > jobs.hyperperiod:
+                    begins.append(variable + (shift + begin - jobs.hyperperiod))
                 spans.append(Span(begins, end - begin, literal, qubits))
     return spans

@@ -1,4 +1,17 @@
-"""The decision of a quantum plan: the demands that it serves, against EDF or plain reservations."""
+"""The headline of an answer: which demands a plan serves, and how it compares with the baselines.
+
+A `Headline` holds the parts from which the answer's text is assembled: the decision, the baselines
+of its table, a remark, and labelled rows of details. There is one for each kind of plan:
+
+- A timetable is compared with earliest deadline first (EDF) and with plain reservations.
+- Standing reservations, in which each demand keeps its own memories, are compared with plain
+  reservations: shortest routes in order of arrival, which is what a user gets without planning.
+- An allocation of memories for random requests is compared with an even allocation.
+
+Timetable and reservations are the two modes, and the answer also says if the other mode does
+better. Planning the baselines and finding why demands are rejected take time, so both are deferred
+to `Headline.refined`. Rigid tasks are given by their qubit usage alone, and have no fidelity.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -45,13 +58,12 @@ NO_BASELINE = (
     "There is no baseline: plain reservations cannot be used here, and the published scheduler "
     "would leave some communication qubits idle."
 )
-LISTED = 8
-"""Demands that a row names."""
+MAX_LISTED = 8
+"""Most demands that a row names."""
 EXPLAINED = 4
-"""Rejected demands whose cause the answer gives."""
+"""Most rejected demands whose cause the answer gives."""
 NOTABLE_GAP = 1.2
-"""Ratio of the requested to the admitted value, above which a remark names the scope."""
-
+"""Ratio of requested to admitted value above which other protocols are mentioned; tuning value."""
 MAX_COMPARED = 1_000
 """Demands up to which baselines are planned for comparison."""
 
@@ -67,12 +79,14 @@ _GAINS = {
 """By objective, the words for a better and a worse value, and for the quantity."""
 
 Row = tuple[str, str]
+"""A label and its text; an empty label continues the row above."""
 ServingPlan = EntanglementPlan | ReservationPlan
 
 
 def _reservations(
     instance: EntanglementScheduling, plan: ReservationPlan, outcome: Outcome
 ) -> Headline:
+    """Return the headline of standing reservations."""
     view = instance.view
     parts = _serving(view, plan, outcome, "with standing reservations")
     if len(plan.demand):
@@ -83,19 +97,28 @@ def _reservations(
 def _allocation(
     instance: EntanglementScheduling, plan: AllocationPlan, outcome: Outcome
 ) -> Headline:
-    has_choice = instance.view.network.spare > 0
+    """Return the headline of an allocation of memories for random requests."""
     memories = f"{plan.memories.sum():,} memories"
     routers = counted(len(plan.routers), "router")
-    decision = f"Share {memories} among {routers}, {span(plan.memories)} each"
+    if instance.view.network.spare > 0:
+        decision = f"Share {memories} among {routers}, {span(plan.memories)} each"
+        reason = ""
+        baselines = [Baseline(name="an even allocation", method="even")]
+    else:
+        decision = f"Keep the {memories} of the {routers}"
+        reason = "no `topology.qubit_budget` leaves any to allocate"
+        baselines = []
+
     unlimited = f"{span([outcome.metrics['grants_without_refusals']])} requests/h would be granted"
+    limit_row = ("limit", f"With unlimited memories, {unlimited}.")
     return Headline(
-        decision=decision if has_choice else f"Keep the {memories} of the {routers}",
-        reason="" if has_choice else "no `topology.qubit_budget` leaves any to allocate",
-        baselines=[Baseline(name="an even allocation", method="even")] if has_choice else [],
+        decision=decision,
+        reason=reason,
+        baselines=baselines,
         comparative=_MORE,
         gain="{difference} requests granted than with {baseline}",
         plan_note="estimated",
-        details=[("limit", f"With unlimited memories, {unlimited}."), *_spare(outcome.metrics)],
+        details=[limit_row, *_unused_budget_rows(outcome.metrics)],
         exports=("sequence",),
     )
 
@@ -104,7 +127,7 @@ def _allocation(
 def headline(
     instance: EntanglementScheduling, plan: EntanglementPlan, outcome: Outcome
 ) -> Headline:
-    """Return the served demands, and say so if their rates or fidelities will not arrive."""
+    """Return the headline of a timetable; `by_kind` passes other plans to their own functions."""
     view = instance.view
     admitted = len(plan.demand)
     slots = counted(view.hyperperiod, "slot")
@@ -118,21 +141,26 @@ def headline(
         details.append(("margin", Aside(_margins(view, plan, outcome.metrics))))
 
     # Latencies are sums, and comparable only over the same demands.
-    is_comparable = outcome.objective != "latency" or all(x.mandatory for x in view.demands)
+    is_comparable = outcome.objective != "latency" or all(
+        demand.mandatory for demand in view.demands
+    )
     # The published scheduler pins demands to qubits, which wastes a pool of several. There it is
     # quoted only beside plain reservations, which do use the pool.
     has_reservations = view.counts_pairs and not instance._against_reservations()
-    is_fair = view.is_rigid or view.network.communication.max() == 1 or has_reservations
-    is_wanted = admitted > 0 and is_comparable and is_fair
-    is_schedulable = suits_edf(instance) or may_choose_periods(instance)
-    is_too_large = (is_wanted and not is_schedulable) or len(view.demands) > MAX_COMPARED
+    is_edf_fair = view.is_rigid or view.network.communication.max() == 1 or has_reservations
+    wants_edf = admitted > 0 and is_comparable and is_edf_fair
+    can_run_edf = suits_edf(instance) or may_choose_periods(instance)
+    is_too_large = (wants_edf and not can_run_edf) or len(view.demands) > MAX_COMPARED
 
-    baselines, scheduler = [], None
-    if (even := outcome.baselines.get("even_allocation")) is not None:
+    # Under a qubit budget, the search has already planned a baseline, which replaces EDF.
+    baselines = []
+    edf_baseline = None
+    even_value = outcome.baselines.get("even_allocation")
+    if even_value is not None:
         note = "a timetable with the same periods"
-        baselines = [Baseline(name="an even allocation", note=note, value=even)]
-    elif is_wanted and not is_too_large:
-        scheduler = partial(_scheduler, instance)
+        baselines = [Baseline(name="an even allocation", note=note, value=even_value)]
+    elif wants_edf and not is_too_large:
+        edf_baseline = partial(_edf_baseline, instance)
 
     parts = replace(
         parts,
@@ -141,24 +169,28 @@ def headline(
         remark=" ".join(_caveats(view, admitted, outcome)),
         details=details,
     )
-    if not (is_fair or baselines) and instance._against_reservations():
+    if not is_edf_fair and not baselines and instance._against_reservations():
         parts = _with_remark(parts, NO_BASELINE)
-    if below := outcome.metrics.get("below_fidelity"):
-        which = "it" if len(view.demands) == 1 else f"{below:,}"
-        missed = f"{which} will miss the minimum fidelity"
+    if below_fidelity := outcome.metrics.get("below_fidelity"):
+        subject = "it" if len(view.demands) == 1 else f"{below_fidelity:,}"
+        missed = f"{subject} will miss the minimum fidelity"
         parts = replace(parts, decision=f"{parts.decision}, though {missed}")
-    return _with_comparison(view, plan, parts, outcome, "reservations", scheduler)
+    return _with_comparison(view, plan, parts, outcome, "reservations", edf_baseline)
 
 
 def _serving(view: View, plan: ServingPlan, outcome: Outcome, how: str) -> Headline:
-    """Return what timetables and reservations have in common."""
+    """Return the parts that timetables and reservations share; `how` ends the decision."""
     admitted = sorted(set(plan.demand.tolist()))
     offered = len(view.demands)
     noun = "task" if view.is_rigid else "demand"
     if len(admitted) < offered:
         served = f"{len(admitted):,} of the {counted(offered, noun)}"
+    elif offered == 1:
+        served = f"the {noun}"
+    elif offered == 2:
+        served = f"both {noun}s"
     else:
-        served = {1: f"the {noun}", 2: f"both {noun}s"}.get(offered, f"all {offered:,} {noun}s")
+        served = f"all {offered:,} {noun}s"
 
     comparative, quantity = _GAINS[outcome.objective]
     if outcome.objective == "throughput" and not _counts_pairs(view, plan):
@@ -167,6 +199,10 @@ def _serving(view: View, plan: ServingPlan, outcome: Outcome, how: str) -> Headl
     overview = [("served", _listed(view, admitted))]
     if admitted and not view.is_rigid:
         overview.append(("fidelity", f"{span(outcome.metrics['fidelity_decohered'])} at delivery"))
+    details: list[Row] = []
+    if admitted:
+        details = [*_allocation_rows(outcome.metrics), *_unused_budget_rows(outcome.metrics)]
+
     return Headline(
         decision=f"Serve {served} {how}" if admitted else f"The plan serves no {noun}",
         comparative=comparative,
@@ -174,17 +210,18 @@ def _serving(view: View, plan: ServingPlan, outcome: Outcome, how: str) -> Headl
         failures={"mandatory-missing": "rejects a mandatory demand"},
         bound_note=_bound_note(view, plan, outcome),
         overview=overview,
-        details=[*_allocated(outcome.metrics), *_spare(outcome.metrics)] if admitted else [],
+        details=details,
         exports=None if admitted else (),
     )
 
 
 def _counts_pairs(view: View, plan: ServingPlan) -> bool:
+    """Return whether the plan's rates are of delivered pairs rather than attempts."""
     return view.counts_pairs or isinstance(plan, ReservationPlan)
 
 
 def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
-    """Return for which mode the bound holds, since the other one can beat it."""
+    """Return the note beside the bound, which names its mode, since the other mode can beat it."""
     is_complete = outcome.metrics["admitted"] == len(view.demands)
     if is_complete and _counts_pairs(view, plan) and outcome.objective in _UNITS:
         return "every demand served"
@@ -196,9 +233,11 @@ def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
 
 
 def _listed(view: View, demands: Sequence[int]) -> str:
-    if len(demands) <= LISTED + 1:  # A name is hardly longer than "1 more".
-        return joined([*map(view.described, demands)])
-    return joined([*map(view.described, demands[:LISTED]), f"{len(demands) - LISTED:,} more"])
+    """Return the names of some demands as a phrase, with a count in place of a long tail."""
+    if len(demands) <= MAX_LISTED + 1:  # A name is hardly longer than "1 more".
+        return joined([view.described(demand) for demand in demands])
+    names = [view.described(demand) for demand in demands[:MAX_LISTED]]
+    return joined([*names, f"{len(demands) - MAX_LISTED:,} more"])
 
 
 def _by_node(metrics: Mapping[str, Any], name: str) -> str:
@@ -206,14 +245,14 @@ def _by_node(metrics: Mapping[str, Any], name: str) -> str:
     return ", ".join(f"{count:,} at {node}" for node, count in counts)
 
 
-def _allocated(metrics: Mapping[str, Any]) -> Iterator[Row]:
+def _allocation_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:
     """Yield the communication qubits of each node, if a budget leaves them to the plan."""
     if "allocation" in metrics:
         yield "qubits", _by_node(metrics, "allocation")
 
 
-def _spare(metrics: Mapping[str, Any]) -> Iterator[Row]:
-    """Yield where the part of the budget goes that the plan does not need, if there is one."""
+def _unused_budget_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:
+    """Yield rows that say where to put the qubits of a budget that the plan does not need."""
     needed = metrics.get("qubits_needed", 0)
     budget = sum(metrics.get("full_allocation", ()))
     if needed < budget:
@@ -222,7 +261,7 @@ def _spare(metrics: Mapping[str, Any]) -> Iterator[Row]:
         yield "", Aside(f"To use all, put {full}.")
 
 
-def _scheduler(instance: EntanglementScheduling) -> Baseline:
+def _edf_baseline(instance: EntanglementScheduling) -> Baseline:
     """Return earliest deadline first: as published where rates count attempts, otherwise tuned."""
     if not instance.view.counts_pairs:
         return Baseline(name=EDF, method="rcpsp_np_edf", plan=lambda: edf_plan(instance))
@@ -232,13 +271,16 @@ def _scheduler(instance: EntanglementScheduling) -> Baseline:
 
 def _margins(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> str:
     """Return the smallest surplus of an admitted demand in rate, and in delivered fidelity."""
-    surplus = metrics["delivered_rate"] / view.rate[plan.demand] - 1
-    targets = [view.demands[j].ends_and_fidelity[2] for j in plan.demand]
-    lead = np.subtract(metrics["fidelity_decohered"], targets)
-    slowest, noisiest = (view.described(plan.demand[each.argmin()]) for each in (surplus, lead))
+    rate_surplus = metrics["delivered_rate"] / view.rate[plan.demand] - 1
+    slowest = view.described(plan.demand[rate_surplus.argmin()])
+
+    requirements = (view.demands[demand].ends_and_fidelity for demand in plan.demand)
+    min_fidelities = [fidelity for _, _, fidelity in requirements]
+    fidelity_surplus = np.subtract(metrics["fidelity_decohered"], min_fidelities)
+    noisiest = view.described(plan.demand[fidelity_surplus.argmin()])
     return (
-        f"The smallest surplus in rate is {100 * surplus.min():z.2f} %, for {slowest}. "
-        f"The smallest in fidelity is {lead.min():z.4f}, for {noisiest}."
+        f"The smallest surplus in rate is {100 * rate_surplus.min():z.2f} %, for {slowest}. "
+        f"The smallest in fidelity is {fidelity_surplus.min():z.4f}, for {noisiest}."
     )
 
 
@@ -248,25 +290,28 @@ def _with_comparison(
     parts: Headline,
     outcome: Outcome,
     other_mode: str,
-    scheduler: Callable[[], Baseline] | None = None,
+    edf_baseline: Callable[[], Baseline] | None = None,
 ) -> Headline:
-    """Return parts that add the baselines and the causes of rejections if there is time."""
-    rejected = sorted({*range(len(view.demands))} - {*plan.demand})
-    names = [("rejected", _listed(view, rejected))] if rejected else []
+    """Add the rejected demands, and a `refined` headline with their causes and the baselines.
+
+    `other_mode` names the mode that the plan does not use. `edf_baseline` plans EDF, if wanted.
+    """
+    rejected = sorted(set(range(len(view.demands))) - set(plan.demand))
+    name_rows = [("rejected", _listed(view, rejected))] if rejected else []
 
     def refined() -> Headline:
-        causes = names if view.is_rigid else _causes(view, plan, rejected)
-        baselines = [*parts.baselines, scheduler()] if scheduler else parts.baselines
-        compared = replace(parts, baselines=baselines, details=[*causes, *parts.details])
+        rejected_rows = name_rows if view.is_rigid else _causes(view, plan, rejected)
+        baselines = [*parts.baselines, edf_baseline()] if edf_baseline else parts.baselines
+        compared = replace(parts, baselines=baselines, details=[*rejected_rows, *parts.details])
         if view.instance._against_reservations() or len(view.demands) > MAX_COMPARED:
             return compared
         return _with_reservations(view, compared, outcome, other_mode)
 
-    return replace(parts, details=[*names, *parts.details], refined=refined)
+    return replace(parts, details=[*name_rows, *parts.details], refined=refined)
 
 
 def _causes(view: View, plan: ServingPlan, rejected: Sequence[int]) -> list[Row]:
-    """Return why the first demands are rejected, and the names of the others."""
+    """Return rows that say why the first demands are rejected, and that name the others."""
     use = mean_use(view, plan)
     view = in_mode_of(view, plan)
 
@@ -277,29 +322,33 @@ def _causes(view: View, plan: ServingPlan, rejected: Sequence[int]) -> list[Row]
     texts = [f"{_listed(view, demands)}: {cause}" for cause, demands in by_cause.items()]
     if others := rejected[EXPLAINED:]:
         texts.append(f"also {_listed(view, others)}")
-    return [("" if at else "rejected", text) for at, text in enumerate(texts)]
+    return [("rejected" if index == 0 else "", text) for index, text in enumerate(texts)]
 
 
 def _with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode: str) -> Headline:
     """Return the parts with plain reservations as a baseline, and with the other mode's value."""
     demands = range(len(view.demands))
-    plain = plain_plan(_without_slots(view), demands)
+    plain = plain_plan(_view_for_reservations(view), demands)
     parts = _with_plain(view, parts, outcome, plain)
 
-    other = outcome.baselines.get(other_mode)
-    if other is None and other_mode == "reservations":
+    # If reservations were not solved as well, a greedy plan estimates their value.
+    other_value = outcome.baselines.get(other_mode)
+    if other_value is None and other_mode == "reservations":
         for demand in demands:
-            candidates_of(view, demand)
-        other = best_answer(view, EMPTY, plain_plan(view, demands)).objective
-    if other:
-        parts = _with_other_mode(parts, outcome, other_mode, other)
+            candidates_of(view, demand)  # Fills the cache that `best_answer` reads.
+        other_value = best_answer(view, EMPTY, plain_plan(view, demands)).objective
+    if other_value:
+        parts = _with_other_mode(parts, outcome, other_mode, other_value)
     if other_mode == "timetable" and outcome.metrics["admitted"] < len(demands):
         parts = _with_remark(parts, _timetable_remark(view, outcome))
 
-    tight = plain_plan(view, demands, RATE_SHARE)
-    is_better = value_of(view, tight) > max(outcome.value, other or 0) * (1 + COMBINATORIAL)
-    if is_better and admits_mandatory(view, tight.demand):
-        reached = _amount(outcome, value_of(view, tight))
+    # A reservation promises only RATE_SHARE of its predicted rate. Say so if plain reservations
+    # without this safety margin would beat both modes.
+    no_margin = plain_plan(view, demands, RATE_SHARE)
+    no_margin_value = value_of(view, no_margin)
+    beats_both = no_margin_value > max(outcome.value, other_value or 0) * (1 + COMBINATORIAL)
+    if beats_both and admits_mandatory(view, no_margin.demand):
+        reached = _amount(outcome, no_margin_value)
         remark = f"With no margin on their rates, plain reservations may reach {reached}."
         parts = _with_remark(parts, remark)
         if value_of(view, plain) <= outcome.value:  # The gain would rest on the margin alone.
@@ -308,7 +357,7 @@ def _with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode
 
 
 def _timetable_remark(view: View, outcome: Outcome) -> str:
-    """Return how much better than standing reservations a timetable could be at most."""
+    """Return a remark on how much more than standing reservations a timetable could serve."""
     requested = _amount(outcome, demand_values(view).sum())
     if outcome.objective == "demands":
         requested = counted(len(view.demands), "demand")
@@ -327,44 +376,57 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         return _with_remark(parts, remark)
 
     note = "shortest routes, first come first served"
-    usual = Baseline(
+    if view.network.even:
+        note = f"{note}, on an even allocation"
+    baseline = Baseline(
         name="plain reservations",
-        note=f"{note}, on an even allocation" if view.network.even else note,
+        note=note,
         method="plain_reservations",
         value=value_of(view, plain),
         second=len(plain.demand),
     )
+
+    # A baseline that serves nothing is listed only after another one.
     if not plain.reservations:
         if parts.baselines:
-            return replace(parts, baselines=[*parts.baselines, usual])
-        return _with_remark(parts, "Plain reservations serve none.") if outcome.value else parts
+            return replace(parts, baselines=[*parts.baselines, baseline])
+        if outcome.value:
+            return _with_remark(parts, "Plain reservations serve none.")
+        return parts
 
     if parts.is_too_large:
-        # A gain over them would pass for one over the scheduler, which is usually far better.
+        # Without EDF, which is usually far better, a gain over this baseline would mislead.
         reached = _amount(outcome, value_of(view, plain))
         return _with_remark(parts, f"Plain reservations reach {reached}.")
-    schedulers = [each for each in parts.baselines if each.plan]
-    return replace(parts, baselines=[usual, *schedulers])
+
+    edf_baselines = [other for other in parts.baselines if other.plan]
+    return replace(parts, baselines=[baseline, *edf_baselines])
 
 
 def _with_other_mode(parts: Headline, outcome: Outcome, mode: str, value: float) -> Headline:
+    """Add how the objective `value` of the other mode compares with that of the plan."""
     reached = _amount(outcome, value)
     if value > outcome.value * (1 + COMBINATORIAL):
         return replace(parts, reason=f"`--set mode={mode}` does better, with at least {reached}")
     if mode in outcome.baselines:
-        found = Aside(f"The best plan found with `mode: {mode}` has {reached}.")
-        return replace(parts, details=[*parts.details, ("other mode", found)])
+        aside = Aside(f"The best plan found with `mode: {mode}` has {reached}.")
+        return replace(parts, details=[*parts.details, ("other mode", aside)])
     if agrees(value, outcome.value):
         return _with_remark(parts, f"`--set mode={mode}` does as well, and needs no common clock.")
     return parts
 
 
 def _amount(outcome: Outcome, value: float) -> str:
+    """Return an objective value with its unit."""
     return _UNITS[outcome.objective].format(f"{value:,g}")
 
 
-def _without_slots(view: View) -> View:
-    """Return the baseline's view: the default swap of version 1 is a slot, which it has not."""
+def _view_for_reservations(view: View) -> View:
+    """Return the view in which to plan plain reservations.
+
+    In schema version 1, a swap lasts one slot by default. Reservations have no slots, so they get
+    the default swap time of the hardware instead.
+    """
     instance = view.instance
     if instance._allows_reservations or instance._is_written("hardware.swap"):
         return view
@@ -376,7 +438,7 @@ def _with_remark(parts: Headline, remark: str) -> Headline:
 
 
 def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
-    """Yield what the table leaves out: failed attempts, and other protocols."""
+    """Yield remarks that rates include failed attempts, or that other protocols may serve more."""
     pairs = outcome.metrics.get("goodput")
     if admitted and not view.counts_pairs and isinstance(pairs, float):
         attempts = outcome.metrics["throughput"]
@@ -389,17 +451,17 @@ def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
 
 
 def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> Figures:
-    """Return the objective, with the demands and the pairs per second that are served."""
+    """Return a short description of the plan, and the metrics that tables show for it."""
     if isinstance(plan, AllocationPlan):
         return Figures(plan=f"{span(plan.memories)} memories per router")
+
     mode = "reservations" if isinstance(plan, ReservationPlan) else "timetable"
-    short = f"{outcome.metrics['admitted']:,} of {len(instance.view.demands):,} by {mode}"
+    description = f"{outcome.metrics['admitted']:,} of {len(instance.view.demands):,} by {mode}"
     if isinstance(plan, ReservationPlan):
-        short += f", {outcome.metrics['memories_held']:,} memories held"
-    second = None if outcome.objective == "demands" else "admitted"
+        description += f", {outcome.metrics['memories_held']:,} memories held"
     return Figures(
-        plan=short,
+        plan=description,
         figures=[outcome.objective, "admitted", "goodput"],
-        second=second,
+        second=None if outcome.objective == "demands" else "admitted",
         headings={"admitted": "demands"},
     )

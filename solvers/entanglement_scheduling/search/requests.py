@@ -1,4 +1,14 @@
-"""Memory allocation for random requests: local search that moves memories between routers."""
+"""Memory allocation for random requests: local search that moves memories between routers.
+
+A budget of quantum memories is to be divided among n routers, so that as many requests as possible
+are granted per second. A stream is the requests of one caller to one destination. A granted request
+of size m holds m memories at both ends of its route, and 2m at each router between them. The grants
+of an allocation are estimated by the fixed point of a loss network (`equilibrium`).
+
+The search is steepest ascent from an allocation by load. A move transfers `step` memories between
+routers, and the step is halved whenever no move gains. If the even allocation is better than the
+result, the search continues from there. Arrays of memories are (n,), or (allocations, n).
+"""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -20,8 +30,11 @@ from planner.solvers.contract import Answer, Run
 TOLERANCE = 1e-4
 """Accuracy of the fixed point during the search, and the least relative gain of a move."""
 CHUNK = 500_000
-"""The `work_size` that is evaluated between two looks at the clock."""
+"""The `work_size` of the allocations that are evaluated between two checks of the time limit."""
 SHORTLIST = 3
+"""Number of best donors, and of best receivers, whose pairs are all tried. A tuning value."""
+FIRST_STEP_DIVISOR = 6
+"""The first step is about a router's mean memories divided by this. A tuning value."""
 
 
 def even_answer(network: Network) -> Answer:
@@ -35,90 +48,121 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     network, traffic = instance.view.network, instance.view.traffic
     if network.even is None:
         return even_answer(network)
-    answer, best = even_answer(network), -1.0
+
+    answer = even_answer(network)
+    best_grants = -1.0
     by_load = _by_load(traffic, network.minimum, int(network.even.communication.sum()))
     with suppress(StoppedError):
         for start in (by_load, network.even.communication):
-            for memories, value in _ascent(traffic, start, network.minimum, run):
-                if value <= best:
+            for memories, grants in _ascent(traffic, start, network.minimum, run):
+                if grants <= best_grants:
                     break
-                plan = AllocationPlan(routers=network.names, memories=memories)
-                answer, best = Answer(plan=plan), value
-                run.report("exchange", answer=answer, objective=float(per_hour(value)))
+                best_grants = grants
+                answer = Answer(plan=AllocationPlan(routers=network.names, memories=memories))
+                run.report("exchange", answer=answer, objective=float(per_hour(grants)))
         return answer
     return Answer(plan=answer.plan, stopped_by=run.stopping(), deterministic=False)
 
 
 def _by_load(traffic: Traffic, minimum: IntArray, budget: int) -> IntArray:
     """Return an allocation by load, in which as many callers as possible can be served at all."""
-    if (ample := np.maximum(minimum, traffic.ample)).sum() <= budget:
+    # With `ample` memories, a router hardly ever refuses a request.
+    ample = np.maximum(minimum, traffic.ample)
+    if ample.sum() <= budget:
         return apportion(ample, budget, traffic.ample.astype(float))
-    # A route that lacks memories at two routers gains nothing from any single move.
+
+    # `needs` (streams, n) is the memories with which a stream's smallest request fits. A caller
+    # that retries gets stuck on an impossible request, so it needs those of all its streams.
     needs = traffic.use * traffic.smallest
-    of_caller = np.maximum.reduceat(needs, traffic.first)[traffic.caller]
-    needs = np.where(traffic.arrivals[:, None], needs, of_caller)
+    needs_of_caller = np.maximum.reduceat(needs, traffic.first)[traffic.caller]
+    needs = np.where(traffic.arrivals[:, None], needs, needs_of_caller)
+
+    # Cover these needs first, since a route that lacks memories at two routers gains nothing from
+    # any single move. If the budget cannot cover all, take the cheapest per offered request.
     base = minimum
-    if (for_all := np.maximum(minimum, needs.max(axis=0))).sum() <= budget:
-        base = for_all
+    covers_all = np.maximum(minimum, needs.max(axis=0))
+    if covers_all.sum() <= budget:
+        base = covers_all
     while True:
-        cost = (needs - base).clip(0).sum(axis=1)
-        affordable = np.flatnonzero((cost > 0) & (cost <= budget - base.sum()))
+        shortfall = (needs - base).clip(0).sum(axis=1)
+        affordable = np.flatnonzero((shortfall > 0) & (shortfall <= budget - base.sum()))
         if not len(affordable):
             break
-        cheapest = affordable[np.argmin((cost / traffic.offered)[affordable])]
+        cheapest = affordable[np.argmin((shortfall / traffic.offered)[affordable])]
         base = np.maximum(base, needs[cheapest])
-    load = traffic.load * needs[cost == cost.min()].any(axis=0)
-    # Memories are of use only in multiples of the sizes' common divisor.
+
+    # The rest goes by load to the routers of the covered streams, or of those closest to it.
+    is_useful = needs[shortfall == shortfall.min()].any(axis=0)
+    load = np.where(is_useful, traffic.load, 0.0)
+
+    # Memories are of use only in multiples of the sizes' common divisor, so these go first.
     unit = np.gcd.reduce(traffic.sizes)
-    units = -(-base // unit)
-    added = apportion(units, units.sum() + (budget - base.sum()) // unit, load) - units
-    return apportion(base + unit * added, budget, load)
+    base_units = -(-base // unit)  # Rounded up.
+    spare_units = (budget - base.sum()) // unit
+    added_units = apportion(base_units, base_units.sum() + spare_units, load) - base_units
+    return apportion(base + unit * added_units, budget, load)
 
 
 def _ascent(
     traffic: Traffic, memories: IntArray, minimum: IntArray, run: Run
 ) -> Iterator[tuple[IntArray, float]]:
-    """Yield an allocation and its improvements, each with its grants per second."""
+    """Yield an allocation and its successive improvements, each with its grants per second."""
 
-    def score(start: FloatArray, trials: IntArray) -> FloatArray:
-        values = np.full(len(trials), -np.inf)
+    def estimate_grants(warm_start: FloatArray, trials: IntArray) -> FloatArray:
+        """Return each trial's grants per second; -inf if a router is below its minimum."""
+        grants = np.full(len(trials), -np.inf)
         allowed = np.flatnonzero((trials >= minimum).all(axis=1))
-        size = 1 + CHUNK // traffic.work_size
-        for chunk in (allowed[first : first + size] for first in range(0, len(allowed), size)):
+        chunk_size = 1 + CHUNK // traffic.work_size
+        for first in range(0, len(allowed), chunk_size):
             run.check()
-            values[chunk] = equilibrium(traffic, trials[chunk], start, TOLERANCE).grants.sum(axis=1)
-        return values
+            chunk = allowed[first : first + chunk_size]
+            fixed_point = equilibrium(traffic, trials[chunk], warm_start, TOLERANCE)
+            grants[chunk] = fixed_point.grants.sum(axis=1)
+        return grants
 
     state = equilibrium(traffic, memories[None])
     yield memories, state.grants.sum()
+
+    # The steps are the sizes' common divisor times falling powers of two.
     unit = np.gcd.reduce(traffic.sizes)
-    longest = max(memories.mean() / 6, traffic.sizes[0], 2 * unit)
-    for step in unit * 2 ** np.arange(int(np.log2(longest / unit)), -1, -1):
+    max_step = max(memories.mean() / FIRST_STEP_DIVISOR, traffic.sizes[0], 2 * unit)
+    doublings = int(np.log2(max_step / unit))
+    for step in unit * 2 ** np.arange(doublings, -1, -1):
+        # No allocation grants more than is offered.
         while (target := state.grants.sum() * (1 + TOLERANCE)) < traffic.offered.sum():
-            nearby = partial(score, state.log_fit)
-            trials = memories + np.array(list(_moves(memories, step, nearby)))
-            best = trials[nearby(trials).argmax()]
-            found = equilibrium(traffic, best[None])
-            if found.grants.sum() <= target:
+            estimate = partial(estimate_grants, state.log_fit)
+            trials = memories + np.array(list(_moves(memories, step, estimate)))
+            best = trials[estimate(trials).argmax()]
+
+            # Confirm the gain at full accuracy.
+            best_state = equilibrium(traffic, best[None])
+            if best_state.grants.sum() <= target:
                 break
-            memories, state = best, found
+            memories, state = best, best_state
             yield memories, state.grants.sum()
 
 
 def _moves(
-    memories: IntArray, step: int, score: Callable[[IntArray], FloatArray]
+    memories: IntArray, step: int, estimate: Callable[[IntArray], FloatArray]
 ) -> Iterator[IntArray]:
-    """Yield transfers from the routers that lose least by a step to those that gain most."""
-    single = step * np.eye(len(memories), dtype=np.int64)
-    values = score(memories + np.r_[-single, single]).reshape(2, -1)
-    donors, receivers = single[np.argsort(-values, kind="stable")]
-    yield 0 * memories
+    """Yield changes of the allocation, (n,), each of which keeps the total of memories."""
+    # Row v adds one step to router v. `donors` and `receivers` are these rows, ordered by the
+    # grants that remain without that step, and by those that result with it.
+    one_step = step * np.eye(len(memories), dtype=np.int64)
+    grants = estimate(memories + np.concatenate([-one_step, one_step])).reshape(2, -1)
+    donors, receivers = one_step[np.argsort(-grants, kind="stable")]
+
+    yield np.zeros_like(memories)
     for donor, receiver in itertools.product(donors[:SHORTLIST], receivers[:SHORTLIST]):
         yield receiver - donor
-    # Many transfers at once keep the number of rounds small in a large network.
+
+    # The best 2, 3, ... transfers at once keep the number of rounds small in a large network.
     yield from (receivers - donors).cumsum(axis=0)[1 : len(memories) // 2]
-    # A swap needs two memories where an end needs one.
-    for router in single[np.argsort(-memories, kind="stable")[:SHORTLIST]]:
+
+    # A swap needs two memories where an end needs one, so each of the largest routers also takes
+    # a step from two donors, or gives one to two receivers.
+    for router in one_step[np.argsort(-memories, kind="stable")[:SHORTLIST]]:
         for sign, ranked in ((1, donors), (-1, receivers)):
-            others = ranked[ranked @ router == 0][:2]
-            yield sign * (len(others) * router - others.sum(axis=0))
+            is_other_router = ranked @ router == 0
+            partners = ranked[is_other_router][:2]
+            yield sign * (len(partners) * router - partners.sum(axis=0))

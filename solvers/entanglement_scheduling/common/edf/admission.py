@@ -63,9 +63,12 @@ def admit(
 
     Parameters
     ----------
+    schedule
+        The feasibility test, which schedules one component.
+    tick
+        Raises `StoppedError` when the time is up. The tasks admitted until then are returned.
     together
         Whether all tasks form one component: one processor serves the whole network.
-
     """
     components: list[Component[T]] = []
     utilisation = _QubitUtilisation(hyperperiod(tasks))
@@ -74,19 +77,21 @@ def admit(
             tick()
             if not utilisation.fits(task):
                 continue
+
             touched = [
                 component for component in components if together or component.qubits & task.qubits
             ]
-            members = sorted(
-                (*(member for component in touched for member in component.tasks), task),
-                key=_arrival,
-            )
+            admitted = [member for component in touched for member in component.tasks]
+            members = sorted([*admitted, task], key=_arrival)
             schedules = schedule(members, tick)
-            if schedules is not None:
-                utilisation.add(task)
-                qubits = task.qubits.union(*(component.qubits for component in touched))
-                components = [component for component in components if component not in touched]
-                components.append(Component(tuple(members), qubits, schedules))
+            if schedules is None:
+                continue
+
+            # The new task joins the components that it touches into one.
+            utilisation.add(task)
+            qubits = task.qubits.union(*(component.qubits for component in touched))
+            components = [component for component in components if component not in touched]
+            components.append(Component(tuple(members), qubits, schedules))
     except StoppedError:
         return AdmissionResult(tuple(components), is_stopped=True)
     return AdmissionResult(tuple(components), is_stopped=False)

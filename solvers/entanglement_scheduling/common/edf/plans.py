@@ -1,8 +1,15 @@
-"""Plans by earliest deadline first, for the baselines and as a start of the searches."""
+"""Plans by earliest deadline first (EDF), for the baselines and as a start of the searches.
+
+Admission control schedules each component of tasks that share qubits over its own hyperperiod. A
+plan lists the starts over the hyperperiod of the whole instance, so `schedule_of` repeats them.
+`edf_plan` runs the published scheduler once, and `tuned_edf_plan` takes the best of several runs
+with different protocols and orders of admission.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TypeVar
+from dataclasses import dataclass
+from typing import Generic, TypeVar
 
 import numpy as np
 
@@ -29,11 +36,22 @@ from planner.solvers.entanglement_scheduling.common.sizes import suits_edf
 T = TypeVar("T")
 
 
+@dataclass(frozen=True, slots=True)
+class ScheduledTask(Generic[T]):
+    """An admitted task with its schedule."""
+
+    task: PeriodicTask
+    repetitions: Sequence[T]
+    """The start of each repetition, or its pieces if it may be preempted."""
+    hyperperiod: int
+    """Slots after which the schedule of the task's component repeats."""
+
+
 def schedule_of(view: View, admitted: AdmissionResult[int]) -> SchedulePlan:
     """Return the plan of a non-preemptive schedule."""
-    rows = admitted_rows(admitted)
-    tasks = [task for task, _, _ in rows]
-    starts = [_tiled(view, times, hyperperiod) for _, times, hyperperiod in rows]
+    scheduled = scheduled_tasks(admitted)
+    tasks = [row.task for row in scheduled]
+    starts = [_tiled(view, row.repetitions, row.hyperperiod) for row in scheduled]
     protocol, protocols = protocol_column(tasks)
     return SchedulePlan(
         demand=np.array([task.index for task in tasks], dtype=np.int64),
@@ -43,18 +61,18 @@ def schedule_of(view: View, admitted: AdmissionResult[int]) -> SchedulePlan:
     )
 
 
-def admitted_rows(admitted: AdmissionResult[T]) -> list[tuple[PeriodicTask, Sequence[T], int]]:
-    """Return each task with its repetitions and the hyperperiod of its component, by arrival."""
-    rows = [
-        (task, component.schedules[task.index], component.hyperperiod)
+def scheduled_tasks(admitted: AdmissionResult[T]) -> list[ScheduledTask[T]]:
+    """Return the admitted tasks of all components, in order of arrival."""
+    scheduled = [
+        ScheduledTask(task, component.schedules[task.index], component.hyperperiod)
         for component in admitted.components
         for task in component.tasks
     ]
-    return sorted(rows, key=lambda row: row[0].index)
+    return sorted(scheduled, key=lambda row: row.task.index)
 
 
 def protocol_column(tasks: list[PeriodicTask]) -> tuple[IntArray, tuple[Protocol, ...]]:
-    """Return the protocol of each row, and the distinct ones."""
+    """Return the index of each task's protocol among the distinct protocols, and these."""
     index_of: dict[Protocol, int] = {}
     chosen = [task.candidate.protocol for task in tasks if task.candidate is not None]
     column = [index_of.setdefault(protocol, len(index_of)) for protocol in chosen]
@@ -69,22 +87,26 @@ def _tiled(view: View, start: Sequence[int], hyperperiod: int) -> IntArray:
 
 
 def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
-    """Return the plan of `rcpsp_np_edf` alone; its bound would need a solver."""
+    """Return the plan of the method `rcpsp_np_edf`, without the bound, which needs a solver."""
     tasks = periodic_tasks(instance.view, choose_shortest)
     return schedule_of(instance.view, admit(tasks, rcpsp.np_edf))
 
 
 def tuned_edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
-    """Return the scheduler's best plan in the periods of an instance."""
+    """Return the best EDF plan over protocols and orders of admission, in the given periods."""
     view = instance.view
     modes = {j: Modes(int(view.period[j]), shapes) for j, shapes in enumerate(view.shapes)}
     return plan_of(view, dict(tuned_edf(view, modes)))
 
 
 def edf_starts(instance: EntanglementScheduling, run: Run) -> Starts:
-    """Return the baseline in the instance's periods as a start, so that no search loses to it."""
+    """Return the EDF schedule as an initial solution, so that no search loses to this baseline.
+
+    It is empty if EDF does not suit the instance, runs out of time, or violates a constraint.
+    """
     if instance.topology.qubit_budget is not None or not suits_edf(instance):
         return {}
+
     with suppress(StoppedError), stop_when(lambda: run.stopping() is not None):
         plan = tuned_edf_plan(instance) if instance.view.counts_pairs else edf_plan(instance)
         if not evaluate(instance, plan).violations:

@@ -1,8 +1,9 @@
 """Serial schedule generation in earliest-deadline-first order, with qubits as resources.
 
-Each repetition is placed, without preemption, in the earliest slot from its release at which its
-qubits are free. RCPSP-NP-EDF reserves a qubit only while the protocol holds it, RCPSP-NP-FPR for
-the full protocol (arXiv 2111.13124).
+Repetition k of a task is released in slot k * period, and its deadline is the next release. Each
+repetition is placed, without preemption, in the earliest slot from its release at which its qubits
+are free. RCPSP-NP-EDF reserves a qubit only while the protocol holds it, RCPSP-NP-FPR for the full
+protocol (arXiv 2111.13124). `QubitCalendar` finds the slots, and `ReleaseQueue` gives the order.
 """
 
 import heapq
@@ -38,23 +39,32 @@ class QubitCalendar:
         count = last - first + 1
         if count <= 0:
             return None
-        taken, blocked = self._taken, 0
+
+        # Bit i of `blocked` is set if the protocol cannot start in slot first + i.
+        taken = self._taken
+        blocked = 0
         for qubit, begin, end in spans:
             length = end - begin
             busy = (taken[qubit] >> (first + begin)) & ((1 << (count + length - 1)) - 1)
             if not busy:
                 continue
+
+            # Bit i says that one of `dilated` slots from i on is reserved; double up to `length`.
             dilated = 1
             while dilated < length:
                 step = min(dilated, length - dilated)
                 busy |= busy >> step
                 dilated += step
             blocked |= busy
-        free = ~blocked & ((1 << count) - 1)
-        return first + (free & -free).bit_length() - 1 if free else None
+
+        feasible = ~blocked & ((1 << count) - 1)
+        if not feasible:
+            return None
+        lowest_bit = feasible & -feasible
+        return first + lowest_bit.bit_length() - 1
 
     def last_taken(self, qubit: int, first: int, end: int) -> int | None:
-        """Return the slot after the last taken one of a qubit in [first, end), if any."""
+        """Return the slot after a qubit's last reserved slot in [first, end), if it has one."""
         if end <= first:
             return None
         busy = (self._taken[qubit] >> first) & ((1 << (end - first)) - 1)
@@ -73,55 +83,63 @@ class ReleaseQueue:
         """Begin before anything is released."""
         self._tasks = tasks
         horizon = hyperperiod(tasks)
-        self._count = [horizon // task.period for task in tasks]
-        self._next = [0] * len(tasks)
-        self._queue: list[tuple[int, tuple[str, int], int, int]] = []
+        self._repetitions = [horizon // task.period for task in tasks]
+        self._next_repetition = [0] * len(tasks)
+
+        # Heap of (deadline, rank, task, repetition).
+        self._released: list[tuple[int, tuple[str, int], int, int]] = []
+
         # Heaps of future (release, task, repetition), for all tasks and per qubit. Entries that
         # were released through another heap are deleted lazily.
-        self._coming = [(0, index, 0) for index in range(len(tasks))]
-        self._users: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)
+        self._future = [(0, index, 0) for index in range(len(tasks))]
+        self._future_on: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)
         for index, task in enumerate(tasks):
             for qubit in task.qubits:
-                self._users[qubit].append((0, index, 0))
+                self._future_on[qubit].append((0, index, 0))
 
     def pop(self) -> tuple[int, int] | None:
-        """Return the next (task index, repetition), or `None` after the last."""
-        while not self._queue and self._coming:
-            self._release(self._pop_due(self._coming, self._coming[0][0]))
-        if not self._queue:
+        """Return the next (position in `tasks`, repetition), or `None` after the last."""
+        while not self._released and self._future:
+            next_release, _, _ = self._future[0]
+            self._release(self._pop_due(self._future, next_release))
+        if not self._released:
             return None
-        _, _, index, repetition = heapq.heappop(self._queue)
+
+        _, _, index, repetition = heapq.heappop(self._released)
         return index, repetition
 
-    def held(self, until: Iterable[tuple[int, int]]) -> None:
+    def advance(self, reserved_until: Iterable[tuple[int, int]]) -> None:
         """Release at most one repetition per task, given (qubit, end) of new reservations."""
-        touched: set[int] = set()
-        for qubit, end in until:
-            users = self._users[qubit]
-            if users and users[0][0] <= end:
-                touched |= self._pop_due(users, end)
-        self._release(touched)
+        due: set[int] = set()
+        for qubit, end in reserved_until:
+            future = self._future_on[qubit]
+            if future and future[0][0] <= end:  # The next release on this qubit has been reached.
+                due |= self._pop_due(future, end)
+        self._release(due)
 
-    def _pop_due(self, coming: list[tuple[int, int, int]], until: int) -> set[int]:
+    def _pop_due(self, future: list[tuple[int, int, int]], until: int) -> set[int]:
         """Pop a heap's entries up to a slot, and return the tasks of those not yet released."""
         due = set()
-        while coming and coming[0][0] <= until:
-            _, index, repetition = heapq.heappop(coming)
-            if self._next[index] == repetition:
+        while future and future[0][0] <= until:
+            _, index, repetition = heapq.heappop(future)
+            if self._next_repetition[index] == repetition:
                 due.add(index)
         return due
 
     def _release(self, indices: Iterable[int]) -> None:
+        """Queue the next repetition of these tasks, and note the release of the one after it."""
         for index in indices:
-            task, repetition = self._tasks[index], self._next[index]
-            release = (repetition + 1) * task.period
-            heapq.heappush(self._queue, (release, task.rank, index, repetition))
-            self._next[index] += 1
-            if self._next[index] < self._count[index]:
-                entry = (release, index, repetition + 1)
-                heapq.heappush(self._coming, entry)
+            task = self._tasks[index]
+            repetition = self._next_repetition[index]
+            deadline = (repetition + 1) * task.period
+            heapq.heappush(self._released, (deadline, task.rank, index, repetition))
+
+            self._next_repetition[index] += 1
+            if self._next_repetition[index] < self._repetitions[index]:
+                successor = (deadline, index, repetition + 1)
+                heapq.heappush(self._future, successor)
                 for qubit in task.qubits:
-                    heapq.heappush(self._users[qubit], entry)
+                    heapq.heappush(self._future_on[qubit], successor)
 
 
 def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:
@@ -137,17 +155,22 @@ def np_fpr(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | 
 def _serial_schedule(
     tasks: Sequence[PeriodicTask], spans: Sequence[tuple[Span, ...]], tick: Tick
 ) -> dict[int, list[int]] | None:
-    occupation, releases = QubitCalendar(), ReleaseQueue(tasks)
+    """Return the starts by demand, or `None` if a deadline is missed; task i reserves spans[i]."""
+    calendar = QubitCalendar()
+    releases = ReleaseQueue(tasks)
     starts: dict[int, list[int]] = {task.index: [] for task in tasks}
+
     while (job := releases.pop()) is not None:
         tick()
         index, repetition = job
-        task, release = tasks[index], repetition * tasks[index].period
-        last = release + task.period - task.length
-        start = occupation.earliest(spans[index], release, last)
+        task = tasks[index]
+        release = repetition * task.period
+        latest_start = release + task.period - task.length
+        start = calendar.earliest(spans[index], release, latest_start)
         if start is None:
             return None
-        occupation.take(spans[index], start)
+
+        calendar.take(spans[index], start)
         starts[task.index].append(start)
-        releases.held([(qubit, start + end) for qubit, _, end in spans[index]])
+        releases.advance([(qubit, start + end) for qubit, _, end in spans[index]])
     return starts

@@ -2,6 +2,11 @@
 
 The pipeline of Skrzypczyk and Wehner (arXiv 2111.13124) maps one protocol of each demand to named
 qubits before anything is scheduled; from then on a task is a length, a period and busy intervals.
+All times are in slots.
+
+A protocol's shape says when it holds qubits of which pool, a set of interchangeable qubits at one
+node. `QubitMapper` chooses the physical qubits. A rigid task is given in the input by its named
+qubits and their busy intervals, so it needs no mapping, and has no protocol.
 """
 
 import functools
@@ -11,6 +16,7 @@ from fractions import Fraction
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.input.hardware import Protocols
@@ -71,10 +77,11 @@ def choose_published(view: View, index: int) -> CandidateProtocol | None:
 
 def periodic_tasks(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
     """Return the tasks in order of arrival; demands without a protocol are left out."""
-    return _from_tasks(view) if view.is_rigid else _from_demands(view, choose)
+    return _from_rigid_tasks(view) if view.is_rigid else _from_demands(view, choose)
 
 
-def _from_tasks(view: View) -> list[PeriodicTask]:
+def _from_rigid_tasks(view: View) -> list[PeriodicTask]:
+    """Return the rigid tasks, for which every pool is a single physical qubit."""
     tasks = []
     for index, (demand, (shape,)) in enumerate(zip(view.demands, view.shapes, strict=True)):
         columns = (shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist())
@@ -90,8 +97,10 @@ def _from_demands(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
     mapper = QubitMapper(view.capacity.tolist())
     tasks = []
     for index, demand in enumerate(view.demands):
-        if (candidate := choose(view, index)) is None:
+        candidate = choose(view, index)
+        if candidate is None:
             continue
+
         shape = candidate.shape
         label = label_of(view, demand)
         spans = mapper.assign(shape, demand.period)
@@ -120,57 +129,62 @@ def protocol_preemption_points(protocol: Protocol) -> tuple[int, ...]:
 def task_preemption_points(view: View, shape: Shape) -> tuple[int, ...]:
     """Infer the preemption points of a rigid task from its qubit reservations.
 
-    Its operations are not given. A communication qubit that is held across a slot generates a
-    link then, unless a storage qubit of its node begins to be held: that is where one generation
-    ends and the next begins. Swaps and distillations are taken to last one slot.
+    The task's operations are not given. A communication qubit is taken to generate pairs for as
+    long as it is held, and a generation cannot be interrupted. A new generation begins whenever a
+    storage qubit of the same node is taken. Swaps and distillations are taken to last one slot.
     """
-    events = np.union1d(shape.begin, shape.end)
-    qubits = (name.rpartition("-")[2] for name in view.pools)
-    communicates = np.array([qubit.startswith("C") for qubit in qubits], dtype=bool)[shape.pool]
+    # Qubits are named `<node>-C<i>` or `<node>-S<i>`. Both arrays have an entry per segment.
+    suffixes = (name.rpartition("-")[2] for name in view.pools)
+    is_communication = np.array([suffix.startswith("C") for suffix in suffixes], bool)[shape.pool]
     node = view.pool_node[shape.pool]
+
+    # Divide each segment of a communication qubit into generations [begin, end).
     begin, end = [], []
-    for index in np.flatnonzero(communicates).tolist():
-        stored = shape.begin[~communicates & (node == node[index])]
-        inner = stored[(stored > shape.begin[index]) & (stored < shape.end[index])]
-        cuts = np.unique(np.concatenate([shape.begin[[index]], inner, shape.end[[index]]]))
+    for index in np.flatnonzero(is_communication).tolist():
+        storage_begins = shape.begin[~is_communication & (node == node[index])]
+        is_inside = (storage_begins > shape.begin[index]) & (storage_begins < shape.end[index])
+        cuts = np.unique(
+            np.concatenate([shape.begin[[index]], storage_begins[is_inside], shape.end[[index]]])
+        )
         begin += cuts[:-1].tolist()
         end += cuts[1:].tolist()
+
+    events = np.union1d(shape.begin, shape.end)
     return _uncovered_events(
         np.array(begin, np.int64), np.array(end, np.int64), events, shape.length
     )
 
 
 def _uncovered_events(
-    begin: np.ndarray[tuple[int], np.dtype[np.int64]],
-    end: np.ndarray[tuple[int], np.dtype[np.int64]],
-    events: np.ndarray[tuple[int], np.dtype[np.int64]],
-    length: int,
+    begin: IntArray, end: IntArray, events: IntArray, length: int
 ) -> tuple[int, ...]:
-    """Return the events strictly within the protocol and within no interval [begin, end)."""
-    inside = (begin[None] < events[:, None]) & (events[:, None] < end[None])
-    free = ~inside.any(axis=1) & (events > 0) & (events < length)
-    return tuple(events[free].tolist())
+    """Return the events in (0, length) that lie strictly within no interval (begin, end)."""
+    # (events, intervals)
+    is_inside = (begin[None] < events[:, None]) & (events[:, None] < end[None])
+    is_uncovered = ~is_inside.any(axis=1) & (events > 0) & (events < length)
+    return tuple(events[is_uncovered].tolist())
 
 
 class QubitMapper:
     """Maps protocols to physical qubits one after another.
 
-    Within a pool, the protocol's least used qubit goes to the most utilised physical qubit, and so
-    on. The published rule starts at the busiest qubit of the pool, so protocols that need few
-    qubits all share the same ones. A mapper that `balances` takes the least utilised ones instead.
+    A protocol's intervals on one pool are partitioned into tracks, each of which needs one qubit.
+    The least busy track goes to the most utilised physical qubit, and so on. The published rule
+    starts at the busiest qubit of the pool, so protocols that need few qubits all share the same
+    ones. A mapper that `balances` uses only the least utilised qubits instead.
     """
 
     def __init__(self, capacity: Sequence[int], *, balances: bool = False) -> None:
         """Begin with every qubit unused; `capacity` says how many each pool has."""
         self._balances = balances
-        self._pools: list[list[int]] = []
+        self._qubits_of_pool: list[list[int]] = []
         total = 0
         for count in capacity:
-            self._pools.append(list(range(total, total + count)))
+            self._qubits_of_pool.append(list(range(total, total + count)))
             total += count
-        self._use = [Fraction(0)] * total
+        self._utilisation = [Fraction(0)] * total
 
-    def assign(self, shape: Shape, period: int) -> tuple[tuple[int, int, int], ...]:
+    def assign(self, shape: Shape, period: int) -> tuple[Span, ...]:
         """Return a shape's segments as (qubit, begin, end), and add them to the utilisation."""
         spans = []
         for pool in sorted(set(shape.pool.tolist())):
@@ -179,11 +193,15 @@ class QubitMapper:
                 zip(shape.begin[in_pool].tolist(), shape.end[in_pool].tolist(), strict=True)
             )
             tracks = sorted(_partition_intervals(intervals), key=_busy_slots)
-            qubits = sorted(self._pools[pool], key=lambda qubit: (-self._use[qubit], qubit))
+
+            qubits = sorted(
+                self._qubits_of_pool[pool], key=lambda qubit: (-self._utilisation[qubit], qubit)
+            )
             if self._balances:
                 qubits = qubits[-len(tracks) :]
+
             for track, qubit in zip(tracks, qubits, strict=False):
-                self._use[qubit] += Fraction(_busy_slots(track), period)
+                self._utilisation[qubit] += Fraction(_busy_slots(track), period)
                 spans += [(qubit, begin, end) for begin, end in track]
         return tuple(sorted(spans))
 
@@ -193,7 +211,8 @@ def _partition_intervals(intervals: list[tuple[int, int]]) -> list[list[tuple[in
     tracks: list[list[tuple[int, int]]] = []
     for begin, end in intervals:
         for track in tracks:
-            if track[-1][1] <= begin:
+            _, track_end = track[-1]
+            if track_end <= begin:
                 track.append((begin, end))
                 break
         else:

@@ -1,4 +1,12 @@
-"""The best schedule by earliest deadline first over protocols and admission orders."""
+"""Tuned earliest deadline first (EDF): the best schedule over protocols and admission orders.
+
+EDF admits demands one at a time, so its result depends on their order and on the protocol of each.
+A variant combines one of two protocol choices (the shortest, or that of least load on its busiest
+pool of qubits) with one of three orders. `tuned_edf` runs the variants within a limit on work.
+
+The scheduler needs only a protocol's shape, which says when it holds qubits of which pool. Demands
+are identified by their index j in the workload, and all times are in slots.
+"""
 
 import itertools
 import math
@@ -19,11 +27,11 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import (
 )
 
 MAX_WORK = 30_000
-"""Demands times repetitions of all variants together; the first variant always runs."""
+"""Limit on demands times repetitions, summed over the variants. A tuning value."""
 
 
 class Modes(NamedTuple):
-    """The period of a demand, and the shapes of its protocols with all their lanes."""
+    """The period of a demand, and the shapes of its protocols, including parallel copies."""
 
     period: int
     shapes: Sequence[Shape]
@@ -37,17 +45,24 @@ class Scheduled(NamedTuple):
 
 
 def tuned_edf(view: View, modes: Mapping[int, Modes]) -> dict[int, Scheduled]:
-    """Return the best schedule of the variants. It keeps jitter limits, but no qubit budget."""
+    """Return the admitted demands of the best variant, with their shapes and starts.
+
+    The best variant admits the most mandatory demands, and then the highest value. The schedule
+    respects jitter limits, but ignores a qubit budget.
+    """
     modes = {j: modes[j] for j in view.canonical_order if j in modes and modes[j].shapes}
     if not modes:
         return {}
-    cycle = math.lcm(*(own.period for own in modes.values()))
-    work = len(modes) * sum(cycle // own.period for own in modes.values())
+
+    periods = [choices.period for choices in modes.values()]
+    cycle = math.lcm(*periods)
+    work_per_variant = len(modes) * sum(cycle // period for period in periods)
+    max_variants = max(1, MAX_WORK // work_per_variant)
 
     schedules = []
-    for chosen, tasks in itertools.islice(_variants(view, modes), max(1, MAX_WORK // work)):
+    for shape_index, tasks in itertools.islice(_variants(view, modes), max_variants):
         starts = _admitted_starts(view, tasks, cycle)
-        schedules.append({j: Scheduled(chosen[j], times) for j, times in starts.items()})
+        schedules.append({j: Scheduled(shape_index[j], times) for j, times in starts.items()})
         if len(starts) == len(modes):
             break
 
@@ -57,38 +72,49 @@ def tuned_edf(view: View, modes: Mapping[int, Modes]) -> dict[int, Scheduled]:
 def _variants(
     view: View, modes: Mapping[int, Modes]
 ) -> Iterator[tuple[dict[int, int], list[PeriodicTask]]]:
-    """Yield each demand's shape and the tasks in order of admission, the usual winner first."""
+    """Yield for each variant the index of each demand's shape, and the tasks in admission order.
+
+    The variant that usually wins comes first.
+    """
     shortest, lightest = {}, {}
-    for j, own in modes.items():
-        lengths = [shape.length for shape in own.shapes]
-        loads = [shape.load(view.capacity) for shape in own.shapes]
+    for j, (_, shapes) in modes.items():
+        lengths = [shape.length for shape in shapes]
+        loads = [shape.load(view.capacity) for shape in shapes]
         shortest[j] = lengths.index(min(lengths))
         lightest[j] = loads.index(min(loads))
+    protocol_choices = [shortest]
+    if lightest != shortest:
+        protocol_choices.append(lightest)
 
     value = demand_values(view).tolist()
-    highest = max(value[j] for j in modes)
-    for chosen in [shortest] if lightest == shortest else [shortest, lightest]:
+    highest_value = max(value[j] for j in modes)
+    for shape_index in protocol_choices:
+        # Density is the value divided by the fraction of the time for which the protocol runs.
         density = {
-            j: value[j] * own.period / own.shapes[chosen[j]].length for j, own in modes.items()
+            j: value[j] * period / shapes[shape_index[j]].length
+            for j, (period, shapes) in modes.items()
         }
         by_density = sorted(modes, key=lambda j: -density[j])
         by_value = sorted(by_density, key=lambda j: -value[j])
         # The most valuable demand may fill a repeater that several others could share.
-        highest_last = sorted(by_value, key=lambda j: value[j] == highest)
+        highest_last = sorted(by_value, key=lambda j: value[j] == highest_value)
+
         for order in (by_density, by_value, highest_last):
             mandatory_first = sorted(order, key=lambda j: not view.demands[j].mandatory)
-            yield chosen, _tasks(view, {j: modes[j] for j in mandatory_first}, chosen)
+            yield shape_index, _tasks(view, {j: modes[j] for j in mandatory_first}, shape_index)
 
 
-def _tasks(view: View, modes: Mapping[int, Modes], chosen: Mapping[int, int]) -> list[PeriodicTask]:
+def _tasks(
+    view: View, modes: Mapping[int, Modes], shape_index: Mapping[int, int]
+) -> list[PeriodicTask]:
     """Map the demands to qubits in their order, so that the first ones are spread evenly."""
     mapper = QubitMapper(view.capacity.tolist(), balances=True)
     tasks = []
-    for j, own in modes.items():
-        shape = own.shapes[chosen[j]]
-        spans = mapper.assign(shape, own.period)
+    for j, (period, shapes) in modes.items():
+        shape = shapes[shape_index[j]]
+        spans = mapper.assign(shape, period)
         label = label_of(view, view.demands[j])
-        tasks.append(PeriodicTask(j, label, own.period, shape.length, spans, pauses=()))
+        tasks.append(PeriodicTask(j, label, period, shape.length, spans, pauses=()))
     return tasks
 
 
@@ -111,12 +137,17 @@ def _admitted_starts(
 def _edf_within_jitter(
     view: View, tasks: Sequence[PeriodicTask], tick: Tick
 ) -> dict[int, list[int]] | None:
-    if (starts := np_edf(tasks, tick)) is None:
+    """Return the EDF starts, or `None` if they miss a deadline or exceed a jitter limit."""
+    starts = np_edf(tasks, tick)
+    if starts is None:
         return None
+
     for task in tasks:
-        if (jitter := view.demands[task.index].jitter) is None:
+        jitter = view.demands[task.index].jitter
+        if jitter is None:
             continue
         times = starts[task.index]
+        # The last start is followed by the first one of the next cycle.
         pairs = itertools.pairwise([*times, times[0] + hyperperiod(tasks)])
         if any(abs(later - earlier - task.period) > jitter for earlier, later in pairs):
             return None

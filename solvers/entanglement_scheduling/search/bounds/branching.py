@@ -1,9 +1,14 @@
 """Branch and cut over admissions, to turn a solver-reported bound into a certificate.
 
-Each node solves the utilisation LP, and branches on a fractionally admitted demand. An integral
-solution that cannot be scheduled yields a cut: a conflict set of demands that cannot all be
-admitted. CP-SAT shrinks the set with a deletion filter (Chinneck and Dravnieks 1991), and it is
-used only if the verifier's own exhaustive search confirms it.
+The aim is to prove that no schedule is worth more than a target, the value of a known schedule.
+Each node of a depth-first search solves the utilisation LP, which limits only the mean use of each
+pool of qubits. The node is pruned if its bound is at most the target, and otherwise branches on a
+fractionally admitted demand.
+
+An integral solution that cannot be scheduled yields a cut: a conflict set of demands that cannot
+all be admitted. CP-SAT shrinks the set with a deletion filter (Chinneck and Dravnieks 1991), and it
+is used only if the verifier's own exhaustive search (`ConflictSetOracle`) confirms it. The
+certificate consists of the cuts, and of the branching decisions and LP duals of every leaf.
 """
 
 from collections.abc import Sequence
@@ -30,6 +35,7 @@ from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
 )
 from planner.solvers.entanglement_scheduling.formulation.timetable import build_model
 
+# The limits and the branching rule are tuning values.
 MAX_LEAVES = 400
 """Most leaves of a certificate."""
 MAX_VERIFICATION_STEPS = 200_000
@@ -37,7 +43,9 @@ MAX_VERIFICATION_STEPS = 200_000
 RANDOM_ORDERS = 4
 """Random orders for the deletion filter, tried after the two orders by period."""
 INTEGRALITY_TOLERANCE = 1e-6
+"""Distance from 0 or 1 up to which an LP value counts as integral."""
 BOUND_TOLERANCE = 1e-9
+"""Relative excess over the target that counts as rounding error."""
 BRANCHING_FRACTION = 0.6
 """The demand whose LP value is closest to this is branched on."""
 FEASIBILITY_SECONDS = 2.0
@@ -58,6 +66,7 @@ class Leaf:
 
     node: Node
     duals: FloatArray
+    """One per pool."""
     clique_duals: FloatArray
     conflict_duals: FloatArray
     """One per conflict set that was known when the LP was solved."""
@@ -70,11 +79,13 @@ class BranchAndCutTree:
     view: View
     target: float
     cliques: Cliques
+    """Groups of demands, of each of which at most one can be admitted."""
     run: Run
     deadline: float
     """Seconds of the run at which to give up."""
     jobs: JobSet
     table: Alternatives
+    """The usable protocols of all demands, which are the LP's columns."""
     oracle: ConflictSetOracle
     rng: np.random.Generator
     conflict_sets: list[tuple[int, ...]] = field(default_factory=list)
@@ -86,16 +97,22 @@ def branch_and_cut(
 ) -> BranchingCertificate | None:
     """Return a certificate that no schedule exceeds `target`, if one is found in time."""
     tree = BranchAndCutTree(
-        view, target, cliques, run, run.elapsed() + seconds,
-        jobs_of(view), alternatives_of(view), ConflictSetOracle(view),
-        run.rng("branching"),
-    )  # fmt: skip
+        view=view,
+        target=target,
+        cliques=cliques,
+        run=run,
+        deadline=run.elapsed() + seconds,
+        jobs=jobs_of(view),
+        table=alternatives_of(view),
+        oracle=ConflictSetOracle(view),
+        rng=run.rng("branching"),
+    )
+
     stack = [Node()]
     while stack:
         if len(tree.leaves) + len(stack) > MAX_LEAVES or _must_stop(tree):
             return None
-        node = stack.pop()
-        children = _process_node(tree, node)
+        children = _process_node(tree, stack.pop())
         if children is None:
             return None
         stack += children
@@ -103,38 +120,48 @@ def branch_and_cut(
 
 
 def _must_stop(tree: BranchAndCutTree) -> bool:
-    late = tree.run.elapsed() > tree.deadline or tree.run.stopping() is not None
-    return late or tree.oracle.spent > MAX_VERIFICATION_STEPS
+    is_late = tree.run.elapsed() > tree.deadline or tree.run.stopping() is not None
+    return is_late or tree.oracle.spent > MAX_VERIFICATION_STEPS
 
 
 def _process_node(tree: BranchAndCutTree, node: Node) -> list[Node] | None:
     """Add cuts until a node is pruned or branches; return its children, or `None` on failure."""
     while not _must_stop(tree):
-        leaf, admitted = _solve_node_lp(tree, node)
+        leaf, fraction = _solve_node_lp(tree, node)
         if leaf is None:
             return None
+
+        # Prune by the bound that the verifier will compute from these duals.
         bound = dual_bound(
-            tree.view, leaf.duals, tree.cliques, leaf.clique_duals, tree.table,
-            conflict_sets=tree.conflict_sets, conflict_duals=leaf.conflict_duals,
-            admitted=node.admitted, left_out=node.left_out,
-        )  # fmt: skip
+            tree.view,
+            leaf.duals,
+            tree.cliques,
+            leaf.clique_duals,
+            tree.table,
+            conflict_sets=tree.conflict_sets,
+            conflict_duals=leaf.conflict_duals,
+            admitted=node.admitted,
+            left_out=node.left_out,
+        )
         if bound <= tree.target * (1 + BOUND_TOLERANCE):
             tree.leaves.append(leaf)
             return []
+
         fractional = [
             demand
-            for demand, value in admitted.items()
+            for demand, value in fraction.items()
             if INTEGRALITY_TOLERANCE < value < 1 - INTEGRALITY_TOLERANCE
         ]
         if fractional:
-            demand = min(fractional, key=lambda j: (abs(admitted[j] - BRANCHING_FRACTION), j))
+            demand = min(fractional, key=lambda j: (abs(fraction[j] - BRANCHING_FRACTION), j))
             return [
                 Node((*node.admitted, demand), node.left_out),
                 Node(node.admitted, (*node.left_out, demand)),
             ]
-        conflict_set = _find_conflict_set(
-            tree, [demand for demand, value in admitted.items() if value > 0.5]
-        )
+
+        # The admissions are integral and beat the target, so they have to be cut off.
+        admitted = [demand for demand, value in fraction.items() if value > 0.5]
+        conflict_set = _find_conflict_set(tree, admitted)
         if conflict_set is None:
             return None
         tree.conflict_sets.append(conflict_set)
@@ -142,48 +169,60 @@ def _process_node(tree: BranchAndCutTree, node: Node) -> list[Node] | None:
 
 
 def _solve_node_lp(tree: BranchAndCutTree, node: Node) -> tuple[Leaf | None, dict[int, float]]:
-    """Return the duals of a node's LP, and the admitted fraction of each demand.
+    """Return a node with the duals of its LP, and the admitted fraction of each demand.
 
-    Required demands have a slack variable with a big-M penalty, so the LP is always feasible.
+    The leaf is `None` if the solve fails. Required demands have a slack variable with a big-M
+    penalty, so the LP is always feasible.
     """
     from scipy import sparse
 
     view, table = tree.view, tree.table
-    pools, count = len(view.pools), len(view.demands)
-    required = np.array([demand.mandatory for demand in view.demands])
-    required[list(node.admitted)] = True
-    free = ~np.isin(table.demand, node.left_out)
-    usage = pool_matrix(view, table, (*tree.cliques, *tree.conflict_sets))
-    matrix = sparse.hstack([usage, sparse.eye_array(usage.shape[0], count, k=-pools)], format="csc")
-    allowed = [1.0] * (count + len(tree.cliques)) + [
-        len(conflict_set) - 1.0 for conflict_set in tree.conflict_sets
-    ]
-    row_upper = np.concatenate([view.capacity, allowed])
+    pools, demands = len(view.pools), len(view.demands)
+    is_required = np.array([demand.mandatory for demand in view.demands])
+    is_required[list(node.admitted)] = True
+    is_allowed = ~np.isin(table.demand, node.left_out)
+
+    # The rows are the pools, the demands, the cliques and the conflict sets. All but one member of
+    # a conflict set may be admitted.
+    first_clique = pools + demands
+    first_conflict = first_clique + len(tree.cliques)
+    max_members = [len(members) - 1.0 for members in tree.conflict_sets]
+    row_upper = np.concatenate([view.capacity, np.ones(demands + len(tree.cliques)), max_members])
     row_lower = np.full(len(row_upper), -np.inf)
-    row_lower[pools : pools + count][required] = 1.0
+    row_lower[pools + np.flatnonzero(is_required)] = 1.0
+
+    # The columns are the alternatives, and a slack in the row of each demand.
+    usage = pool_matrix(view, table, (*tree.cliques, *tree.conflict_sets))
+    slacks = sparse.eye_array(usage.shape[0], demands, k=-pools)
+    matrix = sparse.hstack([usage, slacks], format="csc")
     penalty = 2.0 * float(np.abs(table.value).sum()) + 1.0
-    cost = np.concatenate([-table.value, np.where(required, penalty, 0.0)])
-    column_upper = np.concatenate([free.astype(np.float64), required.astype(np.float64)])
+    cost = np.concatenate([-table.value, np.where(is_required, penalty, 0.0)])
+    column_upper = np.concatenate([is_allowed, is_required]).astype(np.float64)
+
     outcome = solve_pool_lp(view, cost, matrix, (row_lower, row_upper), column_upper, tree.run)
     if outcome.duals is None or outcome.values is None:
         return None, {}
+
     duals = np.maximum(0.0, -outcome.duals)
-    cliques = pools + count + len(tree.cliques)
-    leaf = Leaf(node, duals[:pools], duals[pools + count : cliques], duals[cliques:])
-    taken = np.bincount(table.demand, outcome.values[: len(table.demand)], minlength=count)
-    return leaf, dict(enumerate(taken.tolist()))
+    leaf = Leaf(node, duals[:pools], duals[first_clique:first_conflict], duals[first_conflict:])
+    # Sum the values of each demand's alternatives.
+    fraction = np.bincount(table.demand, outcome.values[: len(table.demand)], minlength=demands)
+    return leaf, dict(enumerate(fraction.tolist()))
 
 
 def _find_conflict_set(tree: BranchAndCutTree, demands: Sequence[int]) -> tuple[int, ...] | None:
     """Return a subset of the demands that the verifier can prove infeasible, if one is found."""
     if _is_schedulable(tree, demands) is not False:
         return None
+
+    # The filter's result depends on the order, and the verifier cannot confirm every result.
     period = tree.view.period
     orders = [
         sorted(demands, key=lambda j: (-int(period[j]), j)),
         sorted(demands, key=lambda j: (int(period[j]), j)),
     ]
     orders += [tree.rng.permutation(orders[0]).tolist() for _ in range(RANDOM_ORDERS)]
+
     for order in orders:
         conflict_set = _deletion_filter(tree, order)
         if _must_stop(tree):
@@ -213,6 +252,7 @@ def _is_schedulable(tree: BranchAndCutTree, members: Sequence[int]) -> bool | No
     chosen = [replace(job, mandatory=True) for job in tree.jobs.jobs if job.demand in members]
     cp = build_model(tree.jobs.restricted_to(chosen))
     cp.model.clear_objective()
+
     outcome = solve_cpsat(
         cp.model, run=tree.run, options={"max_time_in_seconds": FEASIBILITY_SECONDS}
     )
@@ -223,10 +263,12 @@ def _is_schedulable(tree: BranchAndCutTree, members: Sequence[int]) -> bool | No
 
 def _certificate(tree: BranchAndCutTree) -> BranchingCertificate:
     """Return the certificate of a finished tree, without the cuts that no leaf uses."""
+    # (leaves, conflict sets); a set that was found after a leaf has the dual zero there.
     conflict_duals = np.zeros((len(tree.leaves), len(tree.conflict_sets)))
     for row, leaf in zip(conflict_duals, tree.leaves, strict=True):
         row[: len(leaf.conflict_duals)] = leaf.conflict_duals
     used = np.flatnonzero(conflict_duals.any(axis=0))
+
     certificate = BranchingCertificate(
         value=tree.target,
         admitted=tuple(leaf.node.admitted for leaf in tree.leaves),

@@ -1,4 +1,13 @@
-"""Solves the ILP of standing reservations, and certifies its bound by branch and bound."""
+"""The ILP of standing reservations, with a branch-and-bound certificate of its bound.
+
+With standing reservations, each admitted demand keeps its own memories at the nodes of its routes.
+Choosing them is a multiple-choice knapsack: every demand takes exactly one column, which is either
+a candidate set of reservations or its rejection, and no node may run out of memories.
+
+`solve` starts from a greedy plan, and improves it with an ILP solver. That solver's bound cannot be
+verified, so `_certify` builds a small best-first branch-and-bound tree of LP relaxations. The dual
+variables of the nodes' memories at its leaves are the certificate.
+"""
 
 from dataclasses import replace
 from functools import partial
@@ -29,75 +38,123 @@ from planner.solvers.entanglement_scheduling.search.reservations.greedy import (
 
 ILP_SHARE, ILP_SECONDS = 0.7, 20.0
 """The ILP's share of a time limit, and its time without one."""
+CERTIFICATE_SHARE = 0.5
+"""Share of the remaining time for one certificate. A tuning value."""
 MAX_TREE_COLUMNS = 60_000
 """Most leaves times columns of a tree, which bounds the effort independently of the clock."""
 
 
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     """Improve the greedy plan by the ILP, and certify as much of its bound as a small tree can."""
-    if (final := initial_solution(instance, run)) is not None:
+    final = initial_solution(instance, run)
+    if final is not None:
         return final
-    view, greedy = instance.view, run.incumbent or Answer()
+    view = instance.view
+    greedy = run.incumbent or Answer()
+
     # The root's bound comes first, in case the ILP leaves no time.
     knapsack = Knapsack(view)
-    root = _certify(knapsack, np.inf, run.part(0.5))
+    root = _certify(knapsack, np.inf, run.part(CERTIFICATE_SHARE))
     run.report("solve", answer=replace(greedy, certificate=root))
-    part = run.part(ILP_SHARE, ILP_SECONDS if run.remaining() is None else None)
+
+    ilp_run = run.part(ILP_SHARE, ILP_SECONDS if run.remaining() is None else None)
     solved = solve_model(
-        reservation_formulation(instance), partial(evaluate_reservations, instance), part
+        reservation_formulation(instance), partial(evaluate_reservations, instance), ilp_run
     )
     best = best_answer(view, greedy.plan, solved.plan)
     reasons = mandatory_reasons(view) if solved.infeasible else ()
     answer = replace(solved, plan=best.plan, objective=best.objective, reasons=reasons, notes=())
     run.report("solve", answer=replace(answer, certificate=root), bound=answer.solver_bound)
-    tree = _certify(knapsack, best.objective, run.part(0.5))
+
+    tree = _certify(knapsack, best.objective, run.part(CERTIFICATE_SHARE))
     return replace(answer, certificate=min(root, tree, key=lambda proof: proof.value))
 
 
 class _Leaf(NamedTuple):
+    """A node of the branch-and-bound tree, with the solution of its LP."""
+
     bound: float
     fixings: Fixings
+    """Column -> whether it is taken."""
     duals: FloatArray
-    branch: int | None
-    """A column that is fractional in the leaf's LP."""
+    """(nodes,): the value of a memory at each node of the network."""
+    fractional_column: int | None
+    """The column to branch on; `None` if the LP is integral or unsolved."""
+
+
+class _Relaxation:
+    """The LP relaxation of the knapsack.
+
+    Its variables are the columns x_k, the spare qubits s_n of a budget that node n receives, and a
+    penalised excess e over the budget, which keeps the LP feasible under any fixings:
+
+        sum_k held_kn x_k - s_n <= minimum_n   for each node n
+        sum_n s_n - e <= spare
+        sum_{k of j} x_k = 1                   for each demand j
+    """
+
+    def __init__(self, knapsack: Knapsack) -> None:
+        from scipy import sparse
+
+        self.knapsack = knapsack
+        columns, nodes = knapsack.held.shape
+        by_demand = sparse.coo_array((np.ones(columns), (knapsack.demand, np.arange(columns))))
+        blocks = [
+            [knapsack.held.T, -sparse.eye_array(nodes), None],
+            [None, np.ones((1, nodes)), -np.ones((1, 1))],
+            [by_demand, None, None],
+        ]
+        self.matrix = sparse.block_array(blocks, format="csc")
+        self.cost = np.r_[-knapsack.value, np.zeros(nodes), knapsack.penalty]
+
+        network = knapsack.network
+        one_each = np.ones(by_demand.shape[0])
+        self.row_lower = np.r_[np.full(nodes + 1, -np.inf), one_each]
+        self.row_upper = np.r_[network.minimum, network.spare, one_each]
+
+    def solve(self, fixings: Fixings, parent_duals: FloatArray, run: Run) -> _Leaf:
+        """Return the leaf of some fixings; if its LP is not solved, it keeps the parent's duals."""
+        knapsack = self.knapsack
+        columns, nodes = knapsack.held.shape
+        lower = np.zeros(len(self.cost))
+        upper = np.r_[knapsack.allowed(fixings), np.full(nodes + 1, np.inf)]
+        lp = solve_lp(self.cost, self.matrix, self.row_lower, self.row_upper, lower, upper, run=run)
+        if lp.duals is None or lp.values is None:
+            return _Leaf(knapsack.bound(fixings, parent_duals), fixings, parent_duals, None)
+
+        duals = np.maximum(0.0, -lp.duals[:nodes])
+        taken = lp.values[:columns]
+        # The rejections are the first columns, so admissions are decided before routes.
+        fractional = np.flatnonzero(np.minimum(taken, 1 - taken) > INTEGRALITY_TOLERANCE)
+        column = int(fractional[0]) if len(fractional) else None
+        return _Leaf(knapsack.bound(fixings, duals), fixings, duals, column)
 
 
 def _certify(knapsack: Knapsack, value: float | None, run: Run) -> MemoryCertificate:
-    """Branch on the weakest leaf until none exceeds a plan's value, or all are infeasible."""
-    from scipy import sparse
+    """Branch on the leaf with the highest bound until no bound exceeds `value`, or a limit is hit.
 
-    network, (columns, nodes) = knapsack.network, knapsack.held.shape
-    choice = sparse.coo_array((np.ones(columns), (knapsack.demand, np.arange(columns))))
-    # Further variables: each node's spare qubits, and a penalised excess that keeps LPs feasible.
-    blocks = [
-        [knapsack.held.T, -sparse.eye_array(nodes), None],
-        [None, np.ones((1, nodes)), -np.ones((1, 1))],
-        [choice, None, None],
-    ]
-    matrix, once = sparse.block_array(blocks, format="csc"), np.ones(choice.shape[0])
-    cost = np.r_[-knapsack.value, np.zeros(nodes), knapsack.penalty]
-    unlimited = np.full(nodes + 1, np.inf)
-    rows = np.r_[-unlimited, once], np.r_[network.minimum, network.spare, once]
-
-    def relax(fixings: Fixings, duals: FloatArray) -> _Leaf:
-        most, branch = np.r_[knapsack.allowed(fixings), unlimited], None
-        lp = solve_lp(cost, matrix, *rows, np.zeros(len(cost)), most, run=run)
-        if lp.duals is not None and lp.values is not None:
-            duals, taken = np.maximum(0.0, -lp.duals[:nodes]), lp.values[:columns]
-            fractional = np.flatnonzero(np.minimum(taken, 1 - taken) > INTEGRALITY_TOLERANCE)
-            branch = next(iter(fractional.tolist()), None)  # Admissions come before routes.
-        return _Leaf(knapsack.bound(fixings, duals), fixings, duals, branch)
-
+    An infinite `value` asks only for the root. `None` asks for a proof of infeasibility, in which
+    every bound is minus the knapsack's penalty.
+    """
+    relaxation = _Relaxation(knapsack)
+    columns, nodes = knapsack.held.shape
     target = -knapsack.penalty if value is None else value * (1 + COMBINATORIAL)
-    root = relax({}, np.zeros(nodes))
-    leaves, most_leaves = [root], min(MAX_LEAVES, MAX_TREE_COLUMNS // columns)
-    while leaves[-1].bound > target and len(leaves) < most_leaves and not run.stopping():
-        _, fixings, duals, branch = leaves[-1]
-        if branch is None:
+    max_leaves = min(MAX_LEAVES, MAX_TREE_COLUMNS // columns)
+
+    # The leaves are kept in ascending order of their bounds.
+    root = relaxation.solve({}, np.zeros(nodes), run)
+    leaves = [root]
+    while leaves[-1].bound > target and len(leaves) < max_leaves and not run.stopping():
+        column = leaves[-1].fractional_column
+        if column is None:
             break
-        leaves[-1:] = (relax(fixings | {branch: side}, duals) for side in (True, False))
+        parent = leaves.pop()
+        for is_taken in (True, False):
+            leaves.append(relaxation.solve(parent.fixings | {column: is_taken}, parent.duals, run))
         leaves.sort(key=lambda leaf: leaf.bound)
-    leaves = leaves if leaves[-1].bound < root.bound else [root]
+
+    if leaves[-1].bound >= root.bound:  # Branching has gained nothing.
+        leaves = [root]
     return MemoryCertificate(
         value=leaves[-1].bound,
         admitted=tuple(tuple(k for k in leaf.fixings if leaf.fixings[k]) for leaf in leaves),

@@ -1,4 +1,10 @@
-"""First fit for standing reservations: by value per memory, or in arrival order."""
+"""First fit for standing reservations: by value per memory, or in arrival order.
+
+A standing reservation gives a demand its own memories: m at each end of a route, and 2m at each
+repeater on it. `plain_plan` is the baseline, in which demands take their shortest route in order of
+arrival. `first_fit` improves any plan with the candidates, which are the precomputed sets of
+reservations that serve one demand, smallest first. Arrays of memories have an entry per node.
+"""
 
 import math
 from collections.abc import Iterable
@@ -27,63 +33,89 @@ ALWAYS_PLAIN = 200
 
 
 def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> ReservationPlan:
-    """Reserve shortest routes in turn on an even allocation, each for a `share` of its rate."""
-    free, granted = (view.network.even or view.network).communication, []
+    """Reserve the shortest route of each demand in turn, for a `share` of the demand's rate.
+
+    A demand is rejected if too few memories are left. A qubit budget is allocated evenly.
+    """
+    free_memories = (view.network.even or view.network).communication
+    granted = []
     for demand in demands:
         source, target, _ = view.demands[demand].ends_and_fidelity
         for links in shortest_paths(view.network, source, target, 1):
-            least_held = np.bincount(view.network.ends[list(links)].ravel(), minlength=len(free))
-            if (least_held > free).any():
+            # Skip the costly sizing if not even one memory per link end is free.
+            link_ends = view.network.ends[list(links)].ravel()
+            if (np.bincount(link_ends, minlength=len(free_memories)) > free_memories).any():
                 continue
+
             route = Route(view, demand, links)
             reservation = route.reserve(route.fewest(share * view.rate[demand], route.most))
-            if ((left := free - memories_held(view, [reservation])) >= 0).all():
-                free = left
+            remaining = free_memories - memories_held(view, [reservation])
+            if (remaining >= 0).all():
+                free_memories = remaining
                 granted.append(reservation)
     return ReservationPlan(reservations=tuple(granted))
 
 
 def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
-    """Move a plan's demands to their smallest candidates that fit, then add other demands."""
-    known, value = view.known_reservations, demand_values(view)
-    served, held = by_demand(plan), memories_held(view, plan.reservations)
+    """Move a plan's demands to their smallest candidates that fit, then add other demands.
+
+    Only candidates that have been computed already are used.
+    """
+    candidates = view.known_reservations
+    value = demand_values(view)
+    served = by_demand(plan)
+    in_use = memories_held(view, plan.reservations)
 
     def priority(demand: int) -> tuple[bool, bool, float]:
-        density = value[demand] / known[demand][0].held.sum()
-        return demand in served, view.demands[demand].mandatory, density
+        value_per_memory = value[demand] / candidates[demand][0].held.sum()
+        return demand in served, view.demands[demand].mandatory, value_per_memory
 
-    for demand in sorted(filter(known.get, sorted(known)), key=priority, reverse=True):
-        others = held - memories_held(view, served.get(demand, ()))
-        for each in known[demand]:
-            if view.network.affords(others + each.held):
-                served[demand], held = list(each.reservations), others + each.held
+    servable = [demand for demand in sorted(candidates) if candidates[demand]]
+    for demand in sorted(servable, key=priority, reverse=True):
+        used_by_others = in_use - memories_held(view, served.get(demand, ()))
+        for candidate in candidates[demand]:
+            if view.network.affords(used_by_others + candidate.held):
+                served[demand] = list(candidate.reservations)
+                in_use = used_by_others + candidate.held
                 break
-    return ReservationPlan(reservations=tuple(x for j in sorted(served) for x in served[j]))
+
+    reservations = [reservation for demand in sorted(served) for reservation in served[demand]]
+    return ReservationPlan(reservations=tuple(reservations))
 
 
 def best_answer(view: View, *plans: object) -> Answer:
     """Return the best of the reservation plans that admit all mandatory demands after first fit."""
     filled = (first_fit(view, plan) for plan in plans if isinstance(plan, ReservationPlan))
-    feasible = (plan for plan in filled if not any(mandatory_violations(view, plan.demand)))
-    best = max(feasible, key=lambda plan: (value_of(view, plan), len(plan.demand)), default=None)
-    return Answer() if best is None else Answer(plan=best, objective=value_of(view, best))
+    feasible = [plan for plan in filled if not any(mandatory_violations(view, plan.demand))]
+    if not feasible:
+        return Answer()
+
+    best = max(feasible, key=lambda plan: (value_of(view, plan), len(plan.demand)))
+    return Answer(plan=best, objective=value_of(view, best))
 
 
 def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | None:
     """Report a greedy plan; return it if it serves every demand, or time has run out."""
     view = instance.view
     demands = range(len(view.demands))
+
     # The baseline comes first, so that a deadline leaves a plan that is at least as good.
-    plain = plain_plan(view, (j for j in demands if j < ALWAYS_PLAIN or not run.stopping()))
+    until_deadline = (j for j in demands if j < ALWAYS_PLAIN or not run.stopping())
+    plain = plain_plan(view, until_deadline)
     for demand in demands:
         if not run.stopping():
-            candidates_of(view, demand)
+            candidates_of(view, demand)  # Fills `view.known_reservations`.
+
     answer = best_answer(view, EMPTY, plain)
     run.report("insertion", answer=answer)
     if len(view.known_reservations) < len(view.demands):
         return replace(answer, stopped_by=run.stopping())
-    if answer.objective != (total := math.fsum(demand_values(view))):
+
+    total_value = math.fsum(demand_values(view))
+    if answer.objective != total_value:
         return None
+
+    # Zero duals certify that no plan exceeds the value of all demands.
     duals = np.zeros((1, len(view.network.names)))
-    proof = MemoryCertificate(value=total, admitted=((),), left_out=((),), price=duals)
+    proof = MemoryCertificate(value=total_value, admitted=((),), left_out=((),), price=duals)
     return replace(answer, certificate=proof)

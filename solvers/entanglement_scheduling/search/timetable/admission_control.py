@@ -1,7 +1,9 @@
 """Incremental admission control: first-fit insertion, then a CP-SAT feasibility test.
 
-The test may reschedule the admitted demands. With all of them mandatory and no objective, CP-SAT
-finds schedules that it misses in the full model.
+Demands (jobs) are offered one at a time, and an admitted one is never dropped. A job is first
+inserted into the gaps of the present schedule. If it does not fit, CP-SAT reschedules it together
+with the admitted jobs with which it competes for qubits. With all of them mandatory and no
+objective, CP-SAT finds schedules that it misses in the full model.
 """
 
 from dataclasses import replace
@@ -21,42 +23,61 @@ MIN_TEST_SECONDS, MAX_TEST_SECONDS = 0.5, 20.0
 
 
 class AdmissionControl:
-    """The demands accepted so far, with a schedule that has all of them."""
+    """The demands admitted so far, with a schedule that has all of them.
+
+    Attributes
+    ----------
+    proof
+        The root bound. At most one demand of each of its cliques can be admitted.
+    undecided
+        The number of jobs that were rejected because their test ran out of time.
+    infeasible
+        Whether the last test proved that a mandatory job cannot be admitted.
+    backends
+        The versions of the solvers that have run.
+
+    """
 
     def __init__(
         self, view: View, run: Run, proof: CertifiedBound, starts: Starts | None = None
     ) -> None:
-        self.view, self.run, self.proof = view, run, proof
+        self.view = view
+        self.run = run
+        self.proof = proof
         self.jobs = jobs_of(view)
         self.schedule = PartialSchedule(view, starts)
         self.stopped_by: StopReason | None = None
-        self.untested = 0
+        self.undecided = 0
         self.infeasible = False
         self.backends: dict[str, str] = {}
 
     def try_admit(self, job: Job, waiting: int) -> None:
         """Admit a job if a schedule with it is found; `waiting` jobs share the remaining time."""
-        if self.schedule.insert(job) or (
-            not self._has_conflict(job) and self._reschedule_with(job, waiting)
-        ):
+        is_admitted = self.schedule.insert(job)
+        if not is_admitted and not self._has_conflict(job):
+            is_admitted = self._reschedule_with(job, waiting)
+
+        if is_admitted:
             answer = answer_for(self.view, self.schedule.starts, self.proof)
             self.run.report("arrival", answer=answer, bound=self.proof.bound)
 
     def answer_fields(self) -> dict[str, Any]:
         """Return the fields of `Answer` that describe how the search ended."""
         reason = self.run.stopping() or self.stopped_by
-        notes = tuple[str, ...]()
-        if self.untested:
+        notes: tuple[str, ...] = ()
+        if self.undecided:
             notes = (
-                f"{self.untested} demands were rejected because their admission test took too "
+                f"{self.undecided} demands were rejected because their admission test took too "
                 "long.",
             )
-        is_repeatable = self.run.budget.workers == 1 and reason is None
+
+        has_used_solver = bool(self.backends)
+        is_solver_repeatable = self.run.budget.workers == 1 and reason is None
         return {
             "stopped_by": reason,
             "notes": notes,
             "backends": self.backends,
-            "deterministic": is_repeatable or not self.backends,
+            "deterministic": is_solver_repeatable or not has_used_solver,
         }
 
     def _has_conflict(self, job: Job) -> bool:
@@ -76,24 +97,24 @@ class AdmissionControl:
         cp = build_model(component, conflicts=self.proof.cliques)
         cp.model.clear_objective()
         current = self._starts_in(component)
-        cp.hint(current, refuse=False)
+        cp.hint(current, reject_absent=False)
+
+        # A test may take about twice its equal share of the remaining time.
+        seconds = MAX_TEST_SECONDS
         remaining = self.run.remaining()
-        seconds = (
-            MAX_TEST_SECONDS
-            if remaining is None
-            else max(MIN_TEST_SECONDS, 2 * remaining / (waiting + 1))
-        )
-        outcome = solve_cpsat(
-            cp.model, run=self.run, options={"max_time_in_seconds": min(seconds, MAX_TEST_SECONDS)}
-        )
+        if remaining is not None:
+            seconds = min(max(MIN_TEST_SECONDS, 2 * remaining / (waiting + 1)), MAX_TEST_SECONDS)
+        outcome = solve_cpsat(cp.model, run=self.run, options={"max_time_in_seconds": seconds})
+
         self.backends |= outcome.backends
         if outcome.status is Status.UNKNOWN:
-            self.untested += 1
+            self.undecided += 1
             self.stopped_by = outcome.stopped_by
         # Mandatory jobs are tested first, so only other mandatory jobs can block one.
         self.infeasible = job.mandatory and outcome.status is Status.INFEASIBLE
         if outcome.values is None:
             return False
+
         rescheduled = cp.starts(outcome.values)
         for demand in current:
             self.schedule.remove(demand)

@@ -1,9 +1,15 @@
 """Allocation of a qubit budget to the nodes, by logic-based Benders decomposition.
 
-An ILP proposes allocations, and a scheduling method solves each as a subproblem. The first
-allocation holds the peaks of all admitted demands at once; the second is even. Time sharing lets
-few qubits serve many more demands, so the decomposition (Hooker and Ottosson 2003) follows: a
-relaxed master problem proposes allocations, and each is cut off once it has been scheduled.
+With a qubit budget, the planner also chooses how many communication qubits each node gets. A master
+ILP proposes allocations, and a scheduling method solves each as a subproblem:
+
+1. The first allocation is large enough for the peak use of all its admitted demands at once.
+2. The second is the even allocation, which is also the baseline of the answer.
+3. Time sharing lets few qubits serve many more demands, so the decomposition (Hooker and Ottosson
+   2003) follows. A relaxed master, which limits mean use, proposes allocations and gives a bound.
+   Each allocation is cut off once it has been scheduled.
+
+The entry points `windows`, `strict` and `lns` just run their method if there is no budget.
 """
 
 import math
@@ -54,6 +60,7 @@ class TimeShare(NamedTuple):
         return run.part(seconds=self.seconds) if run.remaining() is None else run.part(self.share)
 
 
+# Tuning values for one master ILP, one subproblem, the even allocation, and all of step 3.
 ILP = TimeShare(share=0.2, seconds=3.0)
 SCHEDULE = TimeShare(share=0.3, seconds=5.0)
 EVEN = TimeShare(share=0.7, seconds=40.0)
@@ -62,7 +69,10 @@ BENDERS = TimeShare(share=1.0, seconds=10.0)
 
 
 class _BendersSearch:
-    """Scheduled allocations and the best schedule; `best` and bounds are negated for latency."""
+    """The allocations scheduled so far, and the best schedule of any of them.
+
+    Values and bounds are multiplied by `sign`, so that higher is better even for latency.
+    """
 
     def __init__(self, method: Method, instance: EntanglementScheduling, run: Run) -> None:
         self.method = method
@@ -71,33 +81,41 @@ class _BendersSearch:
         self.incumbent = ScheduleIncumbent(self.view, run, root_bound(self.view, run), {})
         self.jobs = jobs_of(self.view)
         self.sign = -1 if self.jobs.minimises else 1
-        self.best = -math.inf
+        self.best_value = -math.inf
         self.bounds: dict[tuple[int, ...], float] = {}
+        """The bound of each scheduled allocation; -inf if it is infeasible."""
         self.stopped_by: StopReason | None = None
 
     def submit(self, starts: Starts | None) -> None:
         """Make a schedule the incumbent if it is better."""
         if starts is None or not admits_mandatory(self.view, starts):
             return
-        if (value := self.sign * schedule_value(self.view, starts)) > self.best:
-            self.best, self.incumbent.starts = value, starts
+
+        value = self.sign * schedule_value(self.view, starts)
+        if value > self.best_value:
+            self.best_value = value
+            self.incumbent.starts = starts
             self.incumbent.report("allocation")
 
     def has_gap(self, bound: float) -> bool:
-        """Return whether a bound and the certificate both allow a better schedule."""
-        is_closed = self.best > -math.inf and self.incumbent.is_closed()
-        return not (is_closed or bound <= self.best or math.isclose(bound, self.best))
+        """Return whether a bound and the root certificate both allow a better schedule."""
+        has_schedule = self.best_value > -math.inf
+        if has_schedule and self.incumbent.is_closed():
+            return False
+        return not (bound <= self.best_value or math.isclose(bound, self.best_value))
 
     def schedule(self, allocation: IntArray, run: Run) -> Answer:
         """Run the method on one allocation; its bound holds for no other, so is not certified."""
+        # Take over each schedule that the method reports, in case the run is interrupted.
         run.listener = lambda _, reported: self.submit(
             starts_of(self.view, (reported or Answer()).plan)
         )
         view = self.view.with_qubits(allocation)
         answer = self.method(self.instance.model_copy(update={"view": view}), run, certify=False)
         self.submit(starts_of(view, answer.plan))
-        known = (answer.solver_bound, getattr(answer.certificate, "value", None))
-        bound = min((self.sign * value for value in known if value is not None), default=math.inf)
+
+        bounds = (answer.solver_bound, getattr(answer.certificate, "value", None))
+        bound = min((self.sign * value for value in bounds if value is not None), default=math.inf)
         self.bounds[tuple(allocation)] = -math.inf if answer.infeasible else bound
         self.stopped_by = self.stopped_by or answer.stopped_by
         return answer
@@ -107,21 +125,27 @@ class _BendersSearch:
         return propose(self.view, self.jobs, self.bounds, ILP.of(run), is_relaxed=is_relaxed)
 
     def decompose(self, run: Run) -> float:
-        """Schedule the relaxation's proposals while a gap remains; return a bound on all."""
-        bound = math.inf
-        while self.has_gap(bound) and not run.stopping():
+        """Schedule the relaxed master's proposals while a gap remains.
+
+        Return a bound on all allocations, whether they were scheduled or not.
+        """
+        master_bound = math.inf
+        while self.has_gap(master_bound) and not run.stopping():
             proposal = self.propose(run, is_relaxed=True)
-            bound = min(bound, proposal.bound)
-            if self.has_gap(bound) and proposal.allocation is not None:
+            master_bound = min(master_bound, proposal.bound)
+            if self.has_gap(master_bound) and proposal.allocation is not None:
                 self.schedule(proposal.allocation, SCHEDULE.of(run))
+
         self.stopped_by = run.stopping() or self.stopped_by
-        return max(bound, *self.bounds.values())
+        return max(master_bound, *self.bounds.values())
 
 
 def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the method's answer; under a qubit budget, its best over several allocations."""
-    if (even_network := instance.view.network.even) is None:
+    even_network = instance.view.network.even
+    if even_network is None:
         return method(instance, run)
+
     search = _BendersSearch(method, instance, run)
     if search.incumbent.proof.infeasible:
         return Answer(infeasible=True, certificate=search.incumbent.proof.certificate)
@@ -131,10 +155,12 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     search.submit(for_peaks.starts)
     if for_peaks.allocation is not None and search.has_gap(math.inf):
         search.schedule(for_peaks.allocation, SCHEDULE.of(run))
+
     even = search.schedule(even_network.communication, EVEN.of(run))
     baselines = {}
     if even.objective is not None and not run.stopping():
         baselines["even_allocation"] = even.objective
+
     bound = search.decompose(BENDERS.of(run))
 
     stopped_by = search.stopped_by if search.has_gap(bound) else None
@@ -146,6 +172,7 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     answer = final_answer(
         instance, search.incumbent, search.jobs, [result], complete=bound < math.inf
     )
+
     notes = answer.notes
     if answer.plan is None and stopped_by is None:
         notes += ("No schedule with all mandatory demands was found; `windows` may find one.",)

@@ -1,7 +1,9 @@
 """The answer of an exact search, with a certificate in place of CP-SAT's bound where possible.
 
-CP-SAT's bounds cannot be verified. Once it reports a schedule as optimal, a short search looks for
-a certificate of the same bound. If there is none, the bound is marked as solver-reported.
+The search solves independent components of the demands, and the sum of CP-SAT's bounds on them is a
+bound on the whole. That bound cannot be verified, whereas a certificate can be checked without a
+solver. Once CP-SAT reports a schedule as optimal, a short search therefore looks for a certificate
+of the same bound. If it finds none, the bound is marked as solver-reported.
 """
 
 import math
@@ -27,7 +29,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.incumbent import S
 from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience
 
 PROOF_SHARE, PROOF_SECONDS = 0.5, 10.0
-"""Share of the remaining time, and most seconds, for a certificate; enumeration takes fewer."""
+"""Share of the remaining time, and most seconds, for finding a certificate. Tuning values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,7 @@ class ComponentResult:
     """The best schedule and CP-SAT's bound for one component."""
 
     starts: Starts | None
+    """`None` if no schedule with all mandatory demands is known."""
     bound: float | None
     """In units of the objective; `None` where nothing is known."""
     infeasible: bool = False
@@ -52,11 +55,16 @@ def backends_of(results: list[ComponentResult]) -> dict[str, str]:
 def infeasible_answer(
     instance: EntanglementScheduling, result: ComponentResult, *, exact: bool
 ) -> Answer:
-    """Return the answer for an infeasible model, which proves infeasibility only if `exact`."""
+    """Return the answer after CP-SAT has found a model infeasible.
+
+    Only an `exact` model covers all schedules, and so shows that the instance is infeasible.
+    """
     backends = result.backends or {}
     if not exact:
         note = "No strictly periodic schedule has all mandatory demands; `windows` may find one."
         return Answer(backends=backends, notes=(note,))
+
+    # An enumeration without a value certifies infeasibility.
     certificate = enumeration_certificate(instance)
     if certificate is not None and certificate.value is None:
         return Answer(infeasible=True, certificate=certificate, backends=backends)
@@ -83,39 +91,54 @@ def final_answer(
     Without `certify`, no time is spent on a certificate of that sum.
     """
     view, run = instance.view, incumbent.run
-    fields: dict[str, Any] = {"deterministic": run.budget.workers == 1}
-    stops = [result.stopped_by for result in results if result.stopped_by is not None]
-    fields["stopped_by"] = run.stopping() or (stops[0] if stops else None)
-    if fields["stopped_by"] == "time" or incumbent.has_run_lagrangian:
-        fields["deterministic"] = False
-    fields["backends"] = backends_of(results)
-    bounds = [result.bound for result in results]
-    known = [bound for bound in bounds if bound is not None]
-    proof = incumbent.proof
-    if complete and len(known) == len(results):
-        bound, proved = math.fsum(known), proof.bound
-        if proved is None or (bound > proved if jobs.minimises else bound < proved):
-            certificate = _certify_bound(instance, incumbent, bound, jobs) if certify else None
-            if certificate is not None:
-                proof = replace(proof, certificate=certificate)
-            else:
-                proof = incumbent.proof
-                fields |= {
-                    "solver_bound": bound,
-                    "solver": CPSAT,
-                    "solver_scope": search_scope(view),
-                }
-                fields["notes"] = (_solver_bound_note(incumbent, bound, jobs),)
-    if proof is incumbent.proof and "solver_bound" not in fields:
-        proof = widen_scope(view, incumbent.starts, proof, run)
-    return answer_for(view, incumbent.starts, proof, **fields)
+    stops = (result.stopped_by for result in results if result.stopped_by is not None)
+    stopped_by = run.stopping() or next(stops, None)
+    depends_on_clock = stopped_by == "time" or incumbent.has_run_lagrangian
+    fields: dict[str, Any] = {
+        "deterministic": run.budget.workers == 1 and not depends_on_clock,
+        "stopped_by": stopped_by,
+        "backends": backends_of(results),
+    }
+
+    bound = _total_bound(results) if complete else None
+    if bound is None or not _is_tighter(bound, incumbent.proof.bound, jobs):
+        proof = widen_scope(view, incumbent.starts, incumbent.proof, run)
+        return answer_for(view, incumbent.starts, proof, **fields)
+
+    certificate = _certify_bound(instance, incumbent, bound, jobs) if certify else None
+    if certificate is not None:
+        proof = replace(incumbent.proof, certificate=certificate)
+        return answer_for(view, incumbent.starts, proof, **fields)
+
+    fields |= {
+        "solver_bound": bound,
+        "solver": CPSAT,
+        "solver_scope": search_scope(view),
+        "notes": (_solver_bound_note(incumbent, bound, jobs),),
+    }
+    return answer_for(view, incumbent.starts, incumbent.proof, **fields)
+
+
+def _total_bound(results: list[ComponentResult]) -> float | None:
+    """Return the sum of the components' bounds, or `None` if one of them has no bound."""
+    bounds = [result.bound for result in results if result.bound is not None]
+    return math.fsum(bounds) if len(bounds) == len(results) else None
+
+
+def _is_tighter(bound: float, certified: float | None, jobs: JobSet) -> bool:
+    """Return whether a bound improves on the certified one."""
+    if certified is None:
+        return True
+    return bound > certified if jobs.minimises else bound < certified
 
 
 def _solver_bound_note(incumbent: ScheduleIncumbent, bound: float, jobs: JobSet) -> str:
     """Return the note that attributes an uncertified bound to CP-SAT."""
-    claim = "is better"
-    if not is_closed(schedule_value(incumbent.view, incumbent.starts), bound, CLOSED):
-        claim = f"{'is below' if jobs.minimises else 'exceeds'} {bound:.10g}"
+    if is_closed(schedule_value(incumbent.view, incumbent.starts), bound, CLOSED):
+        claim = "is better"
+    else:
+        comparison = "is below" if jobs.minimises else "exceeds"
+        claim = f"{comparison} {bound:.10g}"
     return f"{CPSAT} reports that no schedule of {search_scope(incumbent.view)} {claim}."
 
 
@@ -126,23 +149,32 @@ def _certify_bound(
 
     This tries the bound on all protocols, enumeration, branch and cut, and the Lagrangian bound.
     """
-    run = incumbent.run
+    view, run = incumbent.view, incumbent.run
     seconds = min(PROOF_SECONDS, run.part(PROOF_SHARE).remaining() or PROOF_SECONDS)
-    best = schedule_value(incumbent.view, incumbent.starts)
-    if run.stopping() or abs(best - bound) > CLOSED * abs(bound):
+    value = schedule_value(view, incumbent.starts)
+    if run.stopping() or abs(value - bound) > CLOSED * abs(bound):
         return None
-    general = widen_scope(incumbent.view, incumbent.starts, incumbent.proof, run)
+
+    general = widen_scope(view, incumbent.starts, incumbent.proof, run)
     if general is not incumbent.proof:
         return general.certificate
+
+    # Enumeration does not watch the clock, so it runs only if the full time is available.
     if seconds == PROOF_SECONDS:
         certificate = enumeration_certificate(instance)
         if certificate is not None:
             return certificate
+
+    # The remaining two give only upper bounds.
     if jobs.minimises:
         return None
+
     patience = Patience(instance, run)
-    tree = branch_and_cut(incumbent.view, best, incumbent.proof.cliques, patience, seconds)
-    if tree is not None or jobs.is_periodic or not supports_sequence_bound(incumbent.view):
+    tree = branch_and_cut(view, value, incumbent.proof.cliques, patience, seconds)
+    if tree is not None:
         return tree
+
+    if jobs.is_periodic or not supports_sequence_bound(view):
+        return None
     incumbent.run_lagrangian(patience.part(PROOF_SHARE, PROOF_SECONDS))
     return incumbent.proof.certificate if incumbent.is_closed() else None

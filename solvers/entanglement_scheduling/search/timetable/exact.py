@@ -1,13 +1,19 @@
-"""Exact search with CP-SAT, decomposed into components of demands that share no scarce pool.
+"""Exact search for a periodic timetable with CP-SAT, decomposed into independent components.
 
-1. The utilisation LP gives a bound, and greedy insertion or the baseline an incumbent.
+The search chooses the demands to admit, a protocol for each, and the start of every repetition. A
+component is a set of demands (jobs) that compete for the same pools of qubits. The method `windows`
+lets a repetition start anywhere in its window of one period; `strict` repeats it exactly.
+
+1. The utilisation LP gives a bound. The best of greedy insertion, the timetable from the choice of
+   periods, and earliest deadline first is the incumbent.
 2. CP-SAT solves each component, first strictly periodic and then with free starts in each window.
    Components run smallest first, and pass on the time that they do not use.
 3. If a short run leaves a gap, admission control and a Lagrangian search improve the incumbent
    and the bound, and CP-SAT resumes from there.
 4. With `certify`, CP-SAT's bound is replaced by a verifiable certificate if one is found quickly.
 
-At the default effort, a fitted timetable gets one run of CP-SAT, which `patience` ends.
+At the default effort (`is_brief`), the choice of periods has already found a good timetable. Each
+component then gets one run of CP-SAT, which `Patience` ends when it stops improving.
 """
 
 from collections.abc import Callable
@@ -53,12 +59,13 @@ from planner.solvers.entanglement_scheduling.search.timetable.patience import (
     is_brief,
 )
 
+# All time limits are tuning values.
 STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0
 """Share of a component's time, and most seconds, for its strictly periodic warm start."""
 BRIEF_SHARE, BRIEF_SECONDS = 0.1, 3.0
 """Share of the time, and most seconds, for CP-SAT before the Lagrangian search."""
 ADMISSION_SHARE, ADMISSION_SECONDS = 0.2, 5.0
-"""Share of the remaining time, and most seconds, for admitting refused demands one by one."""
+"""Share of the remaining time, and most seconds, for admitting rejected demands one by one."""
 LAGRANGIAN_SHARE, LAGRANGIAN_SECONDS = 0.65, 120.0
 """Share of the remaining time, and most seconds, for the Lagrangian search."""
 
@@ -69,41 +76,57 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
     proof = root_bound(view, run)
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
+
     jobs = jobs_of(view)
-    greedy = greedy_schedule(view, by_density(jobs.jobs), run.stopping)
-    baseline = edf_starts(instance, run)
-    if strict:
-        baseline = strictly_periodic(view, baseline)
-    known = filter(None, (warm_start(view, strict=strict), baseline))
-    incumbent = ScheduleIncumbent(view, run, proof, best_schedule(view, greedy, *known))
+    starts = _initial_schedule(instance, jobs, run, strict=strict)
+    incumbent = ScheduleIncumbent(view, run, proof, starts)
     components = independent_components(jobs)
+
+    # If the Lagrangian search may follow, the first pass of CP-SAT is kept short.
     uses_lagrangian = (
         not (strict or is_brief(instance, run))
         and admits_mandatory(view, incumbent.starts)
         and supports_sequence_bound(view)
     )
-    brief = run.part(BRIEF_SHARE, BRIEF_SECONDS) if uses_lagrangian else run
-    results = _solve_components(components, incumbent, [], strict=strict, clock=brief)
-    if (
-        uses_lagrangian
-        and run.stopping() is None
-        and any(result.stopped_by == "time" for result in results)
-    ):
+    first_pass = run.part(BRIEF_SHARE, BRIEF_SECONDS) if uses_lagrangian else run
+    results = _solve_components(components, incumbent, [], strict=strict, clock=first_pass)
+
+    has_open_component = any(result.stopped_by == "time" for result in results)
+    if uses_lagrangian and run.stopping() is None and has_open_component:
         incumbent.admit_more(run.part(ADMISSION_SHARE, ADMISSION_SECONDS), components)
+
         # The relaxation is weaker with several protocols, as each window may choose its own.
-        share = LAGRANGIAN_SHARE / (2 if any(len(job.modes) > 1 for job in jobs.jobs) else 1)
+        share = LAGRANGIAN_SHARE
+        if any(len(job.modes) > 1 for job in jobs.jobs):
+            share /= 2
         incumbent.run_lagrangian(run.part(share, LAGRANGIAN_SECONDS), components)
         if incumbent.is_closed():
             proof = widen_scope(view, incumbent.starts, incumbent.proof, run)
             return answer_for(
                 view, incumbent.starts, proof, deterministic=False, backends=backends_of(results)
             )
+
         results = _solve_components(components, incumbent, results, strict=strict, clock=run)
+
+    covers_all_schedules = not strict or jobs.is_periodic
     if results and results[-1].infeasible:
-        return infeasible_answer(instance, results[-1], exact=not strict or jobs.is_periodic)
-    complete = len(results) == len(components) and (not strict or jobs.is_periodic)
+        return infeasible_answer(instance, results[-1], exact=covers_all_schedules)
+    complete = len(results) == len(components) and covers_all_schedules
     answer = final_answer(instance, incumbent, jobs, results, complete=complete, certify=certify)
     return concluded(instance, run, answer)
+
+
+def _initial_schedule(
+    instance: EntanglementScheduling, jobs: JobSet, run: Run, *, strict: bool
+) -> Starts:
+    """Return the best of greedy insertion, the warm start, and earliest deadline first."""
+    view = instance.view
+    greedy = greedy_schedule(view, by_density(jobs.jobs), run.stopping)
+    baseline = edf_starts(instance, run)
+    if strict:
+        baseline = strictly_periodic(view, baseline)
+    others = [starts for starts in (warm_start(view, strict=strict), baseline) if starts]
+    return best_schedule(view, greedy, *others)
 
 
 def _solve_components(
@@ -114,18 +137,24 @@ def _solve_components(
     strict: bool,
     clock: Run,
 ) -> list[ComponentResult]:
-    """Solve the components that a `previous` pass left open, within the time of `clock`."""
+    """Solve the components that a `previous` pass left open, within the time of `clock`.
+
+    The results end early after an infeasible component, or when the run must stop.
+    """
     run = incumbent.run
     results: list[ComponentResult] = []
     for index, component in enumerate(components):
         if previous and previous[index].stopped_by != "time":
             results.append(previous[index])
             continue
+
+        # The remaining components share the remaining time by their numbers of repetitions.
+        seconds = None
         remaining = clock.remaining()
-        repetitions_left = sum(later.repetitions for later in components[index:])
-        seconds = (
-            None if remaining is None else remaining * component.repetitions / repetitions_left
-        )
+        if remaining is not None:
+            repetitions_left = sum(later.repetitions for later in components[index:])
+            seconds = remaining * component.repetitions / repetitions_left
+
         result = _solve_component(component, incumbent, run, strict=strict, seconds=seconds)
         results.append(result)
         if result.starts is not None:
@@ -144,32 +173,24 @@ def _solve_component(
     seconds: float | None = None,
 ) -> ComponentResult:
     """Return the best schedule of one component, warm-started from the incumbent."""
-    known = incumbent.starts_in(component)
     if len(component.jobs) == 1:
         return _solve_single_job(component)
-    best = known if _has_mandatory_jobs(component, known) else None
-    stages = [True, False]
+
+    current = incumbent.starts_in(component)
+    hint = current if _has_mandatory_jobs(component, current) else None
     if strict or component.is_periodic:
-        stages = [True]
-    elif is_brief(incumbent.instance, run):
-        stages = [False]  # The fitted timetable is the warm start.
-    result = ComponentResult(best, None)
-    for index, is_strict in enumerate(stages):
-        is_last = index == len(stages) - 1
-        limit = seconds
-        if not is_last:
-            limit = (
-                STRICT_SECONDS if seconds is None else min(STRICT_SECONDS, STRICT_SHARE * seconds)
-            )
-        result = _run_model(
-            component, incumbent, run, result.starts, strict=is_strict, seconds=limit
-        )
-        if not is_last:
-            # The bound and infeasibility of a restriction say nothing about the full model.
-            result = replace(result, bound=None, infeasible=False)
+        return _run_model(component, incumbent, run, hint, strict=True, seconds=seconds)
+
+    # The small, strictly periodic model gives a warm start. A brief search has one already.
+    if not is_brief(incumbent.instance, run):
+        limit = STRICT_SECONDS if seconds is None else min(STRICT_SECONDS, STRICT_SHARE * seconds)
+        periodic = _run_model(component, incumbent, run, hint, strict=True, seconds=limit)
         if run.stopping() is not None:
-            break
-    return result
+            # The bound and infeasibility of a restriction say nothing about the full model.
+            return replace(periodic, bound=None, infeasible=False)
+        hint = periodic.starts
+
+    return _run_model(component, incumbent, run, hint, strict=False, seconds=seconds)
 
 
 def _run_model(
@@ -191,18 +212,19 @@ def _run_model(
     options: dict[str, Any] = {}
     if seconds is not None:
         options["max_time_in_seconds"] = seconds
+
     patience = Patience(incumbent.instance, run)
+    phase = "strict" if strict else "windows"
     outcome = solve_cpsat(
         cp.model,
         run=patience,
         scale=component.scale,
-        on_solution=_listener(
-            cp, component, incumbent, patience, "strict" if strict else "windows"
-        ),
+        on_solution=_listener(cp, component, incumbent, patience, phase),
         options=options,
     )
     if outcome.status is Status.INFEASIBLE:
         return ComponentResult(None, None, infeasible=True, backends=outcome.backends)
+
     starts = hint
     if outcome.values is not None:
         new = cp.starts(outcome.values)
@@ -220,12 +242,13 @@ def _listener(
     patience: Patience,
     phase: str,
 ) -> Callable[[FloatArray, float, float | None], None]:
+    """Return the callback that passes each of CP-SAT's improving solutions to the incumbent."""
+
     def on_solution(values: FloatArray, objective: float, bound: float | None) -> None:
         new = cp.starts(values)
         old = incumbent.starts_in(component)
-        if not _has_mandatory_jobs(component, old) or is_better(
-            component, incumbent.view, new, old
-        ):
+        is_old_feasible = _has_mandatory_jobs(component, old)
+        if not is_old_feasible or is_better(component, incumbent.view, new, old):
             incumbent.set_starts(component, new)
             incumbent.report(phase)
             patience.renew()

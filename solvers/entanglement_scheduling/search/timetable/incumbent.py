@@ -1,6 +1,9 @@
 """The incumbent of the exact search: the best schedule and certified bound, kept per component.
 
-Components share no scarce qubit pool, so each keeps the best schedule that any stage has found.
+A component is a set of demands that compete for the same pools of qubits. Components are
+independent, so each keeps the best schedule that any stage has found. Two stages between the runs
+of CP-SAT are called from here: admission control, which adds rejected demands one by one, and the
+Lagrangian search, which improves both the bound and the schedule.
 """
 
 from collections.abc import Sequence
@@ -29,32 +32,36 @@ class ScheduleIncumbent:
     """The best schedule of all components together, and the best certified bound."""
 
     def __init__(self, view: View, run: Run, proof: CertifiedBound, starts: Starts) -> None:
-        self.view, self.run, self.proof, self.starts = view, run, proof, dict(starts)
+        self.view = view
+        self.run = run
+        self.proof = proof
+        self.starts = dict(starts)
         self.instance = cast("EntanglementScheduling", view.instance)
         self.has_run_lagrangian = False
         self.report("insertion")
 
     def is_closed(self) -> bool:
         """Return whether the certified gap is within the tolerance."""
-        bound = self.proof.bound
-        return bound is not None and is_closed(
-            schedule_value(self.view, self.starts), bound, self.run.budget.gap
-        )
+        if self.proof.bound is None:
+            return False
+        value = schedule_value(self.view, self.starts)
+        return is_closed(value, self.proof.bound, self.run.budget.gap)
 
     def admit_more(self, run: Run, components: Sequence[JobSet]) -> None:
         """Try to add each rejected demand to the admitted ones."""
         admission = AdmissionControl(self.view, run, self.proof, self.starts)
-        refused = [job for job in by_density(admission.jobs.jobs) if job.demand not in self.starts]
-        for index, job in enumerate(refused):
+        rejected = [job for job in by_density(admission.jobs.jobs) if job.demand not in self.starts]
+        for index, job in enumerate(rejected):
             if run.stopping() is None:
-                admission.try_admit(job, len(refused) - index)
+                admission.try_admit(job, waiting=len(rejected) - index)
         self._merge(components, admission.schedule.starts, phase="admission")
 
     def run_lagrangian(self, run: Run, components: Sequence[JobSet] = ()) -> None:
-        """Run the Lagrangian search, at most once; it seeks schedules only given `components`."""
+        """Run the Lagrangian search, at most once; without `components`, only for the bound."""
         if self.has_run_lagrangian or self.proof.bound is None or self.is_closed():
             return
         self.has_run_lagrangian = True
+
         value = schedule_value(self.view, self.starts)
         on_schedule = partial(self._merge, components) if components else None
         certificate = lagrangian_search(self.view, value, self.proof.bound, run, on_schedule)
@@ -63,6 +70,7 @@ class ScheduleIncumbent:
             self.report("sequences")
 
     def _merge(self, components: Sequence[JobSet], starts: Starts, phase: str = "beam") -> None:
+        """Adopt another schedule in those components in which it is better."""
         # A better schedule may be worse in one component, and solved ones are not revisited.
         for component in components:
             new = {job.demand: starts[job.demand] for job in component.jobs if job.demand in starts}

@@ -1,7 +1,12 @@
 """The initial solution: protocol search and greedy insertion, before the worker process starts.
 
-The candidate protocols are cached here for the worker and for verification. If the time limit
-interrupts their search, only the demands that it reached are scheduled.
+The main search runs in a worker process, which may have no plan by the time limit. This step runs
+first, so that some plan is always reported:
+
+1. Report the warm start, which is the timetable that the choice of periods has found, if any.
+2. Search for each demand's candidate protocols. They are cached for the worker and verification.
+3. Under a time limit, insert the demands greedily. If step 2 was interrupted, insert only the
+   demands that it reached, resume it with the time that is left, and insert again.
 """
 
 from dataclasses import replace
@@ -22,6 +27,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     warm_start,
 )
 
+# The times and shares are tuning values.
 SECONDS_PER_REPETITION = 3e-5
 """Time to verify and write one repetition of a protocol."""
 MIN_RESERVE, MAX_RESERVE = 0.05, 0.3
@@ -38,45 +44,67 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     view = instance.view
     if run.budget.time_limit is None and not view.is_fitted:
         return None
-    limit = run.budget.time_limit or 0.0
-    repetitions = sum(view.hyperperiod // demand.period for demand in view.demands)
-    reserve = min(
-        max(SECONDS_PER_REPETITION * repetitions, MIN_RESERVE * limit), MAX_RESERVE * limit
-    )
-    clock = run.part(seconds=max(0.0, limit - reserve - run.elapsed()) if limit else None)
-    if known_starts := warm_start(view):
-        answer = answer_for(view.with_known_candidates(), known_starts, NO_BOUND, notes=(NOTE,))
+    clock = _search_clock(view, run)
+
+    if warm_starts := warm_start(view):
+        answer = answer_for(view.with_known_candidates(), warm_starts, NO_BOUND, notes=(NOTE,))
         if answer.plan is not None:
             run.report("insertion", answer=answer)
     if instance._is_interrupted:
         raise KeyboardInterrupt  # The runner keeps the reported plan.
-    complete = view.is_rigid or _search_protocols(view, clock.part(SEARCH_SHARE))
-    if complete and run.budget.time_limit is None:
+
+    has_all_protocols = view.is_rigid or _search_protocols(view, clock.part(SEARCH_SHARE))
+    if has_all_protocols and run.budget.time_limit is None:
         return None
-    begun = run.elapsed()
-    answer = _insert_greedily(view if complete else view.with_known_candidates(), clock, run)
-    spare = (clock.remaining() or 0.0) - INSERTION_MARGIN * (run.elapsed() - begun)
-    if not complete and spare > 0:
-        # Now that the time of inserting is known, the search gets the rest.
-        complete = _search_protocols(view, clock.part(seconds=spare))
-        second = _insert_greedily(view if complete else view.with_known_candidates(), clock, run)
-        answer = answer if clock.stopping() and not complete else second
-    if complete and not instance._has_partial_periods:
-        return None
-    known, total = len(view.known_candidates), len(view.demands)
-    note = f"The time limit allowed a protocol search for {known} of {total} demands."
-    if complete:
+
+    insertion_begun = run.elapsed()
+    searched = view if has_all_protocols else view.with_known_candidates()
+    answer = _insert_greedily(searched, clock, run)
+
+    # Now that the time of an insertion is known, the protocol search gets the rest.
+    spare = (clock.remaining() or 0.0) - INSERTION_MARGIN * (run.elapsed() - insertion_begun)
+    if not has_all_protocols and spare > 0:
+        has_all_protocols = _search_protocols(view, clock.part(seconds=spare))
+        searched = view if has_all_protocols else view.with_known_candidates()
+        second_answer = _insert_greedily(searched, clock, run)
+        if not clock.stopping() or has_all_protocols:
+            answer = second_answer
+
+    if not has_all_protocols:
+        reached = len(view.known_candidates)
+        total = len(view.demands)
+        note = f"The time limit allowed a protocol search for {reached} of {total} demands."
+    elif instance._has_partial_periods:
         note = "The time limit ended the choice of periods; a longer one may admit more demands."
+    else:
+        return None
     return replace(
         answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, note)
     )
 
 
+def _search_clock(view: View, run: Run) -> Run:
+    """Return the part of a run that leaves enough time to verify and write the plan."""
+    limit = run.budget.time_limit
+    if not limit:
+        return run.part()
+
+    repetitions = sum(view.hyperperiod // demand.period for demand in view.demands)
+    estimate = SECONDS_PER_REPETITION * repetitions
+    reserve = min(max(estimate, MIN_RESERVE * limit), MAX_RESERVE * limit)
+    return run.part(seconds=max(0.0, limit - reserve - run.elapsed()))
+
+
 def _insert_greedily(view: View, clock: Run, run: Run) -> Answer:
-    """Return the greedy schedule built within `clock`; report it if complete or the first plan."""
-    even = view.with_qubits(view.network.even.communication) if view.network.even else view
-    starts = greedy_schedule(even, by_density(jobs_of(even).jobs), clock.stopping)
-    starts = best_schedule(view, starts, warm_start(view))
+    """Return the better of the warm start and the greedy schedule built within `clock`."""
+    # Under a qubit budget, insertion needs fixed pools, and takes the even allocation.
+    fixed = view
+    if view.network.even:
+        fixed = view.with_qubits(view.network.even.communication)
+    greedy = greedy_schedule(fixed, by_density(jobs_of(fixed).jobs), clock.stopping)
+    starts = best_schedule(view, greedy, warm_start(view))
+
+    # An interrupted insertion must not displace a plan that was reported earlier.
     answer = answer_for(view, starts, NO_BOUND, notes=(NOTE,))
     if answer.plan is not None and not (run.has_plan and clock.stopping()):
         run.report("insertion", answer=answer)
@@ -85,12 +113,11 @@ def _insert_greedily(view: View, clock: Run, run: Run) -> Answer:
 
 def _search_protocols(view: View, run: Run) -> bool:
     """Search for the protocols of the demands in turn; return whether there was time for all."""
-    ends = [spec.ends_and_fidelity[:2] for spec in view.demands]
+    ends = [demand.ends_and_fidelity[:2] for demand in view.demands]
+    mandatory = [demand.mandatory for demand in view.demands]
     try:
         with stop_when(lambda: bool(run.stopping())):
-            for index in search_order(
-                view.network, ends, [demand.mandatory for demand in view.demands]
-            ):
+            for index in search_order(view.network, ends, mandatory):
                 view.candidates_of(index)
     except StoppedError:
         return False

@@ -1,4 +1,11 @@
-"""Greedy first-fit insertion of periodic jobs, and the priority rules that order them."""
+"""Greedy first-fit insertion of periodic jobs, and the priority rules that order them.
+
+A job is a demand that runs one of its modes (protocols) once per period. A mode's shape says when
+it holds qubits of which pool. `PartialSchedule` keeps a table of the free qubits of every pool in
+every slot of the hyperperiod, and inserts a job at the earliest starts that fit, without moving any
+other. A schedule (`Starts`) maps each admitted demand to the index of its protocol among the
+demand's alternatives, and to the first slot of each repetition.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import cast
@@ -16,7 +23,7 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     schedule_value,
     tile_starts,
 )
-from planner.solvers.entanglement_scheduling.common.jobs import Job, Starts
+from planner.solvers.entanglement_scheduling.common.jobs import Job, Mode, Starts
 from planner.solvers.entanglement_scheduling.common.sizes import table_fits_memory
 
 
@@ -28,6 +35,7 @@ class PartialSchedule:
         self.free: IntArray = np.repeat(
             view.capacity.astype(np.int32)[:, None], view.hyperperiod, axis=1
         )
+        """(pools, hyperperiod): free qubits."""
         self.starts: Starts = {}
         for demand, (alternative, times) in (starts or {}).items():
             self.put(demand, alternative, times)
@@ -37,24 +45,35 @@ class PartialSchedule:
         for mode in job.modes:
             shape = self.view.shapes[job.demand][mode.alternative]
             starts = find_starts(self.view, self.free, shape, job.period, job.jitter)
-            if starts is not None:
-                self.put(job.demand, mode.alternative, tuple(starts.tolist()))
-                if self.has_qubit_assignment():
-                    return True
-                self.remove(job.demand)
+            if starts is None:
+                continue
+
+            self.put(job.demand, mode.alternative, tuple(starts.tolist()))
+            if self.has_qubit_assignment():
+                return True
+            self.remove(job.demand)
         return False
 
     def has_qubit_assignment(self) -> bool:
-        """Return whether physical qubits can be assigned; in cyclic time, this can fail."""
+        """Return whether every interval can keep one physical qubit of its pool.
+
+        Enough free qubits in every slot guarantee this, unless repetitions wrap around the cycle.
+        """
         view = self.view
         if not view.wraps or not (view.capacity > 1).any():
             return True
+
         admitted = sorted(self.starts)
-        shapes = [view.shapes[demand][self.starts[demand][0]] for demand in admitted]
-        times = [self.starts[demand][1] for demand in admitted]
-        start = np.array([time for starts in times for time in starts], dtype=np.int64)
-        rows = build_timetable(view, np.array(admitted, dtype=np.int64), shapes, start)
-        return assign_qubits(view, rows) is not None
+        shapes = []
+        all_times: list[int] = []
+        for demand in admitted:
+            alternative, times = self.starts[demand]
+            shapes.append(view.shapes[demand][alternative])
+            all_times += times
+        timetable = build_timetable(
+            view, np.array(admitted, dtype=np.int64), shapes, np.array(all_times, dtype=np.int64)
+        )
+        return assign_qubits(view, timetable) is not None
 
     def put(self, demand: int, alternative: int, times: tuple[int, ...]) -> None:
         """Add a demand with its starts; those of a shorter hyperperiod are repeated."""
@@ -67,6 +86,7 @@ class PartialSchedule:
         del self.starts[demand]
 
     def _reserve(self, demand: int, sign: int) -> None:
+        """Take (`sign` = 1) or return (`sign` = -1) the qubits of all repetitions of a demand."""
         alternative, times = self.starts[demand]
         shape = self.view.shapes[demand][alternative]
         first = np.array(times, dtype=np.int64)
@@ -81,14 +101,15 @@ class PartialSchedule:
 def by_density(jobs: Iterable[Job]) -> list[Job]:
     """Return the jobs, mandatory ones first, then by decreasing value per qubit-slot."""
 
-    def key(job: Job) -> tuple[bool, float]:
-        density = max(
-            mode.value * job.period / max(1, sum(e - b for _, held in mode.held for b, e in held))
-            for mode in job.modes
-        )
+    def priority(job: Job) -> tuple[bool, float]:
+        density = max(mode.value * job.period / max(1, _qubit_slots(mode)) for mode in job.modes)
         return not job.mandatory, -density
 
-    return sorted(jobs, key=key)
+    return sorted(jobs, key=priority)
+
+
+def _qubit_slots(mode: Mode) -> int:
+    return sum(end - begin for _, spans in mode.held for begin, end in spans)
 
 
 def by_period(jobs: Iterable[Job]) -> list[Job]:
@@ -106,6 +127,7 @@ def greedy_schedule(view: View, jobs: Iterable[Job], should_stop: Callable[[], o
     """
     if not table_fits_memory(view):
         return {}
+
     schedule = PartialSchedule(view)
     for job in jobs:
         if should_stop():
@@ -115,18 +137,24 @@ def greedy_schedule(view: View, jobs: Iterable[Job], should_stop: Callable[[], o
 
 
 def warm_start(view: View, *, strict: bool = False) -> Starts:
-    """Return the timetable for which the periods were chosen, as far as it is valid in a view."""
+    """Return the timetable that the choice of periods has found, as far as it is valid in a view.
+
+    Demands whose protocol is no candidate are left out, and with `strict` also those with jitter.
+    """
     starts: Starts = {}
     instance = cast("EntanglementScheduling", view.instance)
     for demand, (protocol, times) in instance._warm_start.items():
-        protocols = [candidate.protocol for candidate in view.candidates_of(demand)]
-        if protocol in protocols:
-            starts[demand] = protocols.index(protocol), times
+        candidates = [candidate.protocol for candidate in view.candidates_of(demand)]
+        if protocol in candidates:
+            starts[demand] = candidates.index(protocol), times
     if strict:
         starts = strictly_periodic(view, starts)
-    # Under a budget, the view may have another allocation.
-    has_budget = starts and view.instance.topology.qubit_budget
-    return {} if has_budget and PartialSchedule(view, starts).free.min() < 0 else starts
+
+    # Under a budget, the view may have another allocation, which the timetable overfills.
+    if starts and view.instance.topology.qubit_budget:
+        if PartialSchedule(view, starts).free.min() < 0:
+            return {}
+    return starts
 
 
 def strictly_periodic(view: View, starts: Starts) -> Starts:
@@ -141,6 +169,8 @@ def strictly_periodic(view: View, starts: Starts) -> Starts:
 def best_schedule(view: View, *schedules: Starts) -> Starts:
     """Return the first schedule of the best value, if possible with all mandatory demands."""
     sign = -1 if view.instance.objective == "latency" else 1
-    return max(
-        schedules, key=lambda own: (admits_mandatory(view, own), sign * schedule_value(view, own))
-    )
+
+    def rank(starts: Starts) -> tuple[bool, float]:
+        return admits_mandatory(view, starts), sign * schedule_value(view, starts)
+
+    return max(schedules, key=rank)

@@ -1,11 +1,15 @@
-"""Large neighbourhood search (Shaw 1998) with CP-SAT as the repair step.
+"""Large neighbourhood search (Shaw 1998) for a periodic timetable, with CP-SAT as the repair step.
 
-Each round frees the demands around one scarce qubit pool or one rejected demand, and reoptimises
-them with all others fixed. The neighbourhood grows after a round that is solved to optimality, and
-shrinks otherwise. If its model would be too large, greedy reinsertion repairs it instead.
+A job is a demand that, if admitted, runs one of its protocols once per period. A scarce pool is a
+set of interchangeable qubits that the jobs could overfill.
+
+Each round frees the jobs around one scarce pool or one rejected job, and reoptimises them with all
+others fixed. The neighbourhood grows after a round that is solved to optimality, and shrinks
+otherwise. If its model would be too large, greedy reinsertion repairs it instead.
 """
 
 from dataclasses import replace
+from enum import Enum, auto
 
 import numpy as np
 
@@ -44,6 +48,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
 )
 from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience, concluded
 
+# All of these are tuning values.
 ROUND_SECONDS = 10.0
 """Longest search of one round."""
 MIN_NEIGHBOURHOOD, MAX_NEIGHBOURHOOD = 6, 60
@@ -56,15 +61,25 @@ MAX_ROUND_INTERVALS = 100_000
 """Most intervals of one round's model."""
 
 
+class _Change(Enum):
+    """How a repaired schedule compares with the one before."""
+
+    WORSE = auto()
+    EQUAL = auto()
+    BETTER = auto()
+
+
 def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
     """Return the best schedule of the search, with the bound of the utilisation LP."""
     view = instance.view
     proof = root_bound(view, run)
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
+
     search = NeighbourhoodSearch(view, run, proof)
     search.construct(edf_starts(instance, run))
 
+    # At the default effort, `patience` ends the search soon after its last improvement.
     patience = Patience(instance, run)
     stalled = 0
     while patience.stopping() is None and not search.is_closed:
@@ -77,13 +92,15 @@ def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -
             patience.renew()
     stopped_by = None if search.is_closed else patience.stopping()
 
+    # A round that has solved the whole model proves nothing verifiable, but the exact method then
+    # soon does. `auto` skips that method on many demands, so it is called here; as a further stage
+    # of `auto` it would always take half of the time.
     has_gap = not search.is_closed and run.stopping() is None
-    may_come_first = len(view.demands) >= LNS_MIN_DEMANDS and refuses_windows(instance) is None
-    if search.exhausted and has_gap and may_come_first:
-        # `auto` may have skipped the exact method. A round has solved the whole model, so that
-        # method soon proves the plan; as a further stage it would always take half of the time.
+    may_have_skipped = len(view.demands) >= LNS_MIN_DEMANDS and refuses_windows(instance) is None
+    if search.exhausted and has_gap and may_have_skipped:
         answer = run.better(windows(instance, run, certify=certify), proof.bound)
         return replace(answer, deterministic=False)
+
     answer = answer_for(
         view,
         search.schedule.starts,
@@ -99,15 +116,19 @@ class NeighbourhoodSearch:
     """The current schedule and the adaptive size of the neighbourhood."""
 
     def __init__(self, view: View, run: Run, proof: CertifiedBound) -> None:
-        self.view, self.run, self.proof = view, run, proof
+        self.view = view
+        self.run = run
+        self.proof = proof
         self.jobs = jobs_of(view)
         self.schedule = PartialSchedule(view)
         self.pools = scarce_pools(self.jobs)
         self.size = INITIAL_NEIGHBOURHOOD
+        """The number of jobs that the next round frees."""
         self.exhausted = False
+        """Whether the last round has solved all jobs together to optimality."""
         self.backends: dict[str, str] = {}
         self._rng = run.rng("lns")
-        self._turn = 0
+        self._round = 0
 
     @property
     def is_closed(self) -> bool:
@@ -124,122 +145,138 @@ class NeighbourhoodSearch:
             by_density(self.jobs.jobs),
             self._by_lp_value(by_density(self.jobs.jobs)),
         ]
-        known = starts_of(self.view, self.run.previous), warm_start(self.view), baseline
-        greedy = (greedy_schedule(self.view, order, self.run.stopping) for order in orders)
-        best = best_schedule(self.view, *filter(None, known), *greedy)
-        self.schedule = PartialSchedule(self.view, best)
+        given = starts_of(self.view, self.run.previous), warm_start(self.view), baseline
+        schedules = [starts for starts in given if starts]
+        schedules += [greedy_schedule(self.view, order, self.run.stopping) for order in orders]
+        self.schedule = PartialSchedule(self.view, best_schedule(self.view, *schedules))
         self._report("insertion")
 
     def destroy_and_repair(self, clock: Run) -> bool:
         """Reoptimise one neighbourhood, accepting ties; return whether the schedule improved."""
+        order = self._next_neighbourhood()
+        freed = self._truncate(order)
+        if len(freed) < min(MIN_NEIGHBOURHOOD, len(order)):
+            return self._reinsert(order[: self.size])
+
+        old = self._starts_of(freed)
+        self._remove(old)
+        new = self._repair(freed, old, clock)
+        change = self._compare(new, old)
+        accepted = old if change is _Change.WORSE else new
+        self._put(accepted)
+
+        # The model only counts the qubits of the fixed jobs, which is not enough in cyclic time.
+        if not self.schedule.has_qubit_assignment():
+            self._remove(accepted)
+            self._put(old)
+            return False
+
+        if change is _Change.BETTER:
+            self._report("rounds")
+        return change is _Change.BETTER
+
+    def _repair(self, freed: list[Job], old: Starts, clock: Run) -> Starts:
+        """Return CP-SAT's schedule of the freed jobs, or else `old`; adapt the size of a round."""
         from planner.solvers.engines.cpsat import solve_cpsat
         from planner.solvers.engines.outcome import Status
 
-        order = self._next_neighbourhood()
-        chosen = self._truncate(order)
-        if len(chosen) < min(MIN_NEIGHBOURHOOD, len(order)):
-            return self._reinsert(order[: self.size])
-        old = self._starts_of(chosen)
-        for demand in old:
-            self.schedule.remove(demand)
-        subproblem = self.jobs.restricted_to(chosen)
+        subproblem = self.jobs.restricted_to(freed)
         cp = build_model(
             subproblem, busy=self._fixed_usage(subproblem), conflicts=self.proof.cliques
         )
         cp.hint(old)
+
         remaining = self.run.remaining()
         seconds = ROUND_SECONDS if remaining is None else min(ROUND_SECONDS, remaining)
         outcome = solve_cpsat(
             cp.model, run=clock, scale=subproblem.scale, options={"max_time_in_seconds": seconds}
         )
         self.backends |= outcome.backends
-        solved = outcome.status is Status.OPTIMAL
-        self.exhausted = solved and len(chosen) == len(self.jobs.jobs)
-        if solved:
+
+        is_optimal = outcome.status is Status.OPTIMAL
+        self.exhausted = is_optimal and len(freed) == len(self.jobs.jobs)
+        if is_optimal:
             self.size = min(MAX_NEIGHBOURHOOD, self.size + GROWTH)
         else:
             self.size = max(MIN_NEIGHBOURHOOD, self.size - SHRINKAGE)
-        new = old if outcome.values is None else cp.starts(outcome.values)
-        better = self._compare(new, old)
-        kept = old if better is None else new
-        self._put(kept)
-        if not self.schedule.has_qubit_assignment():
-            for demand in kept:
-                self.schedule.remove(demand)
+        return old if outcome.values is None else cp.starts(outcome.values)
+
+    def _reinsert(self, indices: list[int]) -> bool:
+        """Remove some jobs and greedily reinsert them, then all rejected ones; undo a loss."""
+        freed = [self.jobs.jobs[index] for index in indices]
+        old = self._starts_of(freed)
+        self._remove(old)
+
+        fixed = set(self.schedule.starts)
+        unscheduled = [job for job in by_density(self.jobs.jobs) if job.demand not in fixed]
+        for job in (*freed, *unscheduled):
+            if self.run.stopping() is None and job.demand not in self.schedule.starts:
+                self.schedule.insert(job)
+
+        new = {
+            demand: entry for demand, entry in self.schedule.starts.items() if demand not in fixed
+        }
+        change = self._compare(new, old)
+        if change is _Change.WORSE or self.run.stopping() is not None:
+            self._remove(new)
             self._put(old)
-            return False
-        if better:
-            self._report("rounds")
-        return bool(better)
+        elif change is _Change.BETTER:
+            self._report("reinsertion")
+        return change is _Change.BETTER
 
     def _starts_of(self, jobs: list[Job]) -> Starts:
         starts = self.schedule.starts
         return {job.demand: starts[job.demand] for job in jobs if job.demand in starts}
 
-    def _reinsert(self, indices: list[int]) -> bool:
-        """Remove some jobs and greedily reinsert them, then all rejected ones; undo a loss."""
-        free = [self.jobs.jobs[index] for index in indices]
-        for demand in (old := self._starts_of(free)):
-            self.schedule.remove(demand)
-        kept = set(self.schedule.starts)
-        rest = [job for job in by_density(self.jobs.jobs) if job.demand not in kept]
-        for job in (*free, *rest):
-            if self.run.stopping() is None and job.demand not in self.schedule.starts:
-                self.schedule.insert(job)
-        new = {
-            demand: entry for demand, entry in self.schedule.starts.items() if demand not in kept
-        }
-        better = self._compare(new, old)
-        if better is None or self.run.stopping() is not None:
-            for demand in new:
-                self.schedule.remove(demand)
-            self._put(old)
-        elif better:
-            self._report("reinsertion")
-        return bool(better)
-
     def _put(self, starts: Starts) -> None:
         for demand, (alternative, times) in starts.items():
             self.schedule.put(demand, alternative, times)
 
-    def _compare(self, new: Starts, old: Starts) -> bool | None:
-        """Return `True` if `new` is better than `old`, `False` if equal, and `None` if worse."""
-        sign = -1 if self.jobs.minimises else 1
+    def _remove(self, starts: Starts) -> None:
+        for demand in starts:
+            self.schedule.remove(demand)
+
+    def _compare(self, new: Starts, old: Starts) -> _Change:
+        """Compare two schedules by their number of mandatory demands, and then by value."""
         new_mandatory = sum(self.view.demands[demand].mandatory for demand in new)
         old_mandatory = sum(self.view.demands[demand].mandatory for demand in old)
         if new_mandatory != old_mandatory:
-            return True if new_mandatory > old_mandatory else None
+            return _Change.BETTER if new_mandatory > old_mandatory else _Change.WORSE
+
+        sign = -1 if self.jobs.minimises else 1
         gain = sign * (schedule_value(self.view, new) - schedule_value(self.view, old))
-        if len(new) != len(old) and self.jobs.minimises:
-            return True
-        return None if gain < 0 else gain > 0
+        if gain < 0:
+            return _Change.WORSE
+        return _Change.BETTER if gain > 0 else _Change.EQUAL
 
     def _by_lp_value(self, order: list[Job]) -> list[Job]:
         """Return the jobs, mandatory ones first, then by their admitted fraction in the LP."""
-        taken: dict[int, float] = {}
+        fraction: dict[int, float] = {}
         for (demand, _), value in self.proof.fractional.items():
-            taken[demand] = taken.get(demand, 0.0) + value
-        return sorted(order, key=lambda job: (not job.mandatory, -taken.get(job.demand, 0.0)))
+            fraction[demand] = fraction.get(demand, 0.0) + value
+        return sorted(order, key=lambda job: (not job.mandatory, -fraction.get(job.demand, 0.0)))
 
     def _next_neighbourhood(self) -> list[int]:
         """Return job indices by priority, alternating between the two kinds of neighbourhood."""
-        self._turn += 1
-        refused = [
+        self._round += 1
+        rejected = [
             index
             for index, job in enumerate(self.jobs.jobs)
             if job.demand not in self.schedule.starts
         ]
-        if self._turn % 2 and refused:
-            return self._rejected_neighbourhood(refused)
-        return self._pool_neighbourhood(self.pools[int(self._rng.integers(len(self.pools)))])
+        if self._round % 2 == 1 and rejected:
+            return self._rejected_neighbourhood(rejected)
+        pool = self.pools[int(self._rng.integers(len(self.pools)))]
+        return self._pool_neighbourhood(pool)
 
     def _truncate(self, order: list[int]) -> list[Job]:
         """Return the leading jobs of an order, within the limits on jobs and intervals."""
-        chosen, intervals = list[Job](), 0
+        chosen: list[Job] = []
+        intervals = 0
         for index in order[: self.size]:
             job = self.jobs.jobs[index]
-            held = sum(len(spans) for mode in job.modes for _, spans in mode.held)
-            intervals += held * (self.jobs.hyperperiod // job.period)
+            per_repetition = sum(len(spans) for mode in job.modes for _, spans in mode.held)
+            intervals += per_repetition * (self.jobs.hyperperiod // job.period)
             if intervals > MAX_ROUND_INTERVALS and chosen:
                 break
             chosen.append(job)
@@ -247,28 +284,29 @@ class NeighbourhoodSearch:
 
     def _pool_neighbourhood(self, pool: ScarcePool) -> list[int]:
         """Return the users of a pool, then the jobs that share a pool with them, both shuffled."""
-        indices = sorted({index for index, _ in pool.held})
-        order: list[int] = self._rng.permutation(indices).tolist()
-        near = {
-            index
-            for other in self.pools
-            if any(user in indices for user, _ in other.held)
-            for index, _ in other.held
-        }
-        order += self._rng.permutation(sorted(near.difference(indices))).tolist()
+        users = _users(pool)
+        neighbours: set[int] = set()
+        for other in self.pools:
+            other_users = _users(other)
+            if users & other_users:
+                neighbours |= other_users
+
+        order: list[int] = self._rng.permutation(sorted(users)).tolist()
+        order += self._rng.permutation(sorted(neighbours - users)).tolist()
         return order
 
-    def _rejected_neighbourhood(self, refused: list[int]) -> list[int]:
+    def _rejected_neighbourhood(self, rejected: list[int]) -> list[int]:
         """Return a random rejected job, then the others by the number of pools shared with it."""
-        first = int(self._rng.choice(refused))
-        shared = np.zeros(len(self.jobs.jobs))
+        first = int(self._rng.choice(rejected))
+        shared_pools = np.zeros(len(self.jobs.jobs))
         for pool in self.pools:
-            users = {index for index, _ in pool.held}
+            users = _users(pool)
             if first in users:
-                shared[sorted(users)] += 1
-        shared += self._rng.random(len(shared))
-        shared[first] = np.inf
-        order: list[int] = np.argsort(-shared, kind="stable").tolist()
+                shared_pools[sorted(users)] += 1
+
+        priority = shared_pools + self._rng.random(len(shared_pools))  # Ties are broken at random.
+        priority[first] = np.inf
+        order: list[int] = np.argsort(-priority, kind="stable").tolist()
         return order
 
     def _fixed_usage(self, subproblem: JobSet) -> FixedUsage:
@@ -286,9 +324,18 @@ class NeighbourhoodSearch:
         self.run.report(phase, answer=answer, bound=self.proof.bound)
 
 
+def _users(pool: ScarcePool) -> set[int]:
+    """Return the indices of the jobs that use a pool in some mode."""
+    return {index for index, _ in pool.held}
+
+
 def _constant_runs(level: IntArray) -> list[tuple[int, int, int]]:
     """Return the maximal intervals (begin, end, level) of constant positive level."""
-    edges = np.flatnonzero(np.diff(level)) + 1
-    begin = np.append(0, edges).tolist()
-    end = np.append(edges, len(level)).tolist()
-    return [(b, e, int(level[b])) for b, e in zip(begin, end, strict=True) if level[b] > 0]
+    changes = np.flatnonzero(np.diff(level)) + 1
+    begins = np.append(0, changes).tolist()
+    ends = np.append(changes, len(level)).tolist()
+    return [
+        (begin, end, int(level[begin]))
+        for begin, end in zip(begins, ends, strict=True)
+        if level[begin] > 0
+    ]

@@ -1,7 +1,9 @@
 """The method `operations`: solves and decodes the model of `formulation/operations.py`.
 
-It designs swap-only protocols on the k shortest paths under decoherence, instead of choosing among
-fixed candidates. Its result is therefore compared with the bound that holds for any protocol.
+Other methods choose among fixed candidate protocols. This one lets CP-SAT time every generation and
+every swap on the k shortest paths of each demand, subject to the fidelity after decoherence. The
+protocols have no distillation, and repeat strictly periodically. Since they need not be candidates,
+the result is compared with the bound that holds for any protocol.
 """
 
 import math
@@ -25,6 +27,7 @@ from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.protocols.validity import length_of
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
+from planner.solvers.entanglement_scheduling.common.answers import admits_mandatory
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
     CertifiedBound,
     any_protocol_bound,
@@ -45,26 +48,31 @@ def protocol_of(view: View, route: RouteVariables, values: FloatArray) -> tuple[
     def value(variable: Any) -> int:
         return round(float(values[variable.index]))
 
+    # One generation per link; times count from the earliest one.
     first = min(value(start) for start in route.start)
     operations: list[Operation] = []
     for index, link in enumerate(route.links):
-        setting = next(s for s, literal in enumerate(route.setting[index]) if value(literal))
-        stored = {half.node: bool(value(half.stored)) for half in route.halves[index]}
-        ends = view.network.ends[link].tolist()
+        setting = [value(literal) for literal in route.setting[index]].index(1)
+        is_stored_at = {half.node: bool(value(half.stored)) for half in route.halves[index]}
+        node_a, node_b = view.network.ends[link].tolist()
         operations.append(
             Link(
                 start=value(route.start[index]) - first,
                 duration=view.network.settings[link][setting].slots,
                 link=link,
                 setting=setting,
-                stored=(stored[ends[0]], stored[ends[1]]),
+                stored=(is_stored_at[node_a], is_stored_at[node_b]),
             )
         )
-    slots, pair = view.network.physics_on(route.links).swap_slots, 0
-    for index, variable in enumerate(route.swap):
+
+    # Each swap extends the pair from the source by one link. Inputs are indices of operations.
+    swap_slots = view.network.physics_on(route.links).swap_slots
+    pair_from_source = 0
+    for next_link, variable in enumerate(route.swap, start=1):
         start = value(variable) - first
-        operations.append(Swap(start=start, duration=slots, inputs=(pair, index + 1)))
-        pair = len(operations) - 1
+        inputs = (pair_from_source, next_link)
+        operations.append(Swap(start=start, duration=swap_slots, inputs=inputs))
+        pair_from_source = len(operations) - 1
     return Protocol(operations=tuple(operations)), first
 
 
@@ -74,6 +82,7 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
 
     view = instance.view
     proof = any_protocol_bound(view, run)
+
     max_wait = run.options.get("waiting")
     builder = OperationModel(view, None if max_wait is None else int(max_wait))
     for demand in range(len(view.demands)):
@@ -81,13 +90,15 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
             return Answer(certificate=proof.certificate, stopped_by=run.stopping())
         for links, nodes in _paths(view, demand):
             builder.add_route(demand, links, nodes)
-    model, scale = builder.finish(), set_objective(builder)
+    model = builder.finish()
+    scale = set_objective(builder)
 
     def on_solution(values: FloatArray, objective: float, bound: float | None) -> None:
         answer = _answer(view, _decode(builder, values), proof)
         run.report("operations", answer=answer, bound=proof.bound)
 
     outcome = solve_cpsat(model, run=run, scale=scale, on_solution=on_solution)
+
     fields: dict[str, Any] = {
         "backends": outcome.backends,
         "stopped_by": outcome.stopped_by,
@@ -114,12 +125,12 @@ def _paths(view: View, demand: int) -> list[tuple[tuple[int, ...], tuple[int, ..
 
 def _decode(builder: OperationModel, values: FloatArray) -> TimedProtocols:
     """Return the protocols of a solution whose fidelity the evaluator confirms."""
-    view, protocols = builder.view, {}
+    view = builder.view
+    protocols = {}
     for route in builder.routes:
         if values[route.used.index] > 0.5:
             protocol, first = protocol_of(view, route, values)
-            demand = view.demands[route.demand]
-            source, target, min_fidelity = demand.ends_and_fidelity
+            source, target, min_fidelity = view.demands[route.demand].ends_and_fidelity
             quality = assess(view.network, protocol, source, target)
             if isinstance(quality, Quality) and reaches(quality.decohered, min_fidelity):
                 protocols[route.demand] = (protocol, first)
@@ -129,22 +140,26 @@ def _decode(builder: OperationModel, values: FloatArray) -> TimedProtocols:
 def _answer(
     view: View, protocols: TimedProtocols | None, proof: CertifiedBound, **fields: Any
 ) -> Answer:
-    """Return the answer that repeats each protocol strictly periodically."""
-    missing = protocols is None or any(
-        spec.mandatory and index not in protocols for index, spec in enumerate(view.demands)
-    )
-    if protocols is None or missing:
+    """Return the answer that repeats each protocol strictly periodically.
+
+    It has no plan if there is no solution, or if a mandatory demand is missing.
+    """
+    if protocols is None or not admits_mandatory(view, protocols):
         return Answer(certificate=proof.certificate, **fields)
+
     admitted = sorted(protocols)
     index_of: dict[Protocol, int] = {}
-    column = [index_of.setdefault(protocols[demand][0], len(index_of)) for demand in admitted]
+    protocol_indices = []
     starts = [np.zeros(0, np.int64)]
     for demand in admitted:
-        starts.append(np.arange(protocols[demand][1], view.hyperperiod, view.period[demand]))
+        protocol, first = protocols[demand]
+        protocol_indices.append(index_of.setdefault(protocol, len(index_of)))
+        starts.append(np.arange(first, view.hyperperiod, view.period[demand]))
+
     plan = SchedulePlan(
         demand=np.array(admitted, dtype=np.int64),
         start=np.concatenate(starts),
-        protocol=np.array(column, dtype=np.int64),
+        protocol=np.array(protocol_indices, dtype=np.int64),
         protocols=tuple(index_of),
     )
     return Answer(
@@ -153,10 +168,14 @@ def _answer(
 
 
 def _objective(view: View, protocols: TimedProtocols) -> float:
+    """Return the objective value of the admitted demands."""
     name = view.instance.objective
     if name == "latency":
         return float(sum(length_of(protocol) for protocol, _ in protocols.values()))
     if name == "demands":
         return float(len(protocols))
-    demands = [view.demands[demand] for demand in sorted(protocols)]
-    return math.fsum(spec.rate if name == "throughput" else spec.weight for spec in demands)
+
+    demands = [view.demands[index] for index in sorted(protocols)]
+    if name == "throughput":
+        return math.fsum(demand.rate for demand in demands)
+    return math.fsum(demand.weight for demand in demands)

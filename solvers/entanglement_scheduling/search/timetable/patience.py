@@ -1,4 +1,9 @@
-"""The stopping rule of the default effort: processor time without a better timetable."""
+"""The stopping rule of the default effort: processor time without a better timetable.
+
+Fitting, which chooses the periods and the durations of link generations, already yields a good
+timetable. Unless the user gives a time limit or names a method, CP-SAT then gets only a brief
+attempt to improve it, which ends after `PATIENCE` seconds without progress.
+"""
 
 from dataclasses import replace
 from time import process_time
@@ -10,7 +15,8 @@ from planner.solvers.entanglement_scheduling.common.answers import admits_mandat
 from planner.solvers.run import Part
 
 PATIENCE = 1.5
-"""Processor seconds of all threads. CP-SAT's deterministic time misses most of its work here."""
+"""Processor seconds of all threads; a tuning value. CP-SAT's deterministic time would be
+repeatable, but misses most of its work on these models."""
 NOTE = "auto ended when CP-SAT found no better timetable; a time limit lets it search for longer."
 
 
@@ -40,16 +46,22 @@ class Patience(Part):
     def stopping(self) -> StopReason | None:
         """Return why the search should stop now, or `None`."""
         is_spent = self._applies and process_time() >= self._until
-        return super().stopping() or ("time" if is_spent else None)
+        reason = super().stopping()
+        if reason is None and is_spent:
+            return "time"
+        return reason
 
 
 def concluded(instance: EntanglementScheduling, run: Run, answer: Answer) -> Answer:
-    """Return the answer as the last of `auto` if the rule applies, which is not a time limit."""
+    """Mark the answer as final if the rule applies, so that `auto` runs no further method."""
     if not is_brief(instance, run):
         return answer
-    if instance._has_partial_periods:
+
+    if instance._has_partial_periods:  # The choice of periods was cut short.
         stopped_by = run.stopping() or "time"
         return replace(answer, is_final=True, stopped_by=stopped_by, deterministic=False)
+
+    # The end of the patience is reported as a note, not as a time limit.
     if answer.stopped_by == "time" and run.stopping() is None:
         answer = replace(answer, stopped_by=None, notes=(*answer.notes, NOTE))
     return replace(answer, is_final=True)

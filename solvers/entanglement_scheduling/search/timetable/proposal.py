@@ -1,4 +1,8 @@
-"""The master step of the Benders decomposition: solves the ILP of pool sizes, and decodes it."""
+"""The master step of the Benders decomposition: solves the ILP of pool sizes, and decodes it.
+
+The ILP chooses a protocol for each demand, and divides a budget of communication qubits among the
+nodes. Pool 2v is the communication qubits of node v, so `[::2]` turns pools into nodes.
+"""
 
 import math
 from collections.abc import Collection
@@ -26,7 +30,7 @@ class Proposal(NamedTuple):
     allocation: IntArray | None
     """(nodes,): communication qubits; `None` if there is no solution."""
     bound: float
-    """On the relaxation's objective, which is negated for latency."""
+    """Upper bound of a relaxed ILP, negated for latency; -inf if infeasible, and inf if unknown."""
     starts: Starts | None = None
     """Unless relaxed, a schedule: the chosen protocols all start with their periods."""
 
@@ -39,21 +43,29 @@ def propose(
     Its protocols are sure to have a schedule, unless `is_relaxed`, which gives a bound instead.
     """
     model, communication, choices = build_model(view, jobs, tried, is_relaxed=is_relaxed)
-    min_size, budget = min_sizes(view), total_budget(view)
-
     outcome = solve_cpsat(model, run=run, scale=jobs.scale)
-    if (values := outcome.values) is None:
+    values = outcome.values
+    if values is None:
         return Proposal(None, -math.inf if outcome.status is Status.INFEASIBLE else math.inf)
+
+    # Per pool: the qubits that any chosen protocol needs at once, and the mean load of all.
     chosen = [choice for choice in choices if values[choice.literal.index] > 0.5]
+    min_size = min_sizes(view)
     load: FloatArray = np.zeros(len(min_size))
     for choice in chosen:
         load += choice.reserved / choice.job.period
         min_size = np.maximum(min_size, choice.peak)
-    # The ILP leaves unneeded qubits anywhere; the fullest nodes make better use of them.
+
+    # The ILP leaves unneeded qubits anywhere; the fullest nodes make better use of them. If that
+    # repeats an allocation, start from the ILP's own sizes, which its cuts make new.
+    budget = total_budget(view)
     allocation = apportion(min_size[::2], budget, load[::2])
     if tuple(allocation) in tried:
-        solved = np.rint([values[variable.index] for variable in communication]).astype(np.int64)
-        allocation = apportion(solved, budget, load[::2])
-    starts: Starts = {choice.job.demand: (choice.mode.alternative, (0,)) for choice in chosen}
+        sizes = np.rint([values[variable.index] for variable in communication]).astype(np.int64)
+        allocation = apportion(sizes, budget, load[::2])
+
     bound = math.inf if outcome.bound is None else outcome.bound
-    return Proposal(allocation, bound, None if is_relaxed else starts)
+    if is_relaxed:
+        return Proposal(allocation, bound)
+    starts: Starts = {choice.job.demand: (choice.mode.alternative, (0,)) for choice in chosen}
+    return Proposal(allocation, bound, starts)

@@ -1,4 +1,17 @@
-"""Ruin-and-recreate search over the admissions, periods and protocols of one menu of periods."""
+"""Ruin-and-recreate search over the admissions, periods and protocols of one menu of periods.
+
+A menu is a set of periods that mostly divide one another, so that their common cycle is short. An
+option is one way to serve a demand: a period from the menu, a protocol, and a number of lanes
+(parallel copies of the protocol). The search gives as much value as possible an option and a start
+in each period, without overfilling any pool of qubits.
+
+It begins with greedy insertion. Each round then draws a few rejected demands, removes some admitted
+ones that use the same congested pools, and inserts all of them again in a random order. An
+insertion takes the cheapest option that fits, where the cost is qubit time weighted by congestion.
+A round that loses value is undone.
+
+Demands are identified by their index j. Starts are bitsets, in which bit t stands for slot t.
+"""
 
 import math
 import random
@@ -19,6 +32,7 @@ from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
     holds_of,
 )
 
+# All constants, including those of the random choices in `_replan`, are tuning values.
 MAX_REMOVED, MAX_ADDED = 8, 3
 """Most admitted demands that a round takes out, and most rejected ones that it tries."""
 MINOR_SHARE = 0.2
@@ -26,13 +40,15 @@ MINOR_SHARE = 0.2
 MAX_TRIED = 40
 """Options that an insertion tries."""
 MAX_ALTERNATING = 256
-"""Repetitions up to which starts may alternate between the ends of their periods."""
+"""Most repetitions of a demand whose starts may alternate between early and late in its periods."""
 ALTERNATING_SHARE = 0.7
-"""Share of the rounds in which they do."""
+"""Share of the rounds in which starts alternate."""
 HARMONIC_SHARE = 0.3
 """Share of the rounds that favour one period and its double, which leave the fewest gaps."""
 LONG_PERIOD_BIAS = 0.03
 """Exponent by which costs fall with the period, since few repetitions are easier to run."""
+BASE_UTILISATION = 0.1
+"""Share of the highest utilisation that is added to every pool, so that none is free to use."""
 
 
 class Placement(NamedTuple):
@@ -43,36 +59,60 @@ class Placement(NamedTuple):
 
 
 class AdmissionSearch:
-    """A timetable that begins with greedy insertion, and that no round makes worse."""
+    """A timetable that begins with greedy insertion, and that no round makes worse.
+
+    Attributes
+    ----------
+    options
+        The options of each demand that has any.
+    menu
+        The periods of all options, ascending.
+    placed
+        The timetable: the option and starts of each admitted demand.
+    pool_size
+        (pools,): qubits, at least 1; under a qubit budget, those of the even allocation.
+    busy
+        (pools,): the mean number of qubits that the timetable holds.
+    pools, option_use
+        For each demand, the pools that it may use, and the mean number of qubits that each option
+        holds of them, (options, these pools).
+    placed_use
+        (demands, pools): the mean number of qubits that each demand held when it was last placed.
+
+    """
 
     def __init__(self, view: View, options: dict[int, list[Option]]) -> None:
-        self.view, self.value = view, demand_values(view).tolist()
-        self.options = {j: own for j, own in options.items() if own}
-        self.menu = sorted({each.period for own in options.values() for each in own})
+        self.view = view
+        self.value = demand_values(view).tolist()
+        self.options = {j: choices for j, choices in options.items() if choices}
+        self.menu = sorted({option.period for choices in options.values() for option in choices})
+
         self.occupancy = Occupancy(view.network, math.lcm(*self.menu))
         self.placed: dict[int, Placement] = {}
-        self.size = np.maximum((view.network.even or view.network).capacity, 1)
-        self.used = np.zeros(len(self.size))
-        """(pools,): mean number of busy qubits."""
-        self.use_of = np.zeros((len(view.demands), len(self.size)))
-        """The same for each demand, when it was last placed."""
-        self.rng, self.holds = random.Random(0), dict[tuple[int, int], list[Hold]]()
-        # For each demand: the pools that it may use, and its mean qubits (options, these pools).
-        self.pools, self.use, self.menu_index = {}, {}, {}
-        wanted = np.zeros(len(self.size))
-        for j, own in self.options.items():
-            use = np.array(
-                [each.shape.busy(len(wanted)) * (each.lanes / each.period) for each in own]
-            )
+        self.pool_size = np.maximum((view.network.even or view.network).capacity, 1)
+        pool_count = len(self.pool_size)
+        self.busy = np.zeros(pool_count)
+        self.placed_use = np.zeros((len(view.demands), pool_count))
+        self._rng = random.Random(0)
+        self._holds: dict[tuple[int, int], list[Hold]] = {}  # A cache, by demand and option.
+
+        # `wanted` is the use of each pool if every demand had its option of least qubit time.
+        self.pools, self.option_use, self._menu_index = {}, {}, {}
+        wanted = np.zeros(pool_count)
+        for j, choices in self.options.items():
+            use = np.array([_mean_use(option, pool_count) for option in choices])
             self.pools[j] = np.flatnonzero(use.any(axis=0))
-            self.use[j] = use[:, self.pools[j]]
-            self.menu_index[j] = np.searchsorted(self.menu, [each.period for each in own])
+            self.option_use[j] = use[:, self.pools[j]]
+            self._menu_index[j] = np.searchsorted(self.menu, [option.period for option in choices])
             wanted += use[use.sum(axis=1).argmin()]
-        self.costs = self._costs(list(self.options), wanted, noise=0)
-        for j in sorted(
-            self.options, key=lambda j: (self._is_optional(j), -self.value[j] / self.costs[j].min())
-        ):
-            self._insert(j, self.costs[j], alternates=False)
+        self._initial_costs = self._costs(list(self.options), wanted, noise=0)
+
+        # Insert the mandatory demands first, and then the others by value per cost.
+        def priority(j: int) -> tuple[bool, float]:
+            return self._is_optional(j), -self.value[j] / self._initial_costs[j].min()
+
+        for j in sorted(self.options, key=priority):
+            self._insert(j, self._initial_costs[j], alternates=False)
 
     @property
     def score(self) -> tuple[int, float]:
@@ -82,25 +122,29 @@ class AdmissionSearch:
 
     @property
     def rank(self) -> tuple[tuple[int, float], int, int]:
-        """The score; in a tie, the exact search prefers more candidates and fewer repetitions."""
+        """The score, with ties broken in favour of the exact search that follows.
+
+        That search does better if more demands have options, and if there are fewer repetitions.
+        """
         periods = self.periods()
         cycle = math.lcm(*periods)
-        return self.score, len(self.options), -sum(cycle // period for period in periods)
+        repetitions = sum(cycle // period for period in periods)
+        return self.score, len(self.options), -repetitions
 
     def edf_timetable(self) -> dict[int, Placement]:
-        """Return what earliest deadline first admits in `periods`."""
+        """Return the timetable of earliest deadline first, in the present `periods`."""
         periods = self.periods()
         usable, modes = {}, {}
-        for j, own in self.options.items():
-            usable[j] = [index for index, each in enumerate(own) if each.period == periods[j]]
-            shapes = [own[index].shape.with_lanes(own[index].lanes) for index in usable[j]]
+        for j, options in self.options.items():
+            usable[j] = [k for k, option in enumerate(options) if option.period == periods[j]]
+            shapes = [options[k].shape.with_lanes(options[k].lanes) for k in usable[j]]
             modes[j] = Modes(periods[j], shapes)
 
         placed = {}
-        for j, row in tuned_edf(self.view, modes).items():
-            starts = sum(1 << start for start in row.starts)
-            cycle = len(row.starts) * periods[j]
-            placed[j] = Placement(usable[j][row.shape], self.occupancy.tiled(starts, cycle))
+        for j, scheduled in tuned_edf(self.view, modes).items():
+            starts = sum(1 << start for start in scheduled.starts)
+            cycle = len(scheduled.starts) * periods[j]
+            placed[j] = Placement(usable[j][scheduled.shape], self.occupancy.tiled(starts, cycle))
         return placed
 
     def try_edf(self) -> None:
@@ -113,120 +157,181 @@ class AdmissionSearch:
         """Continue from another timetable of these options."""
         self.occupancy = Occupancy(self.view.network, self.occupancy.cycle)
         self.placed = dict(placed)
-        self.used = np.zeros(len(self.size))
-        for j, own in placed.items():
-            self.holds[j, own.option] = holds_of(self.options[j][own.option])
-            self._reserve(j, own)
+        self.busy = np.zeros(len(self.pool_size))
+        for j, placement in placed.items():
+            self._holds[j, placement.option] = holds_of(self.options[j][placement.option])
+            self._reserve(j, placement)
 
     def improve(self, rounds: int) -> None:
         """Replan the neighbourhood of a rejected demand in each round, and undo any loss."""
         for _ in range(rounds):
-            if not (rejected := [j for j in self.options if j not in self.placed]):
+            rejected = [j for j in self.options if j not in self.placed]
+            if not rejected:
                 return
             raise_if_stopped()
+
             score = self.score
-            before = dict(self.placed), self.used.copy(), list(self.occupancy.levels)
+            snapshot = dict(self.placed), self.busy.copy(), list(self.occupancy.levels)
             try:
-                self._replan(self.rng.sample(rejected, min(len(rejected), MAX_ADDED)))
+                self._replan(self._rng.sample(rejected, min(len(rejected), MAX_ADDED)))
             finally:  # Ctrl-C may come when demands have been taken out.
                 if self.score < score:
-                    self.placed, self.used, self.occupancy.levels = before
+                    self.placed, self.busy, self.occupancy.levels = snapshot
 
     def _replan(self, added: list[int]) -> None:
-        rng, first = self.rng, added[0]
-        wanted = np.zeros(len(self.size))
-        wanted[self.pools[first]] = self.use[first][rng.randrange(len(self.use[first]))]
-        contention = wanted * (self.used / self.size) ** 2 / self.size
-        share = self.use_of @ contention + 1e-9
-        rivalry = {j: share[j] * rng.random() ** 3 for j in self.placed}
-        removed = sorted(rivalry, key=rivalry.__getitem__)[-rng.randint(1, MAX_REMOVED) :]
-        costs = self._costs(removed + added, self.used + wanted, noise=rng.random() ** 2)
+        """Remove rivals of the first added demand, and insert them again with the added ones."""
+        rng = self._rng
+        first = added[0]
+
+        # Ruin: make space for a random option of the first demand.
+        option_use = self.option_use[first]
+        wanted = np.zeros(len(self.pool_size))
+        wanted[self.pools[first]] = option_use[rng.randrange(len(option_use))]
+        removed = self._draw_rivals(wanted)
+        costs = self._costs(removed + added, self.busy + wanted, noise=rng.random() ** 2)
         for j in removed:
             option, starts = self.placed.pop(j)
-            self.occupancy.release(self.holds[j, option], starts)
-            self.used[self.pools[j]] -= self.use[j][option]
-        # Short periods have the least freedom, so they tend to go first.
+            self.occupancy.release(self._holds[j, option], starts)
+            self.busy[self.pools[j]] -= self.option_use[j][option]
+
+        # Short periods have the least freedom, so demands are ordered by the period of their
+        # cheapest option, times a random factor between 1 and `spread`.
         spread = rng.choice((2, 10))
-        urgency = {
-            j: self.options[j][own.argmin()].period * spread ** rng.random()
-            for j, own in costs.items()
+        noisy_period = {
+            j: self.options[j][cost.argmin()].period * spread ** rng.random()
+            for j, cost in costs.items()
         }
-        last = {*added[1:], *rng.sample(removed, min(len(removed), rng.choice((0, 0, 1, 2))))}
-        last |= {j for j in removed if self.value[j] < MINOR_SHARE * self.value[first]}
+
+        # The other added demands, up to two removed ones, and those of minor value go last.
+        postponed_count = min(len(removed), rng.choice((0, 0, 1, 2)))
+        postponed = {*added[1:], *rng.sample(removed, postponed_count)}
+        postponed |= {j for j in removed if self.value[j] < MINOR_SHARE * self.value[first]}
+
+        # Recreate.
         alternates = rng.random() < ALTERNATING_SHARE
-        for j in sorted(costs, key=lambda j: (self._is_optional(j), j in last, urgency[j])):
+        order = sorted(costs, key=lambda j: (self._is_optional(j), j in postponed, noisy_period[j]))
+        for j in order:
             self._insert(j, costs[j], alternates=alternates)
+
+    def _draw_rivals(self, wanted: FloatArray) -> list[int]:
+        """Draw admitted demands, favouring those that fill the `wanted` qubits, (pools,)."""
+        contention = wanted * (self.busy / self.pool_size) ** 2 / self.pool_size
+        # The small constant puts the demands without any overlap into random order too.
+        overlap = self.placed_use @ contention + 1e-9
+        rivalry = {j: overlap[j] * self._rng.random() ** 3 for j in self.placed}
+        count = self._rng.randint(1, MAX_REMOVED)
+        return sorted(rivalry, key=rivalry.__getitem__)[-count:]
 
     def _is_optional(self, demand: int) -> bool:
         return not self.view.demands[demand].mandatory
 
     def is_strict(self, demand: int, option: Option) -> bool:
-        """Return whether free starts within the periods could exceed the demand's jitter limit."""
+        """Return whether an option must repeat strictly periodically to keep the jitter limit."""
         jitter = self.view.demands[demand].jitter
         return jitter is not None and jitter < option.period - option.shape.length
 
     def _costs(self, demands: list[int], wanted: FloatArray, noise: float) -> dict[int, FloatArray]:
-        """Return the cost of each option: its qubit time, weighted by congestion."""
-        utilisation = wanted / self.size
-        weight = (utilisation + 0.1 * utilisation.max()) ** 3 / self.size
+        """Return for each demand the costs of its options: qubit time, weighted by congestion.
+
+        `wanted` (pools,) is the expected use of the pools, and `noise` the largest random surcharge
+        on a period, as a fraction of its cost.
+        """
+        utilisation = wanted / self.pool_size
+        pool_weight = (utilisation + BASE_UTILISATION * utilisation.max()) ** 3 / self.pool_size
+
         # One factor per period for all demands, so that their periods tend to agree.
-        factor = np.array(
-            [(1 + noise * self.rng.random()) / period**LONG_PERIOD_BIAS for period in self.menu]
+        period_factor = np.array(
+            [(1 + noise * self._rng.random()) / period**LONG_PERIOD_BIAS for period in self.menu]
         )
-        if noise and self.rng.random() < HARMONIC_SHARE:
-            common = self.rng.choice(self.menu)
-            factor *= [1 if period in (common, 2 * common) else 2 for period in self.menu]
+        if noise and self._rng.random() < HARMONIC_SHARE:
+            common = self._rng.choice(self.menu)
+            period_factor *= [1 if period in (common, 2 * common) else 2 for period in self.menu]
+
         return {
-            j: self.use[j] @ weight[self.pools[j]] * factor[self.menu_index[j]] for j in demands
+            j: self.option_use[j] @ pool_weight[self.pools[j]] * period_factor[self._menu_index[j]]
+            for j in demands
         }
 
     def _insert(self, j: int, cost: FloatArray, *, alternates: bool) -> None:
         """Place a demand with its cheapest option that fits, if possible without further qubits."""
-        table = self.occupancy
+        # Only options whose mean use fits into the pools, up to rounding, can have starts.
         pools = self.pools[j]
-        free = self.view.capacity[pools] - self.used[pools] + 1e-9
+        available = self.view.capacity[pools] - self.busy[pools] + 1e-9
         by_cost = np.argsort(cost, kind="stable")
-        order = by_cost[(self.use[j][by_cost] <= free).all(axis=1)][:MAX_TRIED].tolist()
-        for may_spend in (False, True) if table.spare else (False,):
-            if may_spend:
-                order.sort(key=lambda index: self.options[j][index].lanes)
-            for index in order:
-                option = self.options[j][index]
-                holds = self.holds[j, index] = self.holds.get((j, index)) or holds_of(option)
-                is_strict = self.is_strict(j, option)
-                if starts := table.free_starts(
-                    option, holds, is_strict=is_strict, may_spend=may_spend
-                ):
-                    alternates &= not is_strict and table.cycle <= MAX_ALTERNATING * option.period
-                    starts = table.one_per_period(starts, option.period, alternates=alternates)
-                    self._reserve(j, Placement(index, starts))
-                    return
+        may_fit = (self.option_use[j][by_cost] <= available).all(axis=1)
+        order = by_cost[may_fit][:MAX_TRIED].tolist()
+
+        if self._place_first_fit(j, order, alternates=alternates, may_spend=False):
+            return
+        if self.occupancy.spare:
+            # Options with fewer lanes take fewer of the budget's spare qubits.
+            order.sort(key=lambda index: self.options[j][index].lanes)
+            self._place_first_fit(j, order, alternates=alternates, may_spend=True)
+
+    def _place_first_fit(
+        self, j: int, order: list[int], *, alternates: bool, may_spend: bool
+    ) -> bool:
+        """Place a demand with the first of these options that fits; return whether one did."""
+        occupancy = self.occupancy
+        for index in order:
+            option = self.options[j][index]
+            holds = self._holds.get((j, index))
+            if not holds:
+                holds = self._holds[j, index] = holds_of(option)
+
+            is_strict = self.is_strict(j, option)
+            feasible = occupancy.free_starts(
+                option, holds, is_strict=is_strict, may_spend=may_spend
+            )
+            if not feasible:
+                continue
+
+            if is_strict or occupancy.cycle > MAX_ALTERNATING * option.period:
+                alternates = False
+            starts = occupancy.one_per_period(feasible, option.period, alternates=alternates)
+            self._reserve(j, Placement(index, starts))
+            return True
+        return False
 
     def _reserve(self, j: int, placement: Placement) -> None:
-        self.occupancy.reserve(self.holds[j, placement.option], placement.starts)
+        self.occupancy.reserve(self._holds[j, placement.option], placement.starts)
         self.placed[j] = placement
-        self.used[self.pools[j]] += self.use[j][placement.option]
-        self.use_of[j, self.pools[j]] = self.use[j][placement.option]
+        use = self.option_use[j][placement.option]
+        self.busy[self.pools[j]] += use
+        self.placed_use[j, self.pools[j]] = use
 
     def periods(self) -> list[int]:
-        """Return the period of every demand; a rejected one should not lengthen the cycle."""
-        periods = {j: self.options[j][own.option].period for j, own in self.placed.items()}
+        """Return a period for every demand of the instance, whether it is admitted or not."""
+        periods = {j: self.options[j][option].period for j, (option, _) in self.placed.items()}
         cycle = math.lcm(*periods.values())
-        for j in [each for each in self.options if each not in periods]:
-            cycles = [math.lcm(cycle, each.period) for each in self.options[j]]
-            periods[j] = self.options[j][np.argmin(self.costs[j] * cycles)].period
-            cycle = math.lcm(cycle, periods[j])
+
+        # A rejected demand takes a cheap option that lengthens the cycle little.
+        for j, options in self.options.items():
+            if j not in periods:
+                cycles = [math.lcm(cycle, option.period) for option in options]
+                periods[j] = options[np.argmin(self._initial_costs[j] * cycles)].period
+                cycle = math.lcm(cycle, periods[j])
+
+        # A demand without options gets the whole cycle.
         return [periods.get(j, cycle) for j in range(len(self.view.demands))]
 
     def warm_start(self) -> WarmStart:
         """Return the timetable within the cycle of `periods`, which divides that of the menu."""
-        cycle, rows = math.lcm(*self.periods()), {}
-        for j, own in self.placed.items():
-            bits = np.frombuffer(f"{own.starts:b}".encode(), dtype=np.uint8)[::-1]
-            starts = np.flatnonzero(bits[:cycle] == ord("1")).tolist()
-            rows[j] = self.options[j][own.option].protocol(self.view.network), tuple(starts)
-        return rows
+        cycle = math.lcm(*self.periods())
+        timetable = {}
+        for j, placement in self.placed.items():
+            # The binary digits as characters, reversed so that index t is slot t.
+            digits = np.frombuffer(f"{placement.starts:b}".encode(), dtype=np.uint8)[::-1]
+            starts = np.flatnonzero(digits[:cycle] == ord("1")).tolist()
+            protocol = self.options[j][placement.option].protocol(self.view.network)
+            timetable[j] = protocol, tuple(starts)
+        return timetable
 
     def timetable(self) -> Timetable:
-        """Return the instance in `periods`, with `warm_start`."""
+        """Return the instance with the chosen `periods`, and its `warm_start`."""
         return Timetable(self.view.instance._with_periods(self.periods()), self.warm_start())
+
+
+def _mean_use(option: Option, pools: int) -> FloatArray:
+    """Return the mean number of qubits that all lanes of an option hold of each pool."""
+    return option.shape.busy(pools) * (option.lanes / option.period)

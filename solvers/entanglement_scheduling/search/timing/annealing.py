@@ -1,7 +1,14 @@
 """Simulated annealing of a timetable by ruin and recreate, guided by Lagrange multipliers.
 
-Among many demands, most rejected ones are not worth their qubit time, and one move rarely frees
-enough for another. The multipliers show which to try, and reward a move that only saves qubit time.
+This continues an `AdmissionSearch`, in which each admitted demand j has an option (a period and a
+protocol) and a bitset of start slots. Among many demands, most rejected ones are not worth their
+qubit time, and one move rarely frees enough qubits for another demand.
+
+Each pool of qubits therefore gets a multiplier (dual), the value of one of its qubits. An option's
+cost is its mean use of the pools at these values, and its profit is the demand's value less a share
+of that cost. A round draws rejected demands of high value per cost, removes admitted ones that use
+the same pools, and inserts all of them again. It is accepted by the Metropolis rule on the total
+profit, which also rewards a move that only saves qubit time.
 """
 
 import math
@@ -27,8 +34,9 @@ from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
     holds_of,
 )
 
+# All constants, including those of the random choices in `Annealing`, are tuning values.
 MIN_ADMITTED = 20
-"""Admitted demands from which mixed periods are annealed; CP-SAT can replan most of fewer."""
+"""Admitted demands from which mixed periods are annealed; with fewer, CP-SAT can replan most."""
 DUAL_STEPS, FULL_LOAD = 40, 0.9
 """Subgradient steps, and the utilisation at which they count a pool as full."""
 MIN_DUAL_SHARE = 0.02
@@ -40,11 +48,13 @@ TEMPERATURE = 0.1
 DENSITY_EXPONENT = 6
 """A rejected demand is drawn in proportion to this power of its value per cost."""
 MIN_RIVALRY = 0.05
-"""Weight of a demand that shares no priced pool with the added one; the highest is about 1."""
+"""Weight of a demand that shares no costly pool with the added one; the highest is about 1."""
 MAX_REMOVED, MAX_ADDED, MAX_TRIED = 5, 3, 16
 """Most demands that a round takes out and adds, and most options of each."""
-COST_NOISE, PERIOD_NOISE = 0.2, 3
-"""Largest random surcharge on the options of a period, and factor on a period's turn."""
+COST_NOISE = 0.2
+"""Largest random surcharge on the costs of a period's options."""
+PERIOD_NOISE = 3
+"""Largest random factor on a demand's period, by which the insertions are ordered."""
 
 
 class _Choice(NamedTuple):
@@ -54,63 +64,91 @@ class _Choice(NamedTuple):
     option: Option
     holds: list[Hold]
     is_strict: bool
+    """Whether it must repeat strictly periodically."""
     cost: float
     profit: float
 
 
-def suits_annealing(view: View, admitted: Collection[int], least: int = MIN_ADMITTED) -> bool:
-    """Return whether a timetable has fixed pools, enough valued demands, and all mandatory ones."""
-    valued = np.count_nonzero(demand_values(view)[list(admitted)])
-    if view.network.spare or valued < least:
+def suits_annealing(
+    view: View, admitted: Collection[int], min_admitted: int = MIN_ADMITTED
+) -> bool:
+    """Return whether a timetable can be annealed.
+
+    It needs fixed pools (no qubit budget), all mandatory demands, and `min_admitted` of some value.
+    """
+    with_value = np.count_nonzero(demand_values(view)[list(admitted)])
+    if view.network.spare or with_value < min_admitted:
         return False
     return all(j in admitted for j, demand in enumerate(view.demands) if demand.mandatory)
 
 
 def pool_duals(search: AdmissionSearch) -> FloatArray:
     """Return the value of one qubit of each pool, by exponentiated subgradient steps."""
-    total = sum(search.value[j] for j in search.options)
-    duals = np.full(len(search.size), total / search.size.sum())
+    total_value = sum(search.value[j] for j in search.options)
+    duals = np.full(len(search.pool_size), total_value / search.pool_size.sum())
+
     for step in range(1, DUAL_STEPS + 1):
-        used = np.zeros(len(duals))
+        # Each demand takes its cheapest option if that costs less than the demand is worth.
+        busy = np.zeros(len(duals))
         for j, pools in search.pools.items():
-            cost = search.use[j] @ duals[pools]
+            cost = search.option_use[j] @ duals[pools]
             cheapest = cost.argmin()
             if cost[cheapest] < search.value[j] or search.view.demands[j].mandatory:
-                used[pools] += search.use[j][cheapest]
-        excess = np.minimum(used / search.size - FULL_LOAD, 1)
+                busy[pools] += search.option_use[j][cheapest]
+
+        # Overfull pools become more expensive, and the others cheaper.
+        excess = np.minimum(busy / search.pool_size - FULL_LOAD, 1)
         duals *= np.exp(excess / math.sqrt(step))
+
+    # The even pools are the communication qubits, which every option uses, so no cost is zero.
     duals[::2] += MIN_DUAL_SHARE * duals.max()
     return duals
 
 
 class Annealing:
-    """The last stage of a search on fixed pools, within the cycle that the search has chosen."""
+    """The last stage of a search on fixed pools, within the cycle that the search has chosen.
+
+    Attributes
+    ----------
+    choices
+        For each demand, its cheapest options whose periods divide the cycle, the cheapest first.
+    draw_weight
+        For each demand of positive value, its weight in the draw of rejected demands.
+    cost_profile
+        (demands, pools): the cost of each demand's cheapest option by pool, as a unit vector. The
+        dot product of two rows says how much the two demands compete.
+    placed
+        The current timetable: the choice and the starts of each admitted demand.
+
+    """
 
     def __init__(self, search: AdmissionSearch) -> None:
         self.search = search
         self.rng = random.Random(0)
-        self.occupancy = Occupancy(search.view.network, math.lcm(*search.periods()))
         self.mandatory = {j for j in search.options if search.view.demands[j].mandatory}
+        self.occupancy = Occupancy(search.view.network, math.lcm(*search.periods()))
+
         self.duals = pool_duals(search)
         self.choices = {j: self._cheapest_choices(j) for j in search.options}
-        self.appeal = {
-            j: (search.value[j] / own[0].cost) ** DENSITY_EXPONENT
-            for j, own in self.choices.items()
+        self.draw_weight = {
+            j: (search.value[j] / choices[0].cost) ** DENSITY_EXPONENT
+            for j, choices in self.choices.items()
             if search.value[j] > 0
         }
-        self.profile = np.zeros(search.use_of.shape)
-        """(demands, pools): the dual costs of each demand's cheapest option, as a unit vector."""
+        self.cost_profile = np.zeros(search.placed_use.shape)
         for j, pools in search.pools.items():
-            costs = search.use[j][self.choices[j][0].position] * self.duals[pools]
-            self.profile[j, pools] = costs / np.linalg.norm(costs)
+            costs = search.option_use[j][self.choices[j][0].position] * self.duals[pools]
+            self.cost_profile[j, pools] = costs / np.linalg.norm(costs)
+
+        # Take over the search's timetable, cut to this cycle, which divides that of its menu.
         self.placed: dict[int, tuple[_Choice, int]] = {}
         in_cycle = (1 << self.occupancy.cycle) - 1
-        for j, own in search.placed.items():
-            self._place(j, self._choice(j, own.option), own.starts & in_cycle)
+        for j, placement in search.placed.items():
+            self._place(j, self._choice(j, placement.option), placement.starts & in_cycle)
 
     def _cheapest_choices(self, j: int) -> list[_Choice]:
         search = self.search
-        cost = search.use[j] @ self.duals[search.pools[j]]
+        cost = search.option_use[j] @ self.duals[search.pools[j]]
         by_cost = np.argsort(cost, kind="stable").tolist()
         usable = [k for k in by_cost if self.occupancy.cycle % search.options[j][k].period == 0]
         return [self._choice(j, position) for position in usable[:MAX_TRIED]]
@@ -118,68 +156,91 @@ class Annealing:
     def _choice(self, j: int, position: int) -> _Choice:
         search = self.search
         option = search.options[j][position]
-        # An insertion that fails should fail on its first pool.
+        # With the scarcest pools first, an insertion that fails does so early.
         holds = sorted(holds_of(option), key=lambda hold: -self.duals[hold.pool])
-        cost = float(search.use[j][position] @ self.duals[search.pools[j]])
+        cost = float(search.option_use[j][position] @ self.duals[search.pools[j]])
         profit = search.value[j] - COST_SHARE * cost
         return _Choice(position, option, holds, search.is_strict(j, option), cost, profit)
 
     def run(self, rounds: int) -> None:
         """Anneal, and store each better timetable in `search.placed` at once.
 
-        The search's own occupancy is not updated, so it can only be annealed afterwards.
+        The search's own occupancy is not updated, so `search.improve` must not follow.
         """
         search = self.search
-        _, best = search.score
-        hottest = TEMPERATURE * best / len(self.placed)
+        _, best_value = search.score
+        initial_temperature = TEMPERATURE * best_value / len(self.placed)
+
         for done in range(rounds):
-            if self.appeal.keys() <= self.placed.keys():
+            if self.draw_weight.keys() <= self.placed.keys():  # No demand of value is rejected.
                 return
             raise_if_stopped()
-            placed = dict(self.placed)
-            levels = list(self.occupancy.levels)
-            allowed_loss = hottest * (1 - done / rounds) * self.rng.expovariate(1)
+
+            # An exponential threshold accepts a loss L with probability exp(-L / temperature).
+            temperature = initial_temperature * (1 - done / rounds)
+            allowed_loss = temperature * self.rng.expovariate(1)
+            snapshot = dict(self.placed), list(self.occupancy.levels)
             if not self._replan(allowed_loss):
-                self.placed = placed
-                self.occupancy.levels = levels
-            elif (value := math.fsum(search.value[j] for j in self.placed)) > best:
-                best = value
+                self.placed, self.occupancy.levels = snapshot
+                continue
+
+            value = math.fsum(search.value[j] for j in self.placed)
+            if value > best_value:
+                best_value = value
+                cycle = self.occupancy.cycle
                 search.placed = {
-                    j: Placement(own.position, search.occupancy.tiled(starts, self.occupancy.cycle))
-                    for j, (own, starts) in self.placed.items()
+                    j: Placement(choice.position, search.occupancy.tiled(starts, cycle))
+                    for j, (choice, starts) in self.placed.items()
                 }
 
     def _neighbourhood(self) -> tuple[list[int], list[int]]:
         """Draw rejected demands that compete for the same pools, and their admitted rivals."""
         rng = self.rng
-        rejected = [j for j in self.appeal if j not in self.placed]
-        (first,) = rng.choices(rejected, [self.appeal[j] for j in rejected])
-        rivalry = (self.profile @ self.profile[first] + MIN_RIVALRY).tolist()
-        weights = [self.appeal[j] * rivalry[j] for j in rejected]
-        added = dict.fromkeys([first, *rng.choices(rejected, weights, k=MAX_ADDED - 1)])
+        rejected = [j for j in self.draw_weight if j not in self.placed]
+        (first,) = rng.choices(rejected, [self.draw_weight[j] for j in rejected])
+        rivalry = (self.cost_profile @ self.cost_profile[first] + MIN_RIVALRY).tolist()
+
+        weights = [self.draw_weight[j] * rivalry[j] for j in rejected]
+        others = rng.choices(rejected, weights, k=MAX_ADDED - 1)
+        added = list(dict.fromkeys([first, *others]))
+
         rivals = sorted(self.placed, key=lambda j: -rivalry[j] * rng.random() ** 3)
-        return list(added), rivals[: rng.randint(1, MAX_REMOVED)]
+        return added, rivals[: rng.randint(1, MAX_REMOVED)]
 
     def _replan(self, allowed_loss: float) -> bool:
-        """Ruin and recreate a neighbourhood; return False as soon as it must lose too much."""
+        """Ruin and recreate a neighbourhood; return whether the result is acceptable.
+
+        It is if all mandatory demands are admitted, and at most `allowed_loss` of profit is lost.
+        """
         rng = self.rng
         added, removed = self._neighbourhood()
+
+        # `balance` is the allowed loss plus the change in profit, and must end non-negative.
         balance = allowed_loss
         for j in removed:
             choice, starts = self.placed.pop(j)
             self.occupancy.release(choice.holds, starts)
             balance -= choice.profit
+
+        # One surcharge per period for all demands, so that their periods tend to agree.
         noise = COST_NOISE * rng.random()
         factor = {period: 1 + noise * rng.random() for period in self.search.menu}
         ranked = {
-            j: sorted(self.choices[j], key=lambda own: own.cost * factor[own.option.period])
+            j: sorted(self.choices[j], key=lambda item: item.cost * factor[item.option.period])
             for j in removed + added
         }
-        # Short periods have the least freedom, so they tend to go first.
-        turn = {j: own[0].option.period * PERIOD_NOISE ** rng.random() for j, own in ranked.items()}
-        last = added[rng.randint(0, 1) :] + removed[: rng.choice((0, 0, 1))]
+
+        # Short periods have the least freedom, so they tend to go first. The added demands, except
+        # possibly the first, go last, and sometimes one removed demand does too.
+        noisy_period = {
+            j: choices[0].option.period * PERIOD_NOISE ** rng.random()
+            for j, choices in ranked.items()
+        }
+        postponed = added[rng.randint(0, 1) :] + removed[: rng.choice((0, 0, 1))]
+
+        # Give up as soon as the best profits of the remaining demands cannot restore the balance.
         attainable = {j: max(0.0, self.choices[j][0].profit) for j in ranked}
-        for j in sorted(ranked, key=lambda j: (j in last, turn[j])):
+        for j in sorted(ranked, key=lambda j: (j in postponed, noisy_period[j])):
             if balance + sum(attainable.values()) < 0:
                 return False
             del attainable[j]
@@ -188,16 +249,17 @@ class Annealing:
 
     def _insert(self, j: int, choices: list[_Choice]) -> float:
         """Place a demand with the first choice that fits; return its profit, or else zero."""
-        table = self.occupancy
-        for own in choices:
-            free = table.free_starts(
-                own.option, own.holds, is_strict=own.is_strict, may_spend=False
+        occupancy = self.occupancy
+        for choice in choices:
+            feasible = occupancy.free_starts(
+                choice.option, choice.holds, is_strict=choice.is_strict, may_spend=False
             )
-            if free:
-                period = own.option.period
-                alternates = not own.is_strict and table.cycle <= MAX_ALTERNATING * period
-                self._place(j, own, table.one_per_period(free, period, alternates=alternates))
-                return own.profit
+            if feasible:
+                period = choice.option.period
+                alternates = not choice.is_strict and occupancy.cycle <= MAX_ALTERNATING * period
+                starts = occupancy.one_per_period(feasible, period, alternates=alternates)
+                self._place(j, choice, starts)
+                return choice.profit
         return 0.0
 
     def _place(self, j: int, choice: _Choice, starts: int) -> None:

@@ -1,8 +1,9 @@
-"""Timetables in which all demands share one period, scheduled by earliest deadline first.
+"""Timetables in which all demands share one period, scheduled by earliest deadline first (EDF).
 
-Mixed periods and single lanes fragment a pool of several qubits. A common period, in which each
-demand runs on as many lanes as it needs, leaves fewer gaps. All deadlines are then equal, so the
-scheduler is list scheduling: on qubits assigned beforehand, or on any that are free.
+Mixed periods fragment a pool of several qubits. A common period, in which each demand runs as many
+lanes (parallel copies of its protocol) as its rate needs, leaves fewer gaps. All deadlines are then
+equal, so EDF is list scheduling. It is run in two forms: on any qubits that are free, which is the
+greedy start of an `AdmissionSearch`, and on qubits that are assigned beforehand.
 """
 
 from collections.abc import Iterator
@@ -13,43 +14,45 @@ from planner.models.entanglement_scheduling.protocols.fitted.options import Opti
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 
 FACTORS = (0.5, 0.7, 1.0, 1.5, 2.0, 2.5, 3.0)
-"""The common periods, in multiples of the longest useful period of the fast demands."""
+"""The common periods, in multiples of the fast demands' longest useful period. Tuning values."""
 MAX_WORK = 100_000
-"""Periods times squared demands that are scheduled; the most promising period always is."""
+"""Limit on periods times squared demands for EDF on assigned qubits. A tuning value."""
 
 
 def common_period_searches(menus: Menus) -> list[AdmissionSearch]:
-    """Return a search for each common period, at the timetable of earliest deadline first.
-
-    A new search has the timetable on any free qubits. Only that one can divide a qubit budget.
-    """
-    searches = [AdmissionSearch(menus.view, options) for options in _plain_options(menus)]
-    if menus.view.network.spare:
+    """Return a search for each promising common period, at the better of its EDF timetables."""
+    searches = [AdmissionSearch(menus.view, options) for options in _options_by_period(menus)]
+    if menus.view.network.spare:  # EDF on assigned qubits cannot divide a qubit budget.
         return searches
 
-    count = max(1, MAX_WORK // max(1, len(menus.ranges)) ** 2)
-    searches = nlargest(count, searches, key=lambda own: own.score)
+    demands = max(1, len(menus.ranges))
+    count = max(1, MAX_WORK // demands**2)
+    searches = nlargest(count, searches, key=lambda search: search.score)
     for search in searches:
         search.try_edf()
     return searches
 
 
-def _plain_options(menus: Menus) -> Iterator[dict[int, list[Option]]]:
+def _options_by_period(menus: Menus) -> Iterator[dict[int, list[Option]]]:
     """Yield for each common period each demand's shortest option, and that of least qubit time."""
-    view, limit = menus.view, menus.view.instance.limits.hyperperiod
-    slots = (round(factor * menus.fast / view.slot) for factor in FACTORS)
-    periods = sorted({min(max(1, each), limit) for each in slots})
+    view = menus.view
+    max_period = view.instance.limits.hyperperiod
+    unclipped = (round(factor * menus.fast / view.slot) for factor in FACTORS)
+    periods = sorted({min(max(1, slots), max_period) for slots in unclipped})
 
     by_period: dict[int, dict[int, list[Option]]] = {period: {} for period in periods}
     for j in menus.ranges:
         for option in options_of(view.network, view.demands[j], view.instance.protocols, periods):
             by_period[option.period].setdefault(j, []).append(option)
 
-    for options in by_period.values():
-        yield {j: _shortest_and_lightest(own) for j, own in options.items()}
+    for by_demand in by_period.values():
+        yield {j: _shortest_and_lightest(options) for j, options in by_demand.items()}
 
 
 def _shortest_and_lightest(options: list[Option]) -> list[Option]:
-    shortest = min(options, key=lambda own: own.shape.length)
-    lightest = min(options, key=lambda own: own.lanes * (own.shape.end - own.shape.begin).sum())
+    def qubit_slots(option: Option) -> int:
+        return option.lanes * int((option.shape.end - option.shape.begin).sum())
+
+    shortest = min(options, key=lambda option: option.shape.length)
+    lightest = min(options, key=qubit_slots)
     return [shortest] if lightest is shortest else [shortest, lightest]

@@ -1,7 +1,23 @@
-"""Choice of slot and periods: admission searches on several menus, simple protocols first."""
+"""Choice of the slot length and the periods, by admission searches on several menus of periods.
+
+With fitted generations, each link generates for just as long as its demand's period and rate need,
+so the protocols depend on the periods. Both are therefore chosen by building timetables. A menu is
+a set of periods that mostly divide one another, and is identified by a base b: it has b 2^i and
+3 b 2^i slots. A `Menus` object holds the slot length and the useful periods (`ranges`) of the
+demands that can be served at all. An `AdmissionSearch` builds a timetable from one menu.
+
+`fitted_timing` runs these stages, and keeps the best timetable if the time runs out:
+
+1. Search the first menu with simple protocols: shortest routes, and no distillation. Growing
+   batches of the demands come first, so that an early deadline still leaves a timetable.
+2. If a demand is rejected, widen the protocols to detours and distillation. Try periods that all
+   demands share, then the other menus, and improve the best timetables further.
+3. If one of only a few demands is still rejected, search again with a shorter slot.
+"""
 
 from collections.abc import Iterator
 from heapq import nlargest
+from operator import attrgetter
 from typing import Literal, NamedTuple
 
 from planner.models.base.errors import StoppedError
@@ -20,6 +36,7 @@ from planner.solvers.entanglement_scheduling.search.timing.common_periods import
     common_period_searches,
 )
 
+# All constants are tuning values.
 FIRST_BATCH, BATCH_GROWTH = 4, 2
 """Demands of the first timetable, which no deadline interrupts, and the growth of later ones."""
 ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
@@ -27,13 +44,18 @@ ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400
 """Further rounds on each of the two best menus."""
 SCREENING_ROUNDS, ANNEALING_ROUNDS = 400, 3_000
-"""Annealing rounds on each menu and on the best one, which replace those among many demands."""
+"""Annealing rounds on each menu and on the best one. With many demands, they replace the above."""
 COMMON_ROUNDS = 40
 """Rounds of the admission search on each common period."""
 MAX_FITTED = 400
-"""Demands times menus of a stage; the first menu is always tried."""
+"""Limit on demands times menus in stage 2; the first menu is always tried."""
 REFINEMENT, MAX_REFINED = 10, 12
-"""Factor by which a last stage shortens the slot, and the demands up to which it runs."""
+"""Factor by which stage 3 shortens the slot, and the number of demands up to which it runs."""
+
+_BY_SCORE = attrgetter("score")
+"""Orders searches by their admitted mandatory demands, and then by value."""
+_BY_RANK = attrgetter("rank")
+"""The same, with ties broken in favour of the exact search that follows."""
 
 
 class Timing(NamedTuple):
@@ -41,27 +63,28 @@ class Timing(NamedTuple):
 
     best: Timetable
     common_edf: Timetable | None
-    """The baseline in its best common period, if the search has computed it."""
+    """The baseline, earliest deadline first, in its best common period, if it was computed."""
     stopped_by: Literal["time", "interrupt"] | None
 
 
 class _Trials:
-    """The best timetable of the menus tried so far."""
+    """The best timetables of the searches run so far."""
 
     def __init__(self, menus: Menus) -> None:
         self.best = AdmissionSearch(menus.view, {})
-        self.common = self.best
-        """The best with one period. It loses a tie: CP-SAT gains more in mixed periods."""
+        self.best_common = self.best
+        """The best search in which all demands share one period."""
         self.common_edf: Timetable | None = None
 
     @property
     def winner(self) -> AdmissionSearch:
-        """The best of all timetables."""
-        return max(self.best, self.common, key=lambda own: own.score)
+        """The best of all searches. Mixed periods win a tie, as CP-SAT gains more in them."""
+        return max(self.best, self.best_common, key=_BY_SCORE)
 
     def run(self, menus: Menus, base: int, rounds: int = 0) -> AdmissionSearch:
-        """Search one menu. At a deadline, the demands that have their options still count."""
-        options, search = {}, None
+        """Search the menu of one base: by greedy insertion, and then for some rounds."""
+        options = {}
+        search = None
         try:
             for demand in menus.ranges:
                 options[demand] = menus.options(demand, base)
@@ -69,72 +92,89 @@ class _Trials:
             if rounds:
                 _screen(search, rounds)
         finally:
-            search = search or AdmissionSearch(menus.view, options)
-            self.best = max(self.best, search, key=lambda own: own.rank)
+            # At a deadline, the demands whose options are known still give a timetable.
+            if search is None:
+                search = AdmissionSearch(menus.view, options)
+            self.best = max(self.best, search, key=_BY_RANK)
         return search
 
     def run_common(self, menus: Menus) -> None:
-        """Note the baseline in its best common period, and improve on it in each of them."""
+        """Record the baseline in its best common period, and improve on it in each such period."""
         searches = common_period_searches(menus)
-        self.common = max(searches, key=lambda own: own.score)
-        self.common_edf = self.common.timetable()
+        self.best_common = max(searches, key=_BY_SCORE)
+        self.common_edf = self.best_common.timetable()
         for search in searches:
             search.improve(COMMON_ROUNDS)
-            self.common = max(self.common, search, key=lambda own: own.score)
+            self.best_common = max(self.best_common, search, key=_BY_SCORE)
 
     def run_menus(self, menus: Menus, first: AdmissionSearch | None) -> None:
-        """Search the usual menus, and those of demands that have no option in some of them.
+        """Search the standard menus, and extra ones for demands that have no option in a menu.
 
         `first` is the search of the first menu, if it has run already.
         """
-        count, bases = len(menus.ranges), list(BASES)
         searches: list[AdmissionSearch] = []
-        for base in bases:
-            if menus.ranges.keys() <= self.winner.placed.keys():
+        bases = list(BASES)
+        for base in bases:  # The list grows while it is traversed.
+            if menus.ranges.keys() <= self.winner.placed.keys():  # Every servable demand is served.
                 return
-            if first is not None and base == BASES[0]:
-                searches.append(first)
-            else:
-                searches.append(self.run(menus, base, _rounds(menus)))
-            if (len(searches) + 1) * count > MAX_FITTED:
-                break
-            lacking = (j for j in menus.ranges if j not in searches[-1].options)
-            bases += [
-                own for own in dict.fromkeys(map(menus.own_base, lacking)) if own not in bases
-            ]
 
-        leaders = nlargest(2, searches, key=lambda own: own.score)
+            if first is not None and base == BASES[0]:
+                search = first
+            else:
+                search = self.run(menus, base, _rounds(menus))
+            searches.append(search)
+            if (len(searches) + 1) * len(menus.ranges) > MAX_FITTED:
+                break
+
+            for demand in menus.ranges:
+                if demand not in search.options:
+                    tailored_base = menus.own_base(demand)
+                    if tailored_base not in bases:
+                        bases.append(tailored_base)
+
+        self._intensify(menus, searches)
+
+    def _intensify(self, menus: Menus, searches: list[AdmissionSearch]) -> None:
+        """Give the two best menus more rounds, or anneal the best if it admits many demands."""
+        leaders = nlargest(2, searches, key=_BY_SCORE)
         if not suits_annealing(menus.view, leaders[0].placed):
+            rounds = min(FINAL_ROUNDS_PER_DEMAND * len(menus.ranges), MAX_FINAL_ROUNDS)
             for leader in leaders:
-                leader.improve(min(FINAL_ROUNDS_PER_DEMAND * count, MAX_FINAL_ROUNDS))
-                self.best = max(self.best, *searches, key=lambda own: own.rank)
-        winner = max(leaders, key=lambda own: own.rank)
-        winner = max(winner, self.common, key=lambda own: own.score)
+                leader.improve(rounds)
+                self.best = max(self.best, *searches, key=_BY_RANK)
+
+        best_mixed = max(leaders, key=_BY_RANK)
+        winner = max(best_mixed, self.best_common, key=_BY_SCORE)
         if suits_annealing(menus.view, winner.placed):
             self.anneal(winner)
-        elif suits_annealing(menus.view, self.common.placed, least=1):
+        elif suits_annealing(menus.view, self.best_common.placed, min_admitted=1):
             # With one repetition per demand, annealing is quick, and gains more than CP-SAT.
-            Annealing(self.common).run(ANNEALING_ROUNDS)
+            Annealing(self.best_common).run(ANNEALING_ROUNDS)
 
     def anneal(self, search: AdmissionSearch) -> None:
         """Anneal a timetable, and keep its gain even at a deadline."""
         try:
             Annealing(search).run(ANNEALING_ROUNDS)
         finally:
-            self.best = max(self.best, search, key=lambda own: own.rank)
+            self.best = max(self.best, search, key=_BY_RANK)
 
     def refine(self, menus: Menus) -> None:
-        """Win back what rounding costs on full nodes: in a shorter slot, or else by more rounds."""
+        """Search the standard menus again in a shorter slot, which wastes less time by rounding.
+
+        If the slot cannot be shortened, the searches get more rounds instead.
+        """
         before = self.best
         is_finer = menus.view.slot < before.view.slot
         rounds = ROUNDS_PER_DEMAND * len(menus.ranges) if is_finer else 2 * MAX_FINAL_ROUNDS
         for base in BASES:
             self.run(menus, base, rounds)
-        self.best = max(before, self.best, key=lambda own: own.score)
+
+        # The earlier timetable wins a tie.
+        self.best = max(before, self.best, key=_BY_SCORE)
 
 
 def _batches(demands: list[int], size: int) -> Iterator[list[int]]:
-    """Yield ever more of the demands, so that a deadline in their survey leaves a timetable."""
+    """Yield growing prefixes of the demands, from `size` up to half of them."""
     while 2 * size <= len(demands):
         yield demands[:size]
         size *= BATCH_GROWTH
@@ -159,7 +199,7 @@ def _screen(search: AdmissionSearch, rounds: int) -> None:
 
 
 def _demand_order(view: View) -> list[int]:
-    """Return `search_order`, with ties broken regardless of the order of the input."""
+    """Return the demands: mandatory ones first, then by route length, whatever the input order."""
     demands = [view.demands[j] for j in view.canonical_order]
     ends = [demand.ends_and_fidelity[:2] for demand in demands]
     positions = search_order(view.network, ends, [demand.mandatory for demand in demands])
@@ -168,31 +208,40 @@ def _demand_order(view: View) -> list[int]:
 
 def fitted_timing(instance: Fields) -> Timing:
     """Return the best timing that is found before Ctrl-C or `protocols.time_limit` ends it."""
+    narrow = instance._with_chosen("protocols", widened=False)
+    wide = instance._with_chosen("protocols", widened=True)
     is_wide = instance.protocols.widened
     stopped_by: Literal["time", "interrupt"] | None = None
-    narrow, wide = (instance._with_chosen("protocols", widened=each) for each in (False, True))
+
     trials = _Trials(Menus(narrow, ()))
     order = _demand_order(trials.best.view)
-    with stop_when(bool):
+    with stop_when(lambda: False):  # There must be some timetable, whatever the deadline.
         trials.run(Menus(narrow, order[:FIRST_BATCH]), BASES[0])
 
     try:
+        # Stage 1.
         for batch in _batches(order, BATCH_GROWTH * FIRST_BATCH):
             trials.run(Menus(narrow, batch), BASES[0])
         simple = Menus(narrow, order)
         first = trials.run(simple, BASES[0], _rounds(simple))
 
         if len(trials.best.placed) < len(order):
-            for batch in _batches([j for j in order if j not in simple.ranges], 1):
+            # Stage 2. The demands that no simple protocol serves are added in batches too.
+            unservable = [j for j in order if j not in simple.ranges]
+            for batch in _batches(unservable, 1):
                 if Menus(wide, batch).ranges:
                     trials.run(Menus(wide, [*simple.ranges, *batch]), BASES[0])
+
             widened = Menus(wide, order)
             trials.run_common(widened)
-            if widened.samples > simple.samples:
+            has_new_protocols = widened.samples > simple.samples
+            if has_new_protocols:
                 trials.run_menus(widened, None)
             else:
                 trials.run_menus(simple, first)
             is_wide = True  # The exact search may gain from candidates that this one did not use.
+
+            # Stage 3.
             if len(trials.winner.placed) < len(widened.ranges) <= MAX_REFINED:
                 trials.refine(Menus(wide, widened.ranges, REFINEMENT))
     except StoppedError:
@@ -207,6 +256,6 @@ def fitted_timing(instance: Fields) -> Timing:
 
 
 def common_period_edf(instance: Fields) -> Timetable:
-    """Return `Timing.common_edf` where the search did not need it, or a result was stored."""
+    """Compute `Timing.common_edf` on its own, for a stored result or a search that skipped it."""
     menus = Menus(instance, _demand_order(Menus(instance, ()).view))
-    return max(common_period_searches(menus), key=lambda own: own.score).timetable()
+    return max(common_period_searches(menus), key=_BY_SCORE).timetable()

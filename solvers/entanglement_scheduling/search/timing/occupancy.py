@@ -1,4 +1,13 @@
-"""First-fit placement of periodic protocols on bitsets: bit t of an integer stands for slot t."""
+"""First-fit placement of periodic protocols on bitsets: bit t of an integer stands for slot t.
+
+A protocol repeats once in each period of a cycle, and holds qubits of some pools while it runs.
+Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage qubits. An `Option` gives
+the period, the protocol, and its number of lanes, which are parallel copies.
+
+The use of a pool is stored as levels: level k is the set of slots in which more than k qubits are
+busy. In a pool of `size` qubits, level `size - q` is thus the slots in which q more do not fit.
+Shifts and bitwise operations then test all start slots of the cycle at once.
+"""
 
 from collections import defaultdict
 from functools import lru_cache
@@ -21,14 +30,17 @@ class Hold(NamedTuple):
 def holds_of(option: Option) -> list[Hold]:
     """Return the resource profile of all lanes, as disjoint intervals on each pool."""
     shape = option.shape
+    segments = zip(shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist(), strict=True)
     change: dict[tuple[int, int], int] = defaultdict(int)
-    for pool, begin, end in zip(
-        shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist(), strict=True
-    ):
+    for pool, begin, end in segments:
         change[pool, begin] += option.lanes
         change[pool, end] -= option.lanes
-    holds, qubits = [], 0
-    for (pool, begin), (_, end) in pairwise(sorted(event for event in change if change[event])):
+
+    # Sweep the (pool, slot) at which the use changes. It returns to zero at the end of each pool.
+    events = sorted(event for event in change if change[event])
+    holds = []
+    qubits = 0
+    for (pool, begin), (_, end) in pairwise(events):
         qubits += change[pool, begin]
         if qubits:
             holds.append(Hold(pool, qubits, begin, end))
@@ -37,54 +49,85 @@ def holds_of(option: Option) -> list[Hold]:
 
 @lru_cache(maxsize=256)
 def _multiples(period: int, cycle: int) -> int:
+    """Return the slots 0, period, 2 period, ... of a cycle."""
     return int("1".zfill(period) * (cycle // period), 2)
 
 
 def _any_of_next(slots: int, count: int, stride: int = 1) -> int:
-    """Return the slots t for which one of t, t + stride, ... (`count` in all) is set."""
+    """Return the slots t for which one of t, t + stride, ... (`count` in all) is in `slots`."""
+    # Each shift doubles the number of terms that a bit covers, and the last adds the remainder.
     covered = 1
     while 2 * covered < count:
         slots |= slots >> (covered * stride)
         covered *= 2
-    return slots | slots >> ((count - covered) * stride)
+    return slots | (slots >> ((count - covered) * stride))
 
 
 class Occupancy:
-    """The busy qubits over a cycle. A qubit budget is spent where a placement needs it."""
+    """The busy qubits of all pools over a cycle of slots.
+
+    Under a qubit budget, a pool starts with its `minimum` size. It grows by one of the `spare`
+    qubits when a placement needs that, so its size is the larger of its minimum and its peak use.
+    """
 
     def __init__(self, network: Network, cycle: int) -> None:
-        self.cycle, self.spare = cycle, network.spare
+        self.cycle = cycle
+        self.spare = network.spare
         self.minimum: list[int] = network.with_qubits(network.minimum).capacity.tolist()
         self.levels: list[list[int]] = [[] for _ in self.minimum]
-        """Entry k of a pool has the slots in which more than k of its qubits are busy."""
+        """Each pool's non-empty levels. Its list is replaced, never changed, so a shallow copy of
+        `levels` is a snapshot."""
 
     def free_starts(
         self, option: Option, holds: list[Hold], *, is_strict: bool, may_spend: bool
     ) -> int:
-        """Return all slots in which a repetition can start; none unless every period has one."""
+        """Return all slots in which a repetition can start, or 0 if some period has no such slot.
+
+        Parameters
+        ----------
+        holds
+            The result of `holds_of(option)`, in any order.
+        is_strict
+            Whether all repetitions must start at the same offset in their periods. The first period
+            then stands for all of them.
+        may_spend
+            Whether pools may grow by the unspent qubits of the budget.
+
+        """
         period = option.period
-        firsts = 1 if is_strict else _multiples(period, self.cycle)
-        lasts = firsts << (period - 1)
-        starts = (firsts << (period - option.shape.length + 1)) - firsts
+        first_slots = 1 if is_strict else _multiples(period, self.cycle)
+        last_slots = first_slots << (period - 1)
+        # Begin with the offsets 0 to period - length, at which the protocol ends within its period.
+        starts = (first_slots << (period - option.shape.length + 1)) - first_slots
+
         spare = self._unspent() if may_spend else 0
-        sizes: dict[int, int] = {}
+        sizes: dict[int, int] = {}  # The pools' sizes, including growth for earlier holds.
         for pool, qubits, begin, end in holds:
             levels = self.levels[pool]
             size = sizes.get(pool) or max(self.minimum[pool], len(levels))
+
+            # The hold restricts the starts only if it does not fit on top of the peak use.
             while size < len(levels) + qubits:
                 if size >= qubits:
                     blocked = _any_of_next(levels[size - qubits], end - begin) >> begin
                     if is_strict:
                         blocked = _any_of_next(blocked, self.cycle // period, period)
-                    left = starts ^ (starts & blocked)
-                    # The subtraction borrows a period's last bit only if it has no other.
-                    if (((left | lasts) - firsts) | left) & lasts == lasts:
-                        starts = left
+                    remaining = starts ^ (starts & blocked)
+
+                    # Test all periods for a remaining start at once. Set each period's last bit
+                    # and subtract its first: the last bit survives only if a lower one was set.
+                    has_earlier_start = (remaining | last_slots) - first_slots
+                    if (has_earlier_start | remaining) & last_slots == last_slots:
+                        starts = remaining
                         break
-                if not spare or pool % 2:  # The budget has only communication qubits.
+
+                # Try again with one more qubit. The budget has no storage qubits (odd pools).
+                if not spare or pool % 2 == 1:
                     return 0
-                size, spare = size + 1, spare - 1
+                size += 1
+                spare -= 1
             sizes[pool] = size
+
         return self.tiled(starts, period) if is_strict else starts
 
     def tiled(self, starts: int, period: int) -> int:
@@ -92,27 +135,42 @@ class Occupancy:
         return starts * _multiples(period, self.cycle)
 
     def _unspent(self) -> int:
+        """Return the spare qubits of the budget that no pool has taken yet."""
         pools = zip(self.levels, self.minimum, strict=True)
-        return self.spare - sum(max(0, len(levels) - least) for levels, least in pools)
+        return self.spare - sum(max(0, len(levels) - minimum) for levels, minimum in pools)
 
-    def one_per_period(self, free: int, period: int, *, alternates: bool) -> int:
-        """Return the earliest starts; taking the latest in every other period joins their gaps."""
+    def one_per_period(self, feasible: int, period: int, *, alternates: bool) -> int:
+        """Choose the earliest of the `feasible` starts in each period, of which each has some.
+
+        With `alternates`, every second period takes its latest start instead. The idle slots of two
+        periods then form one long gap.
+        """
         if not alternates:
-            return free & ~(free - _multiples(period, self.cycle))
-        starts, window = 0, (1 << period) - 1
+            # x & ~(x - 1) is the lowest bit of x; this does that in all periods at once.
+            return feasible & ~(feasible - _multiples(period, self.cycle))
+
+        starts = 0
+        one_period = (1 << period) - 1
         for index, first in enumerate(range(0, self.cycle, period)):
-            own = (free >> first) & window
-            starts |= (1 << (own.bit_length() - 1) if index % 2 else own & -own) << first
+            offsets = (feasible >> first) & one_period
+            if index % 2 == 0:
+                chosen = offsets & -offsets  # The lowest bit.
+            else:
+                chosen = 1 << (offsets.bit_length() - 1)
+            starts |= chosen << first
         return starts
 
     def reserve(self, holds: list[Hold], starts: int) -> None:
         """Add the repetitions that begin in the given slots."""
         for pool, qubits, begin, end in holds:
+            # The subtraction sets the bits [start + begin, start + end) for every start.
             slots = (starts << end) - (starts << begin)
             old = self.levels[pool]
             if qubits == 1 and old and not old[0] & slots:  # The usual case changes one level.
                 self.levels[pool] = [old[0] | slots, *old[1:]]
                 continue
+
+            # Within `slots`, level k gains the old level k - qubits, or all slots if k < qubits.
             pairs = zip(old + [0] * qubits, [slots] * qubits + old, strict=True)
             self.levels[pool] = [new for same, lower in pairs if (new := same | (lower & slots))]
 
@@ -124,5 +182,7 @@ class Occupancy:
             if len(old) == 1:
                 self.levels[pool] = [] if old[0] == slots else [old[0] ^ slots]
                 continue
+
+            # Within `slots`, level k becomes the old level k + qubits.
             pairs = zip(old, old[qubits:] + [0] * qubits, strict=True)
             self.levels[pool] = [new for same, higher in pairs if (new := (same & ~slots) | higher)]

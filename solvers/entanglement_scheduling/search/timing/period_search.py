@@ -1,8 +1,16 @@
-"""Heuristic search for `limits.periods` when rates count delivered pairs.
+"""Heuristic search for the demands' periods (`limits.periods`) when rates count delivered pairs.
 
-Each demand gets a reference protocol, and `choose_periods` finds periods that waste few of its
-attempts. If first-fit insertion rejects a demand, longer periods that waste even fewer compete with
-these, as do sets of harmonic periods under a jitter limit. The set in which it admits most wins.
+In each period, a demand runs an integer number of lanes (parallel attempts), which is rounded up to
+reach its rate. A poor period therefore wastes attempts. The hyperperiod, the least common multiple
+of all periods, must also stay short.
+
+Each demand gets one reference protocol, for which `choose_periods` finds periods that waste little.
+If the instance is small enough, other sets of periods compete with these, and the set in which
+first-fit insertion admits most wins:
+
+1. periods for reference protocols that take detours around full pools of qubits;
+2. periods with a longer hyperperiod, which waste even less;
+3. under a jitter limit, harmonic periods, which divide one another.
 """
 
 from collections.abc import Sequence
@@ -29,6 +37,7 @@ from planner.models.entanglement_scheduling.protocols.candidates import (
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
+# All constants are tuning values.
 MAX_HARMONIC_SETS, MAX_INSERTIONS = 24, 600
 """Most sets of harmonic periods that are tried, and most demands inserted over all of them."""
 MAX_TABLE_CELLS = 2_000_000
@@ -42,39 +51,48 @@ MAX_STRETCH = 2
 def search_periods(
     instance: Fields, harmonic_sets: int = MAX_HARMONIC_SETS, *, may_stretch: bool = True
 ) -> tuple[list[int], bool]:
-    """Return periods for delivered rates, and whether the search had time to finish.
+    """Return a period in slots for each demand, and whether the search had time to finish.
 
-    `protocols.time_limit` may interrupt it, so demands with short routes come first.
+    At most `harmonic_sets` sets of harmonic periods are tried, and a longer hyperperiod only if
+    `may_stretch`. The time limit may interrupt the search, so demands with short routes come first.
     """
+    # The periods of this view are placeholders.
     view = compile_view(instance._with_periods([1] * count_demands(instance)))
-    demands, limit = view.demands, instance.limits.hyperperiod
+    demands = view.demands
+    limit = instance.limits.hyperperiod
     ends = [demand.ends_and_fidelity[:2] for demand in demands]
     references: list[ReferenceProtocol | None] = [None] * len(demands)
+
     try:
         for index in search_order(view.network, ends, [demand.mandatory for demand in demands]):
             references[index] = reference_for(view, demands[index], instance.protocols)
-        default = compile_view(instance._with_periods(choose_periods(references, limit)))
-        longest = min(limit, MAX_TABLE_CELLS // len(view.pools))
-        trials = (
-            min(harmonic_sets, MAX_INSERTIONS // len(demands))
-            if default.hyperperiod <= longest
-            else 0
-        )
-        if trials and instance.protocols.routes == "auto":
+        best = compile_view(instance._with_periods(choose_periods(references, limit)))
+
+        # A comparison by first fit needs a table of all pools and slots, and inserts every demand.
+        max_hyperperiod = min(limit, MAX_TABLE_CELLS // len(view.pools))
+        if best.hyperperiod > max_hyperperiod:
+            return best.period.tolist(), True
+        max_sets = min(harmonic_sets, MAX_INSERTIONS // len(demands))
+        if not max_sets:
+            return best.period.tolist(), True
+
+        if instance.protocols.routes == "auto":
             periods = choose_periods(_rerouted(view, references), limit)
             rerouted = compile_view(instance._with_periods(periods))
-            if periods != default.period.tolist() and rerouted.hyperperiod <= longest:
-                default = max(default, rerouted, key=first_fit_score)
-        if trials and may_stretch:
-            limit_of_stretch = min(longest, MAX_STRETCH * default.hyperperiod)
-            default = _better_of(default, choose_periods(references, limit_of_stretch, tolerance=0))
-        if not trials or all(demand.jitter is None for demand in default.demands):
-            return default.period.tolist(), True
+            if periods != best.period.tolist() and rerouted.hyperperiod <= max_hyperperiod:
+                best = max(best, rerouted, key=first_fit_score)
+
+        if may_stretch:
+            stretched_limit = min(max_hyperperiod, MAX_STRETCH * best.hyperperiod)
+            best = _better_of(best, choose_periods(references, stretched_limit, tolerance=0))
+
         # Strictly periodic demands meet at every multiple of the gcd of their periods, so periods
         # that divide one another can be worth many wasted attempts.
-        harmonic = harmonic_periods(references, longest)[:trials]
-        views = [default, *(compile_view(instance._with_periods(periods)) for periods in harmonic)]
-        return max(views, key=lambda each: first_fit_score(each)[:2]).period.tolist(), True
+        if any(demand.jitter is not None for demand in best.demands):
+            harmonic = harmonic_periods(references, max_hyperperiod)[:max_sets]
+            views = [compile_view(instance._with_periods(periods)) for periods in harmonic]
+            best = max([best, *views], key=lambda trial: first_fit_score(trial).objective)
+        return best.period.tolist(), True
     except StoppedError:
         return choose_periods(references, limit), False
 
@@ -86,26 +104,47 @@ def _better_of(view: View, periods: list[int]) -> View:
     score = first_fit_score(view)
     if score.admitted == len(view.demands):
         return view
+
     other = compile_view(view.instance._with_periods(periods))
-    return other if first_fit_score(other)[:2] > score[:2] else view
+    return other if first_fit_score(other).objective > score.objective else view
 
 
-def _rerouted(view: View, best: list[ReferenceProtocol | None]) -> list[ReferenceProtocol | None]:
-    """Return references that avoid full pools, since a detour needs more frequent attempts."""
-    network, rules = view.network.even or view.network, view.instance.protocols
-    options = [all_candidates(network, *demand.ends_and_fidelity, rules) for demand in view.demands]
-    references, free = list(best), FULL_LOAD * network.capacity
-    for j in np.argsort([_route_count(own) for own in options], kind="stable"):
+def _rerouted(
+    view: View, references: list[ReferenceProtocol | None]
+) -> list[ReferenceProtocol | None]:
+    """Return references that avoid full pools, since a detour needs more frequent attempts.
+
+    Demands with few routes choose first. Each takes the protocol with the most successes per slot
+    whose mean use still fits into the pools, or else keeps its reference.
+    """
+    network = view.network.even or view.network
+    rules = view.instance.protocols
+    candidates = [
+        all_candidates(network, *demand.ends_and_fidelity, rules) for demand in view.demands
+    ]
+
+    rerouted = list(references)
+    available = FULL_LOAD * network.capacity
+    for j in np.argsort([_route_count(of_demand) for of_demand in candidates], kind="stable"):
         demand = view.demands[j]
-        for option in sorted(options[j], key=lambda c: -c.quality.success / c.shape.length):
-            found = select_reference(demand.request, [option], network, mandatory=demand.mandatory)
-            if found is None:
+        fastest_first = sorted(
+            candidates[j], key=lambda candidate: -candidate.quality.success / candidate.shape.length
+        )
+        for candidate in fastest_first:
+            reference = select_reference(
+                demand.request, [candidate], network, mandatory=demand.mandatory
+            )
+            if reference is None:
                 continue
-            use = option.shape.busy(len(free)) * demand.requested_rate * view.slot / found.success
-            if (use <= free).all():
-                references[j], free = found, free - use
+
+            # Mean busy qubits: qubit-slots per attempt, times attempts per slot.
+            qubit_slots = candidate.shape.busy(len(available))
+            use = qubit_slots * demand.requested_rate * view.slot / reference.success
+            if (use <= available).all():
+                rerouted[j] = reference
+                available = available - use
                 break
-    return references
+    return rerouted
 
 
 def _route_count(candidates: Sequence[CandidateProtocol]) -> int:
@@ -114,39 +153,60 @@ def _route_count(candidates: Sequence[CandidateProtocol]) -> int:
 
 
 class FirstFit(NamedTuple):
-    """What first fit admits: mandatory demands, total value, and demands in all."""
+    """The result of first-fit insertion, ordered so that a larger tuple is better."""
 
     mandatory: int = 0
+    """The number of admitted mandatory demands."""
     value: float = 0.0
     admitted: int = 0
+    """The number of all admitted demands."""
     headroom: float = -np.inf
     """Minus the load that all demands would put on their busiest pools; it breaks ties."""
 
+    @property
+    def objective(self) -> tuple[int, float]:
+        """The score without its tie-breaks."""
+        return self.mandatory, self.value
+
 
 def first_fit_score(view: View, *, per_load: bool = False) -> FirstFit:
-    """Insert the demands by falling value, or value per load; the mandatory ones first."""
+    """Insert the demands by falling value, or value per load, and return what is admitted."""
     if view.network.even is not None:
         view = view.with_qubits(view.network.even.communication)
+    demands = view.demands
     value = [row.max(initial=0.0) for row in alternative_values(view)]
-    demands, mandatory, total, admitted = view.demands, 0, 0.0, 0
-    free = np.repeat(view.capacity[:, None], view.hyperperiod, axis=1)
-    is_optional = np.array([not demand.mandatory for demand in demands])
+    # A demand's load is the share of its busiest pool that its lightest protocol takes.
     loads = [
         min((shape.load(view.capacity) / period for shape in shapes), default=1.0)
         for shapes, period in zip(view.shapes, view.period.tolist(), strict=True)
     ]
-    priority = np.array(value) / (loads if per_load else 1)
+
+    priority = np.array(value)
+    if per_load:
+        priority = priority / loads
     if view.instance.protocols.routes == "auto":  # Demands that can take a detour yield to others.
-        priority = priority / [max(1, _route_count(own)) for own in view.candidates]
-    for j in np.lexsort((view.period, -priority, is_optional)).tolist():
+        priority = priority / [max(1, _route_count(candidates)) for candidates in view.candidates]
+    # Mandatory demands come first, then those of high priority, then those of short period.
+    is_optional = np.array([not demand.mandatory for demand in demands])
+    order = np.lexsort((view.period, -priority, is_optional)).tolist()
+
+    free_qubits = np.repeat(view.capacity[:, None], view.hyperperiod, axis=1)  # (pools, slots)
+    admitted = []
+    for j in order:
         for shape in view.shapes[j]:
-            starts = find_starts(view, free, shape, demands[j].period, demands[j].jitter)
+            starts = find_starts(view, free_qubits, shape, demands[j].period, demands[j].jitter)
             if starts is not None:
-                free -= occupation(view, build_timetable(view, np.array([j]), [shape], starts))
-                admitted += 1
-                mandatory += demands[j].mandatory
-                # Under `latency` every demand is mandatory, and its value is a cost.
-                if view.instance.objective != "latency":
-                    total += value[j]
+                timetable = build_timetable(view, np.array([j]), [shape], starts)
+                free_qubits -= occupation(view, timetable)
+                admitted.append(j)
                 break
-    return FirstFit(mandatory, round(total, 9), admitted, -round(sum(loads), 9))
+
+    # Under `latency` every demand is mandatory, and its value is a cost.
+    total_value = 0.0
+    if view.instance.objective != "latency":
+        for j in admitted:
+            total_value += value[j]
+
+    # Rounding keeps floating-point error from breaking ties.
+    mandatory = sum(demands[j].mandatory for j in admitted)
+    return FirstFit(mandatory, round(total_value, 9), len(admitted), -round(sum(loads), 9))

@@ -1,4 +1,9 @@
-"""The hook `prepare`: chooses the slot, `link_success` and periods that a result stores."""
+"""The hook `prepare`: chooses the slot, `link_success` and periods that a result stores.
+
+These choices precede the search for a timetable, and verification reuses them. `link_success` says
+how long a link tries to generate a pair. It is either `fitted`, so that each generation's duration
+suits its demand's period, or one success probability for all generations.
+"""
 
 from collections.abc import Callable
 from time import process_time
@@ -18,7 +23,7 @@ exceeded by a second, and this is usually enough to match the baselines of a few
 def prepare(
     instance: EntanglementScheduling, is_over: Callable[[], bool]
 ) -> EntanglementScheduling:
-    """Return the instance with the timing and the periods that it leaves open."""
+    """Return the instance with its open choices made; `is_over` says that the time is up."""
     earliest_stop = process_time() + (MIN_SEARCH_TIME if instance._search else 0)
     with stop_when(lambda: is_over() and process_time() >= earliest_stop):
         if instance._is_fitted:
@@ -32,6 +37,7 @@ def _with_fitted_generations(instance: EntanglementScheduling) -> EntanglementSc
     if instance._search == "strict":
         fitted = fitted._with_chosen("limits", jitter="zero")
     timing = fitted_timing(fitted)
+    # Only a search method can continue from the timetable that was found before Ctrl-C.
     if timing.stopped_by == "interrupt" and instance._search is None:
         raise KeyboardInterrupt
 
@@ -46,14 +52,18 @@ def _with_fitted_generations(instance: EntanglementScheduling) -> EntanglementSc
 
 def _with_uniform_generations(instance: EntanglementScheduling) -> EntanglementScheduling:
     """Choose one `link_success` for all generations, and then the periods."""
-    tuned, trial_periods = instance, None
+    tuned = instance
+    trial_periods = None
     if instance._has_open_timing:
         timing, trial_periods = uniform_timing(instance)
         tuned = instance._with_chosen("hardware", **timing)
     if instance.limits.rates != "delivered" or instance.limits.periods is not None:
         return tuned
 
+    # If the search is cut short, prefer the periods of the finished trial.
     periods, is_complete = search_periods(tuned)
-    prepared = tuned._with_periods(periods if is_complete else trial_periods or periods)
+    if not is_complete and trial_periods:
+        periods = trial_periods
+    prepared = tuned._with_periods(periods)
     prepared._has_partial_periods = not is_complete
     return prepared

@@ -1,4 +1,9 @@
-"""Choice of one `link_success` for all generations, and of the slot, by first-fit trials."""
+"""Choice of one `link_success` for all generations, and of the slot, by first-fit trials.
+
+Every link tries to generate a pair until it has the success probability `link_success`. Long
+generations suit routes of many links, and short ones suit short coherence times. Each trial takes
+one such value, chooses periods for it, and inserts the demands by first fit without distillation.
+"""
 
 from contextlib import suppress
 
@@ -15,28 +20,33 @@ from planner.solvers.entanglement_scheduling.search.timing.period_search import 
 )
 
 FINE_SUCCESSES = (0.75, 0.8, 0.85, 0.7)
-"""Tried with that slot; routes of two to three links deliver most in this range."""
+"""Tried with `hardware.fine_slot`; routes of two to three links deliver most in this range."""
 
 
 def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
-    """Return the hardware fields and periods with which first fit admits most without distillation.
+    """Return the hardware fields of the best trial, and its periods, if it has chosen any.
 
-    Plan files of 0.2.0 count in the slots and periods that this chooses, so it must not change.
-    Long generations suit routes of many links, and short ones suit short coherence times. If
-    `protocols.time_limit` interrupts the trials, the best finished one is returned.
+    Plan files of 0.2.0 count in the slots and periods that this chooses, so it must not change. If
+    the time limit interrupts the trials, the best finished one is returned, or else the first.
     """
     trials = [{"link_success": success} for success in LINK_SUCCESSES]
-    fine = instance.hardware.fine_slot
-    if fine and fine < instance.hardware.slot and instance.limits.periods is None:
-        trials += [{"link_success": success, "slot": fine} for success in FINE_SUCCESSES]
-    ranks, periods, swap_only = {}, {}, _without_distillation(instance)
+    fine_slot = instance.hardware.fine_slot
+    if fine_slot and fine_slot < instance.hardware.slot and instance.limits.periods is None:
+        trials += [{"link_success": success, "slot": fine_slot} for success in FINE_SUCCESSES]
+    if not instance._is_tunable:
+        return trials[0], None
+
+    swap_only = _without_distillation(instance)
+    ranks, periods = {}, {}
     with suppress(StoppedError):
-        for number, settings in enumerate(trials if instance._is_tunable else ()):
+        for number, settings in enumerate(trials):
             score, periods[number] = _trial(swap_only, **settings)
             # More slots make the search slower, so the fine slot loses a tie in value.
-            ranks[number] = (score.mandatory, score.value, "slot" not in settings, score)
+            has_coarse_slot = "slot" not in settings
+            ranks[number] = (score.objective, has_coarse_slot, score)
             if score.admitted == count_demands(instance):
                 break
+
     best = max(ranks, key=ranks.__getitem__, default=0)
     return trials[best], periods.get(best)
 
@@ -47,16 +57,21 @@ def _without_distillation(instance: Fields) -> Fields:
 
 
 def _trial(instance: Fields, **settings: float) -> tuple[FirstFit, list[int] | None]:
-    """Return first fit's score and periods under other settings; nothing if large or invalid."""
+    """Return first fit's score and periods under other hardware settings.
+
+    A large or invalid instance gets the lowest score, and no periods.
+    """
     hardware = instance.hardware.model_copy(update=settings)
     limits = instance.limits.model_copy(update={"periods": None})
     trial = instance.model_copy(update={"hardware": hardware, "limits": limits})
+
     graph = trial.topology.graph()
     size = max(len(graph.links), len(graph.nodes) - 1)
     is_large = count_demands(trial) > MAX_DEMANDS or size > MAX_LINKS
     if is_large or any(find_issues(trial, lambda: compile_view(trial))):
         return FirstFit(), None
-    # A setting that needs a stretched cycle must not displace one that admits as much without.
+
+    # A setting that needs a longer hyperperiod must not displace one that admits as much without.
     periods, _ = search_periods(trial, harmonic_sets=2, may_stretch=False)
     view = compile_view(trial._with_periods(periods))
     return max(first_fit_score(view), first_fit_score(view, per_load=True)), periods

@@ -48,9 +48,9 @@ def test_repetitions_are_released_when_a_qubit_is_held_that_long():
     """The second repetition of the short task follows once its qubit is held up to its release."""
     order = ReleaseQueue([_periodic(0, 4, 1, (0, 0, 1)), _periodic(1, 8, 5, (0, 0, 5))])
     assert order.pop() == (0, 0)
-    order.held([(0, 1)])
+    order.advance([(0, 1)])
     assert order.pop() == (1, 0)
-    order.held([(0, 6)])
+    order.advance([(0, 6)])
     assert order.pop() == (0, 1)
     assert order.pop() is None
 

@@ -59,9 +59,9 @@ def test_exchanges_between_periods() -> None:
     task = [job.demand for job in jobs.jobs]
     assert [(task[a], task[b]) for a, b in identical_pairs(jobs, pools)] == [(1, 2), (2, 3)]
     (found,) = dominance_rules(jobs, pools)
-    assert (task[found.job], [task[other] for other, _ in found.others]) == (0, [1, 2, 3])
+    assert (task[found.job], [task[other] for other, _ in found.substitutes]) == (0, [1, 2, 3])
     # Hyperperiod 24: three repetitions of each longer one, six of the shorter; one may be missing.
-    assert found.least == 9 - 3
+    assert found.min_repetitions == 9 - 3
 
 
 def test_components_repeat_by_themselves() -> None:

@@ -1,8 +1,19 @@
-"""Beam search over the slots, ranking partial schedules by their Lagrangian bound.
+"""Beam search for a periodic schedule, slot by slot, guided by a Lagrangian bound.
 
-An alternative is one protocol of one demand, and sets of alternatives are bit masks. Future qubit
-usage is packed into one integer, with a bit field per slot and pool. After a bias is added, the top
-bit of a field is set if the pool overflows, so one addition tests all capacities.
+An alternative is one protocol of one demand, and its shape says when it holds qubits of which pool.
+An admitted demand must start one alternative once in each of its windows, which last one period.
+The Lagrangian relaxation (see `relaxation`) has a multiplier for each window: a demand pays the
+multipliers of all its windows, and a start earns that of its window back. The reduced value of an
+alternative is its value less these payments, and a demand's surplus is its best reduced value.
+
+In each slot of the hyperperiod, the search
+
+1. extends every partial schedule by each set of alternatives that can start together (`_extend`);
+2. rejects the demands whose windows close without a start, and moves on one slot (`_advance`);
+3. keeps the partial schedules with the highest bounds. A bound is the schedule's value plus the
+   most that later starts can earn, which is a longest path in each collision automaton.
+
+Sets of alternatives are bit masks, in which bit a stands for alternative a.
 """
 
 from dataclasses import dataclass, field
@@ -27,50 +38,70 @@ from planner.solvers.entanglement_scheduling.search.bounds.sequences.relaxation 
 CACHE_BYTES = 100_000_000
 """Approximate memory limit of the cached usage states."""
 EXPANSION = 20
-"""Most partial schedules generated in one slot, as a multiple of the beam's width."""
+"""Most partial schedules generated in one slot, as a multiple of the beam's width; tuning value."""
+ALL_ALTERNATIVES = -1
+"""The mask in which every bit is set."""
 
 
 @dataclass(slots=True, eq=False)
 class UsageState:
     """The qubit usage of the running protocols from the current slot on, with cached successors."""
 
-    held: int
+    usage: int
+    """The busy qubits of each pool in each coming slot, packed as `UsageStates` describes."""
     vectors: tuple[int, ...]
     """Per group of pools, the collision vector of its automaton."""
     fitting: int
-    """Alternatives that can start now."""
+    """Alternatives that can start now without overfilling a pool."""
     path_indices: tuple[int, ...] = ()
-    """Per group, the index in `LongestPaths.to_go`, relative to the current slot."""
+    """Per group, the index of this state in `LongestPaths.to_go`, relative to the current slot."""
     later: "UsageState | None" = None
+    """The cached result of `UsageStates.tick`."""
     started: dict[int, "UsageState"] = field(default_factory=dict)
+    """The cached results of `UsageStates.start`, by shape."""
 
 
 class UsageStates:
-    """The lazily built transition graph of usage states."""
+    """The lazily built transition graph of usage states.
+
+    Usage is packed into one integer, with a counter for each slot and pool. The current slot is in
+    the lowest bits, so a right shift advances time, and an addition starts a protocol. Adding a
+    bias sets the top bit of exactly those counters that exceed their pool's capacity, so one mask
+    tests all pools in all slots.
+    """
 
     def __init__(self, relaxation: LagrangianRelaxation) -> None:
         windows = relaxation.windows
         self._automata = [paths.automaton for paths in relaxation.paths]
         pools = np.unique(windows.table.pools).tolist()
         capacity = windows.view.capacity[pools].tolist()
-        width: int = max(capacity).bit_length() + 1
-        self._slot_bits, top = width * len(pools), 1 << (width - 1)
-        shift = {pool: width * index for index, pool in enumerate(pools)}
-        reach = windows.collide.shape[2] // 2
-        self._every_slot = every_slot = bits_of(np.tile(np.arange(self._slot_bits) == 0, reach))
-        self._overflow = every_slot * sum(top << bits for bits in shift.values())
-        self._bias = every_slot * sum(
-            (top - 1 - c) << shift[q] for q, c in zip(pools, capacity, strict=True)
+
+        counter_bits: int = max(capacity).bit_length() + 1
+        top_bit = 1 << (counter_bits - 1)
+        shift = {pool: counter_bits * index for index, pool in enumerate(pools)}
+        self._slot_bits = counter_bits * len(pools)
+
+        # `_every_slot` has the lowest bit of each slot, so a product repeats a pattern in all.
+        longest_shape = windows.collide.shape[2] // 2
+        self._every_slot = bits_of(np.tile(np.arange(self._slot_bits) == 0, longest_shape))
+        self._top_bits = self._every_slot * sum(top_bit << shift[pool] for pool in pools)
+        self._bias = self._every_slot * sum(
+            (top_bit - 1 - qubits) << shift[pool]
+            for pool, qubits in zip(pools, capacity, strict=True)
         )
-        self._usage = [
+
+        # For each distinct shape: its packed usage, and the alternatives that have it.
+        self._shape_usage = [
             sum(self._during(begin, end) << shift[pool] for pool, begin, end in segments(shape))
             for shape in windows.shapes
         ]
-        self._alternatives = [
+        self._shape_alternatives = [
             bits_of(windows.shape == shape) for shape in range(len(windows.shapes))
         ]
+
         self._cache: dict[int, UsageState] = {}
-        self._cache_limit = CACHE_BYTES // (1000 + self._overflow.bit_length() // 4)
+        estimated_state_bytes = 1000 + self._top_bits.bit_length() // 4
+        self._cache_limit = CACHE_BYTES // estimated_state_bytes
 
     def empty(self) -> UsageState:
         """Return the state in which nothing runs."""
@@ -78,69 +109,106 @@ class UsageStates:
 
     def start(self, state: UsageState, shape: int) -> UsageState:
         """Return the state after a shape starts in the current slot."""
-        vectors = tuple(
-            vector | automaton.forbids[automaton.kind[shape]]
-            if automaton.kind[shape] >= 0
-            else vector
-            for vector, automaton in zip(state.vectors, self._automata, strict=True)
-        )
-        held = state.held + self._usage[shape]
-        state.started[shape] = UsageState(held, vectors, self._fitting(held, state.fitting))
-        return state.started[shape]
+        vectors = []
+        for vector, automaton in zip(state.vectors, self._automata, strict=True):
+            kind = automaton.kind[shape]
+            if kind >= 0:  # Otherwise the automaton ignores this shape.
+                vector |= automaton.forbids[kind]
+            vectors.append(vector)
+
+        usage = state.usage + self._shape_usage[shape]
+        successor = UsageState(usage, tuple(vectors), self._fitting(usage, state.fitting))
+        state.started[shape] = successor
+        return successor
 
     def tick(self, state: UsageState) -> UsageState:
         """Return the state one slot later."""
-        pairs = zip(state.vectors, self._automata, strict=True)
-        state.later = self._intern(
-            state.held >> self._slot_bits, tuple(v >> len(a.forbids) for v, a in pairs)
+        # In each slot, a collision vector has one bit per kind of shape.
+        vectors = tuple(
+            vector >> len(automaton.forbids)
+            for vector, automaton in zip(state.vectors, self._automata, strict=True)
         )
+        state.later = self._intern(state.usage >> self._slot_bits, vectors)
         return state.later
 
-    def _intern(self, held: int, vectors: tuple[int, ...]) -> UsageState:
-        if held not in self._cache:
-            if len(self._cache) > self._cache_limit:
-                for old in self._cache.values():
-                    old.later, old.started = None, {}
-                self._cache.clear()
-            path_indices = []
-            for vector, automaton in zip(vectors, self._automata, strict=True):
-                after, slots = skip_blocked_slots(vector, len(automaton.forbids))
-                path_indices.append(slots * len(automaton.states) + automaton.states[after])
-            self._cache[held] = UsageState(
-                held, vectors, self._fitting(held, -1), tuple(path_indices)
-            )
-        return self._cache[held]
+    def _intern(self, usage: int, vectors: tuple[int, ...]) -> UsageState:
+        """Return the shared state of a usage at the beginning of a slot."""
+        if usage in self._cache:
+            return self._cache[usage]
 
-    def _fitting(self, held: int, among: int) -> int:
+        if len(self._cache) > self._cache_limit:
+            # States that are still in the beam would otherwise keep their successors alive.
+            for old in self._cache.values():
+                old.later = None
+                old.started = {}
+            self._cache.clear()
+
+        # An automaton has states only for the slots in which something may start.
+        path_indices = []
+        for vector, automaton in zip(vectors, self._automata, strict=True):
+            next_vector, skipped = skip_blocked_slots(vector, len(automaton.forbids))
+            path_indices.append(skipped * len(automaton.states) + automaton.states[next_vector])
+
+        state = UsageState(
+            usage, vectors, self._fitting(usage, ALL_ALTERNATIVES), tuple(path_indices)
+        )
+        self._cache[usage] = state
+        return state
+
+    def _fitting(self, usage: int, among: int) -> int:
         """Return the alternatives that can start now, testing only the shapes of those `among`."""
-        held += self._bias
-        pairs = zip(self._usage, self._alternatives, strict=True)
+        biased = usage + self._bias
+        shapes = zip(self._shape_usage, self._shape_alternatives, strict=True)
         return sum(
             alternatives
-            for usage, alternatives in pairs
-            if alternatives & among and not (held + usage) & self._overflow
+            for added, alternatives in shapes
+            if alternatives & among and not (biased + added) & self._top_bits
         )
 
     def _during(self, begin: int, end: int) -> int:
         """Return the packed usage of one qubit of the first pool in the slots [begin, end)."""
-        return (
-            self._every_slot & (1 << self._slot_bits * (end - begin)) - 1
-        ) << self._slot_bits * begin
+        first_slots = (1 << (self._slot_bits * (end - begin))) - 1
+        return (self._every_slot & first_slots) << (self._slot_bits * begin)
 
 
 BeamEntry = tuple[float, UsageState, int, int, int, int, Any]
-"""A partial schedule (value, state, admitted, due, passed, signature, history).
+"""A partial schedule (value, state, admitted, due, skipped, signature, history).
 
-- value: its objective minus the multipliers of future windows;
-- admitted, due, passed: the alternatives that are admitted, that have yet to start in their
-  window, and that have skipped a feasible start;
-- signature: a hash of the classes of demands that were started;
+It is a plain tuple, because the innermost loop creates them.
+
+- value: its objective if no further demand is rejected, less the multipliers yet to be earned;
+- state: the qubit usage of the protocols that it has started;
+- admitted: the alternatives that have started in all their windows so far;
+- due: the alternatives that have yet to start in their present window;
+- skipped: the alternatives that could have started just before, and so need not be tried now;
+- signature: a hash of how often each class of equivalent demands has started;
 - history: the starts, as a linked list (alternative, slot, earlier starts).
 """
 
 
 class BeamSearch:
-    """A beam search with the multipliers of one branch-and-bound node, ignoring jitter limits."""
+    """A beam search with the multipliers of one branch-and-bound node, ignoring jitter limits.
+
+    There are A alternatives and H slots.
+
+    Attributes
+    ----------
+    initial_value
+        The value of the empty schedule, which is the sum of the demands' surpluses.
+    surplus, reduced_value
+        Per alternative, the surplus of its demand, and its own reduced value.
+    gain, earned
+        (A, H): what a start in a slot earns, and what the starts in all earlier windows have.
+    required, certain, possible
+        The alternatives of demands that must be admitted; those among them that are their demand's
+        only one; and the alternatives that have a start in each of their windows.
+    siblings
+        Per alternative, all alternatives of its demand.
+    allowed, opens, closes
+        Per slot, the alternatives that may start in it, whose window begins with it, and for which
+        it is the last start of a window.
+
+    """
 
     def __init__(
         self,
@@ -149,60 +217,76 @@ class BeamSearch:
         node: DualNode,
         rng: np.random.Generator,
     ) -> None:
-        self.windows = windows = relaxation.windows
-        self.paths, self.states = relaxation.paths, states
-        allowed, demand = windows.allowed(node.fixings), windows.table.demand
-        gain = np.zeros(allowed.shape)
-        for paths, multipliers, pays in zip(
-            self.paths, node.multipliers, relaxation.pays, strict=True
-        ):
-            paths.solve(multipliers, allowed)
-            gain += multipliers[windows.window] * pays[:, None]
+        windows = relaxation.windows
+        self.windows = windows
+        self.paths = relaxation.paths
+        self.states = states
+        self.shape = windows.shape.tolist()
+
+        demand = windows.table.demand
+        period = windows.view.period[demand]
+        allowed = windows.allowed(node.fixings)
         required = windows.required(node.fixings)
-        reduced_value, best = relaxation.surplus(node.multipliers, allowed)
-        surplus = np.where(required, best, np.maximum(best, 0.0))
-        self.initial = float(surplus.sum())
+        offset_in_window = np.arange(allowed.shape[1]) % period[:, None]  # (A, H)
+        is_first_slot = offset_in_window == 0
+        is_last_start = offset_in_window == windows.slack[:, None]
+
+        # A start earns its window's multiplier from every group of pools that it uses.
+        self.gain = np.zeros(allowed.shape)
+        groups = zip(self.paths, node.multipliers, relaxation.uses_group, strict=True)
+        for paths, multipliers, uses_group in groups:
+            paths.solve(multipliers, allowed)  # Fills `to_go` for this node.
+            self.gain += np.where(uses_group[:, None], multipliers[windows.window], 0.0)
+        self.earned = np.cumsum(np.where(is_first_slot, self.gain, 0.0), axis=1) - self.gain
+
+        # An optional demand can be rejected, so its surplus is at least zero.
+        reduced_value, best_reduced = relaxation.surplus(node.multipliers, allowed)
+        surplus = np.where(required, best_reduced, np.maximum(best_reduced, 0.0))
+        self.initial_value = float(surplus.sum())
         self.surplus = surplus[demand].tolist()
         self.reduced_value = reduced_value.tolist()
-        # Bit masks of alternatives; those in `certain` are the only ones of required demands.
+
+        is_only_alternative = np.bincount(demand)[demand] == 1
         self.required = bits_of(required[demand])
-        self.certain = self.required & bits_of(np.bincount(demand)[demand] == 1)
+        self.certain = self.required & bits_of(is_only_alternative)
         self.possible = bits_of(np.isfinite(reduced_value))
         self.siblings = [bits_of(demand == j) for j in demand]
-        self.shape = windows.shape.tolist()
-        period = windows.view.period[demand]
-        offset = np.arange(allowed.shape[1]) % period[:, None]
-        self.gain, self.earned = gain, np.cumsum(gain * (offset == 0), axis=1) - gain
-        # Per slot: which alternatives may start, begin a window, and have their last start in it.
         self.allowed = [bits_of(flags) for flags in allowed.T]
-        self.opens = [bits_of(flags) for flags in (offset == 0).T] + [0]
-        self.closes = [bits_of(flags) for flags in (offset == windows.slack[:, None]).T]
+        self.opens = [bits_of(flags) for flags in is_first_slot.T] + [0]
+        self.closes = [bits_of(flags) for flags in is_last_start.T]
+
         # Equivalent demands share a signature; otherwise symmetric schedules would fill the beam.
-        traits = np.stack(
-            [period, windows.table.value, required[demand], *(p.kind for p in self.paths)]
-        )
-        job_class = np.unique(traits, axis=1, return_inverse=True)[1].ravel()
-        self.signature = rng.integers(1 << 40, size=len(demand))[job_class].tolist()
+        kinds = [paths.kind for paths in self.paths]
+        traits = np.stack([period, windows.table.value, required[demand], *kinds])
+        _, job_class = np.unique(traits, axis=1, return_inverse=True)
+        self.signature = rng.integers(1 << 40, size=len(demand))[job_class.ravel()].tolist()
 
     def search(self, width: int, goal: float, run: Run) -> Starts | None:
-        """Return the best schedule found with a value of at least `goal`."""
-        beam: list[BeamEntry] = [(self.initial, self.states.empty(), 0, self.possible, 0, 0, None)]
+        """Return the best schedule that a beam of `width` finds, if its value reaches `goal`."""
+        empty: BeamEntry = (self.initial_value, self.states.empty(), 0, self.possible, 0, 0, None)
+        beam = [empty]
         for slot in range(len(self.allowed)):
-            ranked = self._advance(self._extend(beam, slot, EXPANSION * width, run), slot, goal)
-            if not ranked or run.stopping() is not None:
+            extended = self._extend(beam, slot, EXPANSION * width, run)
+            with_bounds = self._advance(extended, slot, goal)
+            if not with_bounds or run.stopping() is not None:
                 return None
-            ranked.sort(key=itemgetter(0), reverse=True)
-            beam = [entry for _, entry in ranked[:width]]
-        table = self.windows.table
-        _, _, admitted, *_, history = beam[0]
-        times: dict[int, list[int]] = {alternative: [] for alternative in set_bits(admitted)}
+            with_bounds.sort(key=itemgetter(0), reverse=True)
+            beam = [entry for _, entry in with_bounds[:width]]
+        return self._starts_of(beam[0])
+
+    def _starts_of(self, entry: BeamEntry) -> Starts:
+        """Return the schedule of a finished entry, without the demands that it rejected later."""
+        _, _, admitted, *_, history = entry
+        latest_first: dict[int, list[int]] = {alternative: [] for alternative in set_bits(admitted)}
         while history is not None:
             alternative, slot, history = history
-            if alternative in times:
-                times[alternative].append(slot)
+            if alternative in latest_first:
+                latest_first[alternative].append(slot)
+
+        table = self.windows.table
         return {
-            int(table.demand[a]): (int(table.index[a]), tuple(slots[::-1]))
-            for a, slots in times.items()
+            int(table.demand[alternative]): (int(table.index[alternative]), tuple(slots[::-1]))
+            for alternative, slots in latest_first.items()
         }
 
     def _extend(self, beam: list[BeamEntry], slot: int, limit: int, run: Run) -> list[BeamEntry]:
@@ -211,49 +295,47 @@ class BeamSearch:
         Two kinds of start are pruned: those that were possible a slot earlier (left-shift
         dominance), and those that block an entire window of an admitted demand.
         """
-        allowed, opens, gain = self.allowed[slot], self.opens[slot], self.gain[:, slot].tolist()
-        if opens:
-            beam = [
-                (
-                    value,
-                    state,
-                    admitted,
-                    due | admitted & opens,
-                    passed & ~opens,
-                    signature,
-                    history,
-                )
-                for value, state, admitted, due, passed, signature, history in beam
-            ]
-        blocked: dict[UsageState, tuple[int, int]] = {}
+        allowed = self.allowed[slot]
+        gain = self.gain[:, slot].tolist()
+        if self.opens[slot]:
+            beam = _with_new_windows(beam, self.opens[slot])
+
         # Entries appended in this loop are extended in turn, which enumerates the sets of starts.
-        for value, state, admitted, due, passed, signature, history in beam:
-            ready = state.fitting & allowed & due & ~passed
+        blocked: dict[UsageState, tuple[int, int]] = {}
+        for value, state, admitted, due, skipped, signature, history in beam:
+            ready = state.fitting & allowed & due & ~skipped
             if not ready or len(beam) > limit:
                 continue
+
             for alternative in set_bits(ready):
-                bit, shape = 1 << alternative, self.shape[alternative]
-                increase = gain[alternative]
-                if not admitted & bit:
-                    # The first start commits the demand to this alternative instead of its best.
-                    increase += self.reduced_value[alternative]
-                    increase -= self.surplus[alternative]
+                bit = 1 << alternative
+                shape = self.shape[alternative]
                 after = state.started.get(shape) or self.states.start(state, shape)
                 if after not in blocked:
                     # With long protocols on many pools, one slot can outlast the whole run.
                     if after.later is None and run.stopping() is not None:
                         return []
                     blocked[after] = self._blocked(after, slot)
-                present, coming = blocked[after]
-                if (admitted | self.certain) & ~bit & (present & due | coming):
+
+                blocked_now, blocked_later = blocked[after]
+                must_run = (admitted | self.certain) & ~bit
+                if must_run & ((blocked_now & due) | blocked_later):
                     continue
+
+                increase = gain[alternative]
+                if not admitted & bit:
+                    # The first start commits the demand to this alternative instead of its best.
+                    increase += self.reduced_value[alternative]
+                    increase -= self.surplus[alternative]
+
+                # Marking the lower alternatives as skipped generates each set of starts only once.
                 beam.append(
                     (
                         value + increase,
                         after,
                         admitted | bit,
                         due & ~self.siblings[alternative],
-                        passed | ready & (bit - 1),
+                        skipped | (ready & (bit - 1)),
                         signature + self.signature[alternative],
                         (alternative, slot, history),
                     )
@@ -261,52 +343,76 @@ class BeamSearch:
         return beam
 
     def _blocked(self, state: UsageState, slot: int) -> tuple[int, int]:
-        """Return the alternatives without a start in their present window, and in a coming one."""
-        present = coming = opened = 0
-        waiting = -1
-        while state.held:
-            waiting &= ~state.fitting
-            if missed := waiting & self.closes[slot]:
-                present, coming = present | missed & ~opened, coming | missed & opened
-            state, slot = state.later or self.states.tick(state), slot + 1
-            waiting, opened = waiting | self.opens[slot], opened | self.opens[slot]
-        return present, coming
+        """Return the alternatives that a state leaves no start: in their present window, and later.
+
+        This lets time pass until the running protocols have ended.
+        """
+        blocked_now = blocked_later = 0
+        in_later_window = 0
+        without_start = ALL_ALTERNATIVES  # Those that have not fitted so far in their window.
+        while state.usage:
+            without_start &= ~state.fitting
+            missed = without_start & self.closes[slot]
+            if missed:
+                blocked_now |= missed & ~in_later_window
+                blocked_later |= missed & in_later_window
+
+            state = state.later or self.states.tick(state)
+            slot += 1
+            without_start |= self.opens[slot]
+            in_later_window |= self.opens[slot]
+        return blocked_now, blocked_later
 
     def _advance(
         self, beam: list[BeamEntry], slot: int, goal: float
     ) -> list[tuple[float, BeamEntry]]:
-        """Return the distinct partial schedules a slot later, with bounds of at least `goal`.
+        """Return (bound, entry) of the partial schedules a slot later that may reach `goal`.
 
-        A demand whose window closes without a start is rejected, and loses its value.
+        Of those with the same signature and the same states of the automata, only the best is kept.
         """
         allowed, closes = self.allowed[slot], self.closes[slot]
         to_go = [paths.to_go[(slot + 1) * paths.states :] for paths in self.paths]
-        future_value: dict[tuple[int, ...], float] = {}
+        future_gain: dict[tuple[int, ...], float] = {}
         best: dict[object, tuple[float, BeamEntry]] = {}
-        for entry in beam:
-            value, state, admitted, due, _, signature, history = entry
-            for alternative in set_bits(due & closes) if due & closes else ():
-                bit = 1 << alternative
-                due ^= bit
-                if due & self.siblings[alternative]:
-                    continue
-                lost = (
-                    self.reduced_value[alternative] + self.earned.item(alternative, slot)
-                    if admitted & bit
-                    else self.surplus[alternative]
-                )
-                value -= np.inf if self.required & bit else lost
-                admitted &= ~bit
+
+        for value, state, admitted, due, _, signature, history in beam:
+            # A demand is rejected once its last due alternative misses its window.
+            missed = due & closes
+            if missed:
+                for alternative in set_bits(missed):
+                    bit = 1 << alternative
+                    due ^= bit
+                    if due & self.siblings[alternative]:
+                        continue
+
+                    # It loses all that it has contributed to the value.
+                    if self.required & bit:
+                        value -= np.inf
+                    elif admitted & bit:
+                        earned = self.earned.item(alternative, slot)
+                        value -= self.reduced_value[alternative] + earned
+                    else:
+                        value -= self.surplus[alternative]
+                    admitted &= ~bit
+
             later = state.later or self.states.tick(state)
             path_indices = later.path_indices
-            if path_indices not in future_value:
-                future_value[path_indices] = sum(
+            if path_indices not in future_gain:
+                future_gain[path_indices] = sum(
                     table.item(index) for table, index in zip(to_go, path_indices, strict=True)
                 )
-            bound, key = value + future_value[path_indices], (path_indices, signature)
+            bound = value + future_gain[path_indices]
+
+            key = (path_indices, signature)
             if bound >= goal and (key not in best or bound > best[key][0]):
-                best[key] = (
-                    bound,
-                    (value, later, admitted, due, state.fitting & allowed, signature, history),
-                )
+                skipped = state.fitting & allowed
+                best[key] = bound, (value, later, admitted, due, skipped, signature, history)
         return list(best.values())
+
+
+def _with_new_windows(beam: list[BeamEntry], opens: int) -> list[BeamEntry]:
+    """Return the entries after the windows of `opens` begin: their admitted ones are due again."""
+    return [
+        (value, state, admitted, due | (admitted & opens), skipped & ~opens, signature, history)
+        for value, state, admitted, due, skipped, signature, history in beam
+    ]

@@ -1,7 +1,12 @@
 """Best-first branch and bound over admissions, with Lagrangian bounds and a beam search.
 
-The leaf with the weakest bound is either searched for a better schedule or split on one demand, so
-that the beam search gets a fixed share of the time.
+The search narrows the gap between the best known schedule and an upper bound from both sides. Each
+leaf of its tree fixes some demands as admitted or rejected, and has a Lagrangian bound whose
+multipliers `relaxation` optimises. The highest bound of any leaf holds for all schedules.
+
+Each iteration takes the leaf with that bound. If the beam search has had less than its share of the
+time, it looks for a better schedule with the leaf's multipliers. Otherwise the leaf is split on one
+demand. The certificate lists the decisions and multipliers of all leaves.
 """
 
 from collections.abc import Callable
@@ -29,6 +34,7 @@ from planner.solvers.entanglement_scheduling.search.bounds.sequences.relaxation 
     pool_groups,
 )
 
+# All constants are tuning values.
 MAX_LEAVES = 100
 """Most leaves of a certificate."""
 MAX_STALLED_BRANCHINGS = 6
@@ -62,72 +68,98 @@ def lagrangian_search(
     ----------
     best_value
         The objective of the best schedule known.
+    bound
+        The best upper bound known.
     on_schedule
         Called with each better schedule. Without it, or under a jitter limit, none is sought.
     """
-    full_run, run = run, run.part(TRIAL_SHARE)
-    begun, windows = run.elapsed(), WindowModel(view)
-    groups, grid = pool_groups(windows, run), value_grid(windows.table.value)
+    # The search gets only a trial share of the time, until it improves the bound or the schedule.
+    clock = run.part(TRIAL_SHARE)
+    begun = clock.elapsed()
+    windows = WindowModel(view)
+    groups = pool_groups(windows, clock)
+    grid = value_grid(windows.table.value)
     if not groups or grid is None:
         return None
+
     relaxation = LagrangianRelaxation(windows, list(groups.values()))
-    states, rng = UsageStates(relaxation), run.rng("beam")
-    if any(
-        demand.jitter is not None and demand.period < view.hyperperiod for demand in view.demands
-    ):
+    states = UsageStates(relaxation)
+    rng = clock.rng("beam")
+    if _has_jitter_limit(view):  # The beam search would ignore it.
         on_schedule = None
+
     # Any improvement is at least the gcd of the values; slightly less allows for rounding.
-    gain = max(0.999 * float(grid), 1e-9 * bound)
+    min_gain = max(0.999 * float(grid), 1e-9 * bound)
+    root = relaxation.root(clock)
     leaves = [
-        relaxation.descend(
-            relaxation.root(run), SUBGRADIENT_STEPS, ROOT_STEP_SIZE, best_value + gain, run
-        )
+        relaxation.descend(root, SUBGRADIENT_STEPS, ROOT_STEP_SIZE, best_value + min_gain, clock)
     ]
-    proved: list[DualNode] = []
-    width, beam_seconds, stalled = MIN_BEAM_WIDTH, 0.0, 0
+
+    certified_leaves: list[DualNode] = []  # The tree that gave the best bound.
+    beam_width = MIN_BEAM_WIDTH
+    beam_seconds = 0.0
+    stalled = 0
     while True:
         leaves.sort(key=lambda leaf: leaf.bound)
-        worst, now, goal = leaves[-1], run.elapsed(), best_value + gain
-        reached = round_down(worst.bound * (1 + 1e-10), windows.table.value)
-        if reached < bound:
-            bound, proved, stalled, run = reached, list(leaves), 0, full_run
-        closed = bound < goal or is_closed(best_value, bound, run.budget.gap)
-        if (
-            closed
-            or stalled >= MAX_STALLED_BRANCHINGS
-            or len(leaves) >= MAX_LEAVES
-            or run.stopping() is not None
-        ):
+        weakest = leaves[-1]
+        now = clock.elapsed()
+        goal = best_value + min_gain
+
+        # The factor allows for the rounding margin that the certificate adds.
+        tree_bound = round_down(weakest.bound * (1 + 1e-10), windows.table.value)
+        if tree_bound < bound:
+            bound = tree_bound
+            certified_leaves = list(leaves)
+            stalled = 0
+            clock = run
+
+        if bound < goal or is_closed(best_value, bound, clock.budget.gap):
             break
+        is_exhausted = stalled >= MAX_STALLED_BRANCHINGS or len(leaves) >= MAX_LEAVES
+        if is_exhausted or clock.stopping() is not None:
+            break
+
         if on_schedule is not None and beam_seconds <= BEAM_SHARE * (now - begun):
-            starts = BeamSearch(relaxation, states, worst, rng).search(width, goal, run)
-            beam_seconds += run.elapsed() - now
+            starts = BeamSearch(relaxation, states, weakest, rng).search(beam_width, goal, clock)
+            beam_seconds += clock.elapsed() - now
             if starts is None or schedule_value(view, starts) <= best_value:
-                width = min(MAX_BEAM_WIDTH, width * 3 // 2)
+                beam_width = min(MAX_BEAM_WIDTH, beam_width * 3 // 2)
             else:
-                best_value, stalled, run = schedule_value(view, starts), 0, full_run
+                best_value = schedule_value(view, starts)
+                stalled = 0
+                clock = run
                 on_schedule(starts)
-        elif children := _branch(relaxation, worst):
-            size = CHILD_STEP_SIZES[len(children[0].fixings) % len(CHILD_STEP_SIZES)]
-            leaves[-1:] = [
-                relaxation.descend(child, SUBGRADIENT_STEPS, size, goal, run) for child in children
-            ]
-            stalled += 1
-        else:
+            continue
+
+        children = _branch(relaxation, weakest, goal, clock)
+        if not children:
             break
-    return _certificate(windows, groups, proved) if proved else None
+        leaves[-1:] = children
+        stalled += 1
+
+    return _certificate(windows, groups, certified_leaves) if certified_leaves else None
+
+
+def _has_jitter_limit(view: View) -> bool:
+    """Return whether some demand with more than one repetition has a jitter limit."""
+    return any(
+        demand.jitter is not None and demand.period < view.hyperperiod for demand in view.demands
+    )
 
 
 def _certificate(
     windows: WindowModel, groups: dict[tuple[int, ...], Automaton], leaves: list[DualNode]
 ) -> SequencesCertificate:
+    """Return the certificate of a tree, with its bound recomputed as the verifier does."""
     automata = list(groups.values())
     multipliers = [np.where(leaf.multipliers < TINY, 0.0, leaf.multipliers) for leaf in leaves]
     fixings = [leaf.fixings for leaf in leaves]
+    bounds = [
+        windows.bound(automata, fixed, leaf_multipliers)
+        for fixed, leaf_multipliers in zip(fixings, multipliers, strict=True)
+    ]
     return SequencesCertificate(
-        value=max(
-            windows.bound(automata, *leaf) for leaf in zip(fixings, multipliers, strict=True)
-        ),
+        value=max(bounds),
         groups=tuple(groups),
         admitted=tuple(tuple(j for j in fixed if fixed[j]) for fixed in fixings),
         left_out=tuple(tuple(j for j in fixed if not fixed[j]) for fixed in fixings),
@@ -135,16 +167,29 @@ def _certificate(
     )
 
 
-def _branch(relaxation: LagrangianRelaxation, leaf: DualNode) -> list[DualNode]:
+def _branch(
+    relaxation: LagrangianRelaxation, leaf: DualNode, goal: float, run: Run
+) -> list[DualNode]:
     """Return the children that admit and reject a valuable demand; none if all are fixed.
 
+    Each child's multipliers are optimised until its bound is below `goal`, or the steps run out.
     Even a fully admitted demand is worth branching on, since requiring it forbids starts of others.
     """
     windows = relaxation.windows
-    possible = np.unique(windows.table.demand[windows.allowed(leaf.fixings).any(axis=1)])
+    has_starts = windows.allowed(leaf.fixings).any(axis=1)
+    possible = np.unique(windows.table.demand[has_starts])
     undecided = possible[~windows.required(leaf.fixings)[possible]]
     if not len(undecided):
         return []
-    score = relaxation.demand_value * leaf.share * (BRANCHING_BIAS - leaf.share)
+
+    fraction = leaf.admitted_fraction
+    score = relaxation.demand_value * fraction * (BRANCHING_BIAS - fraction)
     demand = int(undecided[score[undecided].argmax()])
-    return [replace(leaf, fixings=leaf.fixings | {demand: side}) for side in (True, False)]
+
+    depth = len(leaf.fixings) + 1
+    step_size = CHILD_STEP_SIZES[depth % len(CHILD_STEP_SIZES)]
+    children = []
+    for is_admitted in (True, False):
+        child = replace(leaf, fixings=leaf.fixings | {demand: is_admitted})
+        children.append(relaxation.descend(child, SUBGRADIENT_STEPS, step_size, goal, run))
+    return children
