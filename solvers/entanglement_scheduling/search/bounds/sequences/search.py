@@ -115,8 +115,7 @@ def lagrangian_search(
 
         if bound < goal or is_closed(best_value, bound, clock.budget.gap):
             break
-        is_exhausted = stalled >= MAX_STALLED_BRANCHINGS or len(leaves) >= MAX_LEAVES
-        if is_exhausted or clock.stopping() is not None:
+        if stalled >= MAX_STALLED_BRANCHINGS or len(leaves) >= MAX_LEAVES or clock.stopping():
             break
 
         if on_schedule is not None and beam_seconds <= BEAM_SHARE * (now - begun):
