@@ -1,11 +1,17 @@
-"""Registry of the methods for training on heterogeneous clusters, and where each applies."""
+"""Registry of the methods for training on heterogeneous clusters, and where each applies.
+
+An instance has one of three forms, each with its default method: `clusters` of GPUs (`chain`),
+`scattered` devices (`grid`), or a layer `graph` (`graph`). A method's `refuses` returns why it
+cannot solve an instance, or `None` if it can. Its `entry` is imported only when the method runs.
+"""
 
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
 from planner.solvers.contract import Answer, Method
 
 _PACKAGE = "planner.solvers.heterogeneous_training"
-WITH_FLASH_ATTENTION, WITHOUT_FLASH_ATTENTION = "with_flash_attention", "without_flash_attention"
+WITH_FLASH_ATTENTION = "with_flash_attention"
+WITHOUT_FLASH_ATTENTION = "without_flash_attention"
 
 _BASELINES = {
     "holmes": "Holmes: clusters in the given order, layers in proportion to their speed.",
@@ -26,7 +32,7 @@ def _not_for_ilp(instance: HeterogeneousTraining) -> str | None:
 
 
 def _is_quick(instance: HeterogeneousTraining) -> bool:
-    """Return whether no single schedule is so long that a time limit may pass while it is made."""
+    """Return whether the batch is small enough that no single simulation overruns a time limit."""
     return instance.view.training.global_batch <= 8_192
 
 
@@ -36,7 +42,11 @@ def verification_seconds(instance: HeterogeneousTraining, answer: Answer) -> flo
 
 
 def variants(instance: HeterogeneousTraining, method: str) -> dict[str, HeterogeneousTraining]:
-    """Return the job on the GPUs that run FlashAttention, and on all GPUs without it."""
+    """Return the versions of an instance that are solved separately, by name; the faster one wins.
+
+    If only some GPUs run FlashAttention, the job can use it on those alone, or use all GPUs without
+    it. The result is empty if there is no such choice.
+    """
     job = instance.training
     if job is None or not job.attention_by_gpu or instance.search.every_cluster:
         return {}

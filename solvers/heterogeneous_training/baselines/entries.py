@@ -1,4 +1,9 @@
-"""Entry points of the baselines; each selects its form for the instance's cost model."""
+"""Entry points of the four baseline methods.
+
+Each baseline is implemented twice. `layouts` serves cost model 2 (`prices_layouts` is true), which
+computes the costs of a layer from the `model`. `profiles` serves tables of per-layer costs, which
+are measured or come from cost model 1.
+"""
 
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Answer, Run

@@ -1,7 +1,11 @@
-"""Baselines for a `model`: even partition, Holmes, a closed-form time model, and a single cluster.
+"""Baseline planners for a `model`: an even layer split, Holmes, and a closed-form time model.
 
-Each replaces one part of the layout search by its own rule. The parallelism degrees are still
-searched, so that every baseline is compared at its best configuration.
+Each baseline is a `LayoutSearch` in which a published rule replaces one part of the search. The
+parallelism degrees are still searched, so every baseline is compared at its best configuration.
+
+A *candidate* is a pipeline (degrees, and the GPUs of each stage) with a layer count for each stage
+and an estimated iteration time. A *mixed* stage has data-parallel replicas in several clusters.
+Effort is counted in steps of about a microsecond, and `spend` adds to that count.
 """
 
 import contextlib
@@ -29,12 +33,13 @@ from planner.solvers.heterogeneous_training.search.layouts.best_first import (
 from planner.solvers.heterogeneous_training.search.layouts.partitioning import best_partition
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, StepBudget
 
-_EFFORT = 2e6
-_STAGES = (*INITIAL_STAGES, *HEURISTIC_STAGES)
+_EXPLORATION_STEPS = 2e6
+"""Effort for building and simulating candidates; a tuning value."""
+_SEARCH_STAGES = (*INITIAL_STAGES, *HEURISTIC_STAGES)
 
 
 def even_partition(layers: int, stages: int) -> list[int]:
-    """Return equal shares; layers that are left over go to the first stages."""
+    """Return the layer count of each stage in an even split; the first stages get the remainder."""
     return [(layers + stages - 1 - index) // stages for index in range(stages)]
 
 
@@ -50,7 +55,7 @@ class Baseline(LayoutSearch):
     def solve(self) -> "Baseline":
         """Run the search, and return it with its best plan."""
         with contextlib.suppress(StoppedError):
-            self.run_stages(_STAGES, StepBudget(exploration=_EFFORT))
+            self.run_stages(_SEARCH_STAGES, StepBudget(exploration=_EXPLORATION_STEPS))
         return self
 
 
@@ -58,25 +63,32 @@ class Uniform(Baseline):
     """Megatron-LM's default: GPUs in the listed order, and equal layers per stage."""
 
     may_mix = True
+    """Whether the rule allows mixed stages."""
 
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
-        """Yield the plan of the rule for each tensor degree and recomputation."""
+        """Yield the rule's plan for each TP degree and recomputation; `seconds` is not needed."""
+        may_mix = self.may_mix and self.view.may_mix
         for tensor in degrees.tensors:
             for recompute in degrees.recomputes:
                 variant = degrees._replace(tensors=(tensor,), recomputes=(recompute,))
                 arranger = self.arranger(variant)
-                may_mix = self.may_mix and self.view.may_mix
-                listed = arranger.available_stages(tensor, self.view.alive, may_mix)
-                places = arranger.places(tuple(listed[: variant.stages]))
+                available = arranger.available_stages(tensor, self.view.alive, may_mix)
+                places = arranger.places(tuple(available[: variant.stages]))
                 self.spend(500 + 25 * variant.stages)
                 if places is None or len(places) < variant.stages:
                     continue
+
                 pipeline = self.factory.build(variant, places)
-                if pipeline and ((layers := self.layers(pipeline)) >= pipeline.min_layers).all():
+                if pipeline is None:
+                    continue
+
+                layers = self.layers(pipeline)
+                if (layers >= pipeline.min_layers).all():
+                    # Given a single partition, this only estimates its time.
                     yield best_partition(pipeline, layers[None])
 
     def layers(self, pipeline: PlacedPipeline) -> IntArray:
-        """Return the layers of each stage."""
+        """Return the layer count of each stage."""
         return np.array(even_partition(self.view.layers, pipeline.stages))
 
 
@@ -90,38 +102,53 @@ class Holmes(Uniform):
     may_mix = False
 
     def layers(self, pipeline: PlacedPipeline) -> IntArray:
-        """Return the layers of each stage."""
-        model = np.bincount(self.view.prices.kinds) @ pipeline.part_costs[0, 0, :, :OVERHEAD]
-        speeds = 1 / (pipeline.batches * (model[:, FORWARD] + model[:, BACKWARD]) + model[:, SYNC])
-        clusters = np.array([place.parts[0].cluster for place in pipeline.places])
-        in_cluster = [clusters == index for index in np.unique(clusters)]
-        cluster_speeds = [speeds[members].sum() for members in in_cluster]
+        """Return the layer count of each stage; the stages of a cluster split its share evenly."""
+        # A stage's speed is 1 / (the seconds of an iteration if it held all layers). The rule
+        # has one recomputation and one cluster per stage, so both of those axes have length 1.
+        layers_by_kind = np.bincount(self.view.prices.kinds)
+        layer_costs = pipeline.part_costs[0, 0, :, :OVERHEAD]  # [stage, kind of layer, metric]
+        model_costs = layers_by_kind @ layer_costs  # [stage, metric]
+        pass_times = model_costs[:, FORWARD] + model_costs[:, BACKWARD]
+        speeds = 1 / (pipeline.batches * pass_times + model_costs[:, SYNC])
+
+        cluster_of_stage = np.array([place.parts[0].cluster for place in pipeline.places])
+        stage_masks = [cluster_of_stage == cluster for cluster in np.unique(cluster_of_stage)]
+        cluster_speeds = [speeds[mask].sum() for mask in stage_masks]
+
+        # The tolerance keeps an integer share from being rounded down by floating-point error.
         shares = [int(self.view.layers * speed / speeds.sum() + 1e-9) for speed in cluster_speeds]
         shares[-1] += self.view.layers - sum(shares)
-        stage_counts = [members.sum() for members in in_cluster]
+
+        stage_counts = [mask.sum() for mask in stage_masks]
         return np.concatenate(list(map(even_partition, shares, stage_counts)))
 
 
 class ClosedForm(Baseline):
-    """Selects by the closed-form time of AMP, Alpa and Metis, and simulates only its choice."""
+    """Selects by the closed-form time of AMP, Alpa and Metis, and simulates only its choice.
 
-    exploration_margin = 0.1
+    With stage times a, transfer times c and m micro-batches, the closed form is
+    sum a + 2 sum c + (m - 1) max a, plus the longest gradient synchronisation and update.
+    """
+
+    exploration_margin = 0.1  # The best plan by the closed form need not be the fastest.
     best_estimate = math.inf
 
     def explore(self, configs: Configurations, effort: float, *, may_overrun: bool = True) -> None:
         """Try the configurations with the fewest chunks: these planners do not interleave."""
-        fewest = configs.interleave == self.view.interleaves[0]
-        super().explore(configs.take(fewest), effort, may_overrun=may_overrun)
+        has_fewest_chunks = configs.interleave == self.view.interleaves[0]
+        super().explore(configs.take(has_fewest_chunks), effort, may_overrun=may_overrun)
 
     def improve_and_submit(self, candidate: Candidate, margin: float = 0.0) -> None:
         """Keep a candidate if its closed-form time is the lowest, even if it simulates slower."""
         pipeline = candidate.pipeline
         costs = pipeline.stage_costs(candidate.layers[None])
-        work = (costs.forward + costs.backward).sum(axis=0)
+        stage_times = (costs.forward + costs.backward).sum(axis=0)
         transfers = (pipeline.busy + pipeline.delay).sum()
-        estimate = work.sum() + 2 * transfers + (pipeline.batches - 1) * work.max()
+        estimate = stage_times.sum() + 2 * transfers + (pipeline.batches - 1) * stage_times.max()
         estimate += costs.closing.max()
+
         if estimate < self.best_estimate:
             seconds = float(pipeline.simulate(costs, self.tick)[0])
-            self.best_estimate, self.solution = estimate, candidate.plan()
+            self.best_estimate = estimate
+            self.solution = candidate.plan()
             self.objective = self.corrected(self.solution, seconds)

@@ -1,13 +1,19 @@
 """Baseline planners for per-layer costs: even split, Holmes, one cluster, and the closed form.
 
-Each rule is tried with every configuration of parallelism degrees, which its users would choose by
-hand, and returns its best plan.
+The even split and Holmes are rules: stages take the GPUs in the order in which the clusters are
+listed, and a formula divides the layers. Users of a rule would choose the parallelism degrees by
+hand, so it is tried with every *configuration* (degrees and number of stages), and its best plan is
+returned. The other two baselines are the usual `ProfileSearch`, restricted to one cluster or
+ranking plans by a closed-form iteration time.
+
+A *place* is the set of GPUs of one stage. A *mixed* stage has replicas in several clusters.
 """
 
 import contextlib
 import math
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import product
 
 import numpy as np
 
@@ -42,6 +48,7 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
 )
 
 Split = Callable[[View, Configuration, list[Place]], list[int]]
+"""A rule that returns the layer count of each stage, given the places of the stages."""
 _POOL_STEPS = STEPS_PER_SECOND
 """Effort of the beam search on each cluster, in the comparison of a headline."""
 
@@ -53,62 +60,74 @@ def holmes(instance: HeterogeneousTraining, run: Run) -> Answer:
 
 def uniform(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the plan with equal stages; layers that are left over go to the first ones."""
-    return _by_rule(
-        instance,
-        run,
-        lambda view, _, places: even_partition(view.layers, len(places)),
-        may_mix=True,
-    )
+    return _by_rule(instance, run, _split_evenly, may_mix=True)
+
+
+def _split_evenly(view: View, config: Configuration, places: list[Place]) -> list[int]:
+    return even_partition(view.layers, len(places))
 
 
 def _split_by_speed(view: View, config: Configuration, places: list[Place]) -> list[int]:
     """Divide the layers among clusters in proportion to their throughput, rounding down.
 
-    The throughput includes gradient synchronisation. The last cluster takes the remainder.
+    A stage's throughput is 1 / (the seconds of an iteration if it held all layers), including
+    gradient synchronisation. The last cluster takes the remainder, and the stages of a cluster
+    split its layers evenly.
     """
-    speeds: dict[int, list[float]] = {}
+    batches = view.batches(config.data, config.micro_batch)
+    speeds_by_cluster: dict[int, list[float]] = {}
     for place in places:
-        index = place.parts[0].cluster
-        costs = view.layer_costs(index, place.tensor, config.micro_batch, config.recomputes[0])
-        seconds = (
-            view.batches(config.data, config.micro_batch) * (costs.forward + costs.backward).sum()
-        )
+        cluster = place.parts[0].cluster
+        costs = view.layer_costs(cluster, place.tensor, config.micro_batch, config.recomputes[0])
+        seconds = batches * (costs.forward + costs.backward).sum()
         for ring in view.network.rings(place):
             seconds += 2 * ring.per_byte * costs.parameters.sum() * view.training.gradient_bytes
-        speeds.setdefault(index, []).append(1 / seconds)
-    totals = np.array([sum(each) for each in speeds.values()])
-    layers = np.floor(view.layers * totals / totals.sum() + 1e-9).astype(int).tolist()
-    layers[-1] += view.layers - sum(layers)
-    return [
-        n
-        for count, stage_speeds in zip(layers, speeds.values(), strict=True)
-        for n in even_partition(count, len(stage_speeds))
-    ]
+        speeds_by_cluster.setdefault(cluster, []).append(1 / seconds)
+
+    # The tolerance keeps an integer share from being rounded down by floating-point error.
+    totals = np.array([sum(stage_speeds) for stage_speeds in speeds_by_cluster.values()])
+    shares = np.floor(view.layers * totals / totals.sum() + 1e-9).astype(int).tolist()
+    shares[-1] += view.layers - sum(shares)
+
+    layers = []
+    for share, stage_speeds in zip(shares, speeds_by_cluster.values(), strict=True):
+        layers += even_partition(share, len(stage_speeds))
+    return layers
 
 
 def _plan_in_listed_order(
     view: View, config: Configuration, split: Split, may_mix: bool
 ) -> PipelinePlan | None:
-    """Return the plan that takes GPUs as they are listed, if they suffice."""
-    (tensor,), (recompute,) = config.tensors, config.recomputes
-    least = tensor if may_mix else tensor * config.data
-    order = [
+    """Return the plan that takes GPUs as they are listed; `None` if GPUs or layers run out.
+
+    The configuration must have a single TP degree and a single kind of recomputation.
+    """
+    (tensor,) = config.tensors
+    (recompute,) = config.recomputes
+    min_gpus = tensor if may_mix else tensor * config.data
+    usable_clusters = [
         index
         for index in view.alive
-        if view.clusters[index].gpus >= least
+        if view.clusters[index].gpus >= min_gpus
         and not view.cannot_run(index, tensor, config.micro_batch)
     ]
-    rules, places = Placements(view, (tensor,), config.data, order), []
-    options = rules.first(1)
+
+    # Each stage takes the first place that is offered after the previous stage.
+    placements = Placements(view, (tensor,), config.data, usable_clusters)
+    options = placements.first(1)
+    places = []
     for _ in range(config.stages):
-        state = next((x for x in options if may_mix or len(x.place.parts) == 1), None)
-        if state is None or not order:
+        allowed = (option for option in options if may_mix or len(option.place.parts) == 1)
+        state = next(allowed, None)
+        if state is None or not usable_clusters:
             return None
         places.append(state.place)
-        options = rules.after(state)
+        options = placements.after(state)
+
     layers = split(view, config, places)
-    if min(layers) < config.interleave:
+    if min(layers) < config.interleave:  # Every chunk of a stage needs a layer.
         return None
+
     stages = tuple(
         Stage(hosts=view.hosts(place), layers=count, tensor=tensor, recompute=recompute)
         for place, count in zip(places, layers, strict=True)
@@ -117,7 +136,7 @@ def _plan_in_listed_order(
 
 
 def _may_win(search: ProfileSearch, plan: PipelinePlan) -> bool:
-    """Return whether a plan fits and no stage alone takes too long, without simulating it."""
+    """Return whether a plan fits into memory, and no stage alone outlasts the best plan's time."""
     costs = Iteration(search.view, plan, simulate=False)
     return all(
         stage.memory <= stage.memory_limit
@@ -128,32 +147,45 @@ def _may_win(search: ProfileSearch, plan: PipelinePlan) -> bool:
 
 def _by_rule(instance: HeterogeneousTraining, run: Run, split: Split, *, may_mix: bool) -> Answer:
     """Return the best plan over all configurations, with the layers divided by `split`."""
-    search, fallback = ProfileSearch(instance, run), None
+
+    def pipeline_length_class(entry: tuple[float, Configuration]) -> int:
+        """Order short pipelines first, in groups of 1, 2-3, 4-7, ... stages."""
+        _, config = entry
+        return config.stages.bit_length()
+
+    search = ProfileSearch(instance, run)
+    first_plan = None  # Returned if no plan of the rule is feasible.
     with contextlib.suppress(StoppedError):
         search.list_configs()
-        for bound, config in sorted(search.configs, key=lambda x: x[1].stages.bit_length()):
+        for bound, config in sorted(search.configs, key=pipeline_length_class):
             if bound >= search.objective:
                 continue
-            for variant in (
-                config._replace(tensors=(t,), recomputes=(r,))
-                for t in config.tensors
-                for r in config.recomputes
-            ):
+
+            for tensor, recompute in product(config.tensors, config.recomputes):
                 search.tick()
+                variant = config._replace(tensors=(tensor,), recomputes=(recompute,))
                 plan = _plan_in_listed_order(search.view, variant, split, may_mix)
-                fallback = fallback or plan
+                first_plan = first_plan or plan
                 if plan is not None and _may_win(search, plan):
                     search.submit(plan, iteration_time(instance, plan))
-    return baseline_answer(search, fallback)
+
+    return baseline_answer(search, first_plan)
 
 
 def baseline_answer(
     search: ProfileSearch | LayoutSearch, fallback: PipelinePlan | None = None
 ) -> Answer:
-    """Return the answer; a rule that has no plan within the limits shows one that breaks them."""
-    answer, view = search.answer(), search.view
+    """Return the answer of a baseline's search.
+
+    If the search ran to its end with neither a plan nor a proof of infeasibility, the answer gets
+    an infeasible plan, whose violations can be reported: `fallback`, or else a single stage on the
+    largest cluster.
+    """
+    answer = search.answer()
     if answer.plan or answer.infeasible or answer.stopped_by:
         return answer
+
+    view = search.view
     largest = max(view.clusters, key=lambda cluster: cluster.gpus)
     only_stage = Stage(
         hosts=(Host(cluster=largest.name),), layers=view.layers, tensor=view.tensors[-1]
@@ -171,34 +203,41 @@ def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
     search = ProfileSearch(instance, run)
     with contextlib.suppress(StoppedError):
         search.list_configs()
-        all_configs, view = search.configs, instance.view
+        all_configs = search.configs
+        view = instance.view
+
         for index in sorted(view.alive, key=lambda index: -view.clusters[index].gpus):
+            # Only the configurations for which this cluster has enough GPUs.
             search.configs = [
                 (bound, config)
                 for bound, config in all_configs
                 if config.tensors[0] * config.data * config.stages <= view.clusters[index].gpus
             ]
-            search_configs(search, [(index,)], FIND_STEPS)
+            search_configs(search, orders=[(index,)], effort=FIND_STEPS)
     return baseline_answer(search)
 
 
 def best_pool_plan(instance: HeterogeneousTraining) -> PipelinePlan | None:
-    """Return the best plan inside one cluster that a brief search of each finds.
+    """Return the best plan inside one cluster (pool) that a brief search finds, or `None`.
 
     Unlike `single_cluster`, it starts from the pooled relaxation, which is quick at every size.
+    The clusters are searched in the order of their lower bounds.
     """
-    plan, seconds = None, math.inf
-    pools = [on_clusters(instance, {index}) for index in instance.view.alive]
-    bounds = [least_work_bound(pool.view) for pool in pools]
+    restricted = [on_clusters(instance, {index}) for index in instance.view.alive]
+    bounds = [least_work_bound(alone.view) for alone in restricted]
+
+    best_plan = None
+    best_time = math.inf
     for index in np.argsort(bounds, kind="stable"):
-        if bounds[index] >= seconds:
+        if bounds[index] >= best_time:
             break
-        search = ProfileSearch(pools[index], Run())
-        search.solution, search.objective = plan, seconds  # Only a faster plan matters.
+
+        search = ProfileSearch(restricted[index], Run())
+        search.solution, search.objective = best_plan, best_time  # Only a faster plan matters.
         search.run_stages(solve_pooled_relaxation, list_open_configs)
-        search_configs(search, [None], _POOL_STEPS)
-        plan, seconds = search.solution, search.objective
-    return plan
+        search_configs(search, orders=[None], effort=_POOL_STEPS)
+        best_plan, best_time = search.solution, search.objective
+    return best_plan
 
 
 class _ClosedFormSearch(ProfileSearch):
@@ -215,9 +254,11 @@ class _ClosedFormSearch(ProfileSearch):
         super().search_config(config, 2 * cutoff, order)
 
     def search_graph(self, graph: StageGraph) -> None:
+        """Keep the graph's best plan by the closed form, if its estimate is the lowest so far."""
         trail, estimates = beam_search(graph, self.tick, is_closed_form=True)
         if len(estimates) and estimates[0] < self.best_estimate:
-            time = float(graph.paths.times(graph.suffixes(trail[:, :, :1]), self.tick)[0])
+            best_trail = trail[:, :, :1]  # The last axis lists the plans, the best first.
+            time = float(graph.paths.times(graph.suffixes(best_trail), self.tick)[0])
             if math.isfinite(time):
                 self.best_estimate = estimates[0]
                 self.objective = time
@@ -232,10 +273,11 @@ def closed_form(instance: HeterogeneousTraining, run: Run) -> Answer:
     search = _ClosedFormSearch(instance, run)
     with contextlib.suppress(StoppedError):
         search.list_configs()
-        # These planners do not interleave.
-        fewest = min(instance.search.interleave)
+
+        # The planners that use this formula (AMP, Alpa and Metis) do not interleave.
+        min_chunks = min(instance.search.interleave)
         search.configs = [
-            (bound, config) for bound, config in search.configs if config.interleave == fewest
+            (bound, config) for bound, config in search.configs if config.interleave == min_chunks
         ]
         search_configs(search, affordable_orders(search.view), FIND_STEPS)
     return baseline_answer(search)

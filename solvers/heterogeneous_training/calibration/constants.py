@@ -1,11 +1,19 @@
 """Robust, regularised regression of the cost model's constants on measured time and memory.
 
-Each run starts from some constants, which are multiplied by the factors that it shares with other
-runs. The logarithms of the factors minimise a robust loss of log(predicted / measured), plus their
-squares in units of how far each is expected to move. So few runs move only what they determine.
+The constants (a `Calibration`) are values such as the efficiency of matrix products. Each measured
+run has starting values for them. The unknowns are *factors* on these values, each shared by all
+runs with the same *owner*, such as a GPU type. With x the logarithms of the factors, the fit
+minimises
 
-Levenberg-Marquardt steps use the finite-difference Jacobian of a fast surrogate, whose offset is
-corrected with the evaluator. Grouped cross-validation gives the expected error.
+    sum over runs of 2 weight loss(log(predicted / measured))  +  sum over factors of (x / spread)^2
+
+where time and memory each give one error per run. The second sum is a Gaussian prior, so a constant
+stays at its starting value unless the runs determine it.
+
+The minimisation takes Levenberg-Marquardt steps. The simulation is too slow for its finite
+differences, so they use a fast surrogate, which is shifted to agree with the simulation between
+rounds. Cross-validation over groups of similar runs gives the expected error. `calibrate` is the
+entry point for a user's runs.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -25,25 +33,29 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.heterogeneous_training.calibration.surrogate import RunSurrogate
 
 NOISE = 0.03
-"""Relative error below which a miss counts by its square, and above which by its size."""
+"""Relative error up to which the loss is quadratic; beyond it, the loss is linear."""
 OUTLIER = 0.2
-"""Relative error above which it counts only by its logarithm."""
+"""Relative error beyond which the loss grows only logarithmically."""
 FOLDS = 5
-FEWEST_FOR_ERROR = 3
-"""Groups of a kind from which their left-out error may lower the shipped one. Runs of one group
-share their errors, so that leaving out one of them says little about another model."""
-OWN_SPREAD = 0.4
-"""How far the logarithm of a site's constant is expected to lie from the shipped one."""
-OWN_EFFICIENCY_SPREAD = 0.2
-"""The same for a share of a data sheet's rate."""
-OWN_WEIGHT = 2.0
+MIN_GROUPS_FOR_ERROR = 3
+"""With fewer groups of runs, cross-validation may not lower the shipped expected error. Runs of one
+group share their errors, so leaving out one of them says little about another model."""
+SITE_SPREAD = 0.4
+"""Prior standard deviation of the logarithm of a user's constant around the shipped one."""
+SITE_EFFICIENCY_SPREAD = 0.2
+"""The same for an efficiency, which is a share of the rate in a data sheet."""
+SITE_WEIGHT = 2.0
 """The runs of one site are more similar than published ones, and get this weight."""
-_STEP = 1e-3
-_MOST_STEPS = 25
-_CORRECTIONS = 3
+
+# Tuning values of the minimisation.
+_DIFFERENCE_STEP = 1e-3  # Of the logarithm of a constant, for finite differences.
+_MAX_ITERATIONS = 25
+_MAX_CORRECTIONS = 3  # Rounds of minimising and then correcting the surrogates.
 _REWEIGHTINGS = 5
-_CONVERGED = 3e-4
-"""Relative change of the loss at which a fit ends."""
+_CONVERGED = 3e-4  # Relative change of the loss at which the iterations end.
+
+_TIME = 0
+"""The column of the time in an array of errors; the other column is the memory."""
 
 
 class Measurement(NamedTuple):
@@ -73,216 +85,293 @@ class Measurement(NamedTuple):
 
 
 class Factor(NamedTuple):
-    """An unknown factor on a constant, for all runs that have its owner."""
+    """An unknown factor on the named `constant`, for all samples that list its `owner`."""
 
     owner: str
     constant: str
     spread: float
-    """Standard deviation of its logarithm before any run is seen."""
+    """Prior standard deviation of the factor's logarithm."""
 
 
 class Sample(NamedTuple):
-    """A run in a fit."""
+    """A measured run as a data point of the regression."""
 
     run: Measurement
     start: Calibration
-    """With every constant."""
+    """The starting values of all constants."""
     owners: Collection[str]
+    """The factors with these owners apply to the run."""
     weight: float = 1.0
 
 
-def _robust_loss(errors: FloatArray) -> tuple[FloatArray, FloatArray]:
-    """Return the loss of each error, and its slope divided by the error."""
+def _robust_loss(errors: FloatArray) -> FloatArray:
+    """Return the loss of each error: quadratic to `NOISE`, linear to `OUTLIER`, then logarithmic."""
     size = np.hypot(errors, NOISE)
-    loss = OUTLIER / NOISE * np.log1p((size - NOISE) / OUTLIER)
-    return loss, 1 / (NOISE * size * (1 + (size - NOISE) / OUTLIER))
+    loss: FloatArray = OUTLIER / NOISE * np.log1p((size - NOISE) / OUTLIER)
+    return loss
+
+
+def _robust_weights(errors: FloatArray) -> FloatArray:
+    """Return the weights for reweighted least squares: the slope of the loss over the error."""
+    size = np.hypot(errors, NOISE)
+    weights: FloatArray = 1 / (NOISE * size * (1 + (size - NOISE) / OUTLIER))
+    return weights
 
 
 class Regression:
-    """Fits factors to samples. Errors are `[sample, 2]`: those of time and of memory."""
+    """Fits factors to samples.
+
+    In all methods, `logs` holds the logarithm of each factor, and `chosen` the indices of some
+    samples. Errors are log(predicted / measured) as `[sample, 2]`, for time and for memory.
+    """
 
     def __init__(self, samples: Sequence[Sample], factors: Sequence[Factor]) -> None:
         self.samples = samples
         self.factors = factors
-        self._names = list(dict.fromkeys(factor.constant for factor in factors))
-        self._constant = np.array([self._names.index(factor.constant) for factor in factors])
         self._spreads = np.array([factor.spread for factor in factors])
-        self._has = np.array(
-            [[factor.owner in sample.owners for factor in factors] for sample in samples]
-        )
-        self._starts = np.array([[getattr(x.start, name) for name in self._names] for x in samples])
-        self._highest = np.array([1.0 if name in SHARES else np.inf for name in self._names])
         self._weights = np.array([[sample.weight] for sample in samples])
         self._partial_fits: dict[tuple[int, ...], FloatArray] = {}
-        iterations = [sample.run.simulate(sample.start) for sample in samples]
-        self._surrogates = [RunSurrogate(each) for each in iterations]
-        self._offsets = np.zeros((len(samples), 2))
-        """What the evaluator's errors exceed those of the surrogates by."""
-        exact = np.array(
-            [x.run.log_errors(each) for x, each in zip(samples, iterations, strict=True)]
-        )
-        self._correct(np.zeros(len(factors)), exact)
 
-    def _values(self, index: int, logs: FloatArray) -> FloatArray:
-        exponents = np.bincount(self._constant, logs * self._has[index], len(self._names))
-        return np.asarray(np.minimum(self._starts[index] * np.exp(exponents), self._highest))
+        self._names = list(dict.fromkeys(factor.constant for factor in factors))
+        """The constants that have a factor."""
+        self._constant_of = np.array([self._names.index(factor.constant) for factor in factors])
+        """For each factor, the index of its constant in `_names`."""
+        self._applies = np.array(
+            [[factor.owner in sample.owners for factor in factors] for sample in samples]
+        )
+        """Whether a factor applies to a sample, as `[sample, factor]`."""
+        self._starts = np.array(
+            [[getattr(sample.start, name) for name in self._names] for sample in samples]
+        )
+        self._upper_limits = np.array([1.0 if name in SHARES else np.inf for name in self._names])
+
+        iterations = [sample.run.simulate(sample.start) for sample in samples]
+        self._surrogates = [RunSurrogate(iteration) for iteration in iterations]
+        self._offsets = np.zeros((len(samples), 2))
+        """The errors of the simulation minus those of the surrogates."""
+        exact_errors = [
+            sample.run.log_errors(iteration)
+            for sample, iteration in zip(samples, iterations, strict=True)
+        ]
+        self._correct_surrogates(np.zeros(len(factors)), np.array(exact_errors))
+
+    def fit(self) -> tuple[FloatArray, FloatArray]:
+        """Return the logarithms of the factors for all samples, and the simulation's errors."""
+        all_samples = range(len(self.samples))
+        logs = np.zeros(len(self.factors))
+        for _ in range(_MAX_CORRECTIONS):
+            logs = self._minimise(all_samples, logs)
+            exact_errors = self.errors(logs, all_samples)
+            largest_correction = self._correct_surrogates(logs, exact_errors)
+            if largest_correction < NOISE / 3:
+                break
+        return logs, exact_errors
+
+    def fit_without(self, folds: Sequence[object], fold: object) -> FloatArray:
+        """Return the `logs` that fit the samples outside `fold`; `folds` has each sample's fold."""
+        training = tuple(index for index, other in enumerate(folds) if other != fold)
+        if training not in self._partial_fits:
+            self._partial_fits[training] = self._minimise(training, np.zeros(len(self.factors)))
+        return self._partial_fits[training]
+
+    def left_out(self, folds: Sequence[object]) -> FloatArray:
+        """Return the cross-validation errors: each sample's errors after a fit without its fold."""
+        errors = np.full((len(self.samples), 2), np.nan)
+        for fold in dict.fromkeys(folds):
+            held_out = [index for index, other in enumerate(folds) if other == fold]
+            errors[held_out] = self.errors(self.fit_without(folds, fold), held_out)
+        return errors
+
+    def errors(self, logs: FloatArray, chosen: Iterable[int]) -> FloatArray:
+        """Return the errors of the full simulation."""
+        errors = []
+        for index in chosen:
+            run = self.samples[index].run
+            errors.append(run.log_errors(run.simulate(self.calibration(index, logs))))
+        return np.array(errors)
 
     def calibration(self, index: int, logs: FloatArray) -> Calibration:
         """Return the constants of a sample, given the logarithms of all factors."""
         values = dict(zip(self._names, self._values(index, logs).tolist(), strict=True))
         return self.samples[index].start.model_copy(update=values)
 
-    def errors(self, logs: FloatArray, chosen: Iterable[int]) -> FloatArray:
-        """Return the evaluator's log(predicted / measured) of some samples."""
-        runs = ((self.samples[index].run, self.calibration(index, logs)) for index in chosen)
-        return np.array([run.log_errors(run.simulate(fit)) for run, fit in runs])
+    def _values(self, index: int, logs: FloatArray) -> FloatArray:
+        """Return a sample's value of each constant in `_names`."""
+        # For each constant, add up the logarithms of the factors that apply to this sample.
+        exponents = np.bincount(self._constant_of, logs * self._applies[index], len(self._names))
+        return np.asarray(np.minimum(self._starts[index] * np.exp(exponents), self._upper_limits))
 
     def _linearise(self, logs: FloatArray, chosen: Sequence[int]) -> tuple[FloatArray, FloatArray]:
-        """Return the errors of the surrogates, and their slopes as `[sample, 2, factor]`."""
+        """Return the surrogates' errors, and their derivatives in `logs` as `[sample, 2, factor]`.
+
+        Both are 0 for memory that was not measured.
+        """
+        # Multipliers as [constant, point]: point 0 changes nothing, point i + 1 lowers constant i.
         count = len(self._names)
-        lowered = np.exp(-_STEP * np.eye(count, count + 1, k=1))
+        perturbations = np.exp(-_DIFFERENCE_STEP * np.eye(count, count + 1, k=1))
+
         errors = np.zeros((len(chosen), 2))
         slopes = np.zeros((len(chosen), 2, len(self.factors)))
         for row, index in enumerate(chosen):
             run = self.samples[index].run
-            points = self._values(index, logs)[:, None] * lowered
+            points = self._values(index, logs)[:, None] * perturbations
             estimate = self._surrogates[index].estimate(dict(zip(self._names, points, strict=True)))
             memory = estimate.reserved if run.is_reserved else estimate.allocated
             residuals = np.log([estimate.seconds / run.seconds, memory / (run.memory or np.nan)])
+
             errors[row] = residuals[:, 0] + self._offsets[index]
-            by_constant = (residuals[:, :1] - residuals[:, 1:]) / _STEP
-            # A share that has reached 1 cannot make a run faster.
-            is_stuck = (points[:, 0] >= self._highest) & (by_constant * errors[row, :, None] < 0)
-            slopes[row] = np.where(is_stuck, 0.0, by_constant)[:, self._constant] * self._has[index]
+            slopes_by_constant = (residuals[:, :1] - residuals[:, 1:]) / _DIFFERENCE_STEP
+
+            # A share that has reached 1 cannot rise, even if that would reduce the error.
+            is_at_limit = points[:, 0] >= self._upper_limits
+            should_rise = slopes_by_constant * errors[row, :, None] < 0
+            usable_slopes = np.where(is_at_limit & should_rise, 0.0, slopes_by_constant)
+            slopes[row] = usable_slopes[:, self._constant_of] * self._applies[index]
         return np.nan_to_num(errors), np.nan_to_num(slopes)
 
-    def _correct(self, logs: FloatArray, exact: FloatArray) -> float:
-        """Make the surrogates agree with the evaluator at `logs`; return the largest correction."""
-        change = np.nan_to_num(exact) - self._linearise(logs, range(len(self.samples)))[0]
+    def _correct_surrogates(self, logs: FloatArray, exact_errors: FloatArray) -> float:
+        """Shift the surrogates to match the simulation at `logs`; return the largest shift."""
+        surrogate_errors, _ = self._linearise(logs, range(len(self.samples)))
+        change = np.nan_to_num(exact_errors) - surrogate_errors
         self._offsets += change
         return float(np.abs(change).max())
 
     def _loss(self, logs: FloatArray, errors: FloatArray, weights: FloatArray) -> float:
-        misses = 2 * weights * _robust_loss(errors)[0]
-        return float(misses.sum() + ((logs / self._spreads) ** 2).sum())
+        """Return the objective in the module's docstring."""
+        data_loss = 2 * weights * _robust_loss(errors)
+        return float(data_loss.sum() + ((logs / self._spreads) ** 2).sum())
 
     def _minimise(self, chosen: Sequence[int], logs: FloatArray) -> FloatArray:
-        """Return the best logarithms for some samples, by Levenberg-Marquardt steps."""
+        """Return the best logarithms for some samples, by Levenberg-Marquardt steps from `logs`."""
         weights = self._weights[list(chosen)]
-        prior_precision = self._spreads**-2.0
         errors, slopes = self._linearise(logs, chosen)
         loss = self._loss(logs, errors, weights)
         damping = 3.0
-        for _ in range(_MOST_STEPS):
-            jacobian = slopes.reshape(-1, len(logs))
-            step = np.zeros_like(logs)
-            for _ in range(_REWEIGHTINGS):  # Reweighted least squares for the robust loss.
-                expected = errors + slopes @ step
-                robust_weights = (weights * _robust_loss(expected)[1]).ravel()
-                curvature = (jacobian.T * robust_weights) @ jacobian + np.diag(
-                    (1 + damping) * prior_precision
-                )
-                gradient = jacobian.T @ (robust_weights * errors.ravel()) + prior_precision * logs
-                step = -np.linalg.solve(curvature, gradient)
-            after = self._linearise(logs + step, chosen)
-            gain = loss - self._loss(logs + step, after[0], weights)
+        for _ in range(_MAX_ITERATIONS):
+            step = self._damped_step(logs, errors, slopes, weights, damping)
+            new_errors, new_slopes = self._linearise(logs + step, chosen)
+            gain = loss - self._loss(logs + step, new_errors, weights)
             predicted_gain = loss - self._loss(logs + step, errors + slopes @ step, weights)
+
             if gain > 0:
                 logs = logs + step
-                errors, slopes = after
+                errors, slopes = new_errors, new_slopes
                 loss -= gain
-            damping *= 1 / 3 if gain > max(predicted_gain, 0) / 4 else 6
-            # A step across the valley gains nothing either, but it promised much.
+
+            # Take longer steps while the linear model predicts the gain well enough.
+            if gain > max(predicted_gain, 0) / 4:
+                damping *= 1 / 3
+            else:
+                damping *= 6
+
+            # A step that overshoots the minimum may gain nothing too, but its prediction is large.
             if max(abs(gain), predicted_gain) <= _CONVERGED * loss:
                 break
         return logs
 
-    def fit(self) -> tuple[FloatArray, FloatArray]:
-        """Return the logarithms of the factors for all samples, and the evaluator's errors."""
-        every = range(len(self.samples))
-        logs = np.zeros(len(self.factors))
-        for _ in range(_CORRECTIONS):
-            logs = self._minimise(every, logs)
-            exact = self.errors(logs, every)
-            if self._correct(logs, exact) < NOISE / 3:
-                break
-        return logs, exact
+    def _damped_step(
+        self,
+        logs: FloatArray,
+        errors: FloatArray,
+        slopes: FloatArray,
+        weights: FloatArray,
+        damping: float,
+    ) -> FloatArray:
+        """Return the step for the linearised errors, by iteratively reweighted least squares.
 
-    def fit_without(self, folds: Sequence[object], fold: object) -> FloatArray:
-        """Return the logarithms of the factors for the samples of all other `folds`."""
-        kept = tuple(index for index, each in enumerate(folds) if each != fold)
-        if kept not in self._partial_fits:
-            self._partial_fits[kept] = self._minimise(kept, np.zeros(len(self.factors)))
-        return self._partial_fits[kept]
-
-    def left_out(self, folds: Sequence[object]) -> FloatArray:
-        """Return each sample's errors after a fit without its fold."""
-        errors = np.full((len(self.samples), 2), np.nan)
-        for fold in dict.fromkeys(folds):
-            held_out = [index for index, each in enumerate(folds) if each == fold]
-            errors[held_out] = self.errors(self.fit_without(folds, fold), held_out)
-        return errors
+        Each round solves (J' W J + (1 + damping) P) step = -(J' W errors + P logs), with the
+        Jacobian J, the robust weights W at the previous round's step, and the prior's precision P.
+        """
+        precision = self._spreads**-2.0
+        jacobian = slopes.reshape(-1, len(logs))
+        step = np.zeros_like(logs)
+        for _ in range(_REWEIGHTINGS):
+            row_weights = (weights * _robust_weights(errors + slopes @ step)).ravel()
+            curvature = (jacobian.T * row_weights) @ jacobian + np.diag((1 + damping) * precision)
+            gradient = jacobian.T @ (row_weights * errors.ravel()) + precision * logs
+            step = -np.linalg.solve(curvature, gradient)
+        return step
 
 
 def folds_of(groups: Sequence[str]) -> list[int]:
     """Return the fold of each run; groups are assigned round-robin, sorted by name."""
-    numbers = {group: index % FOLDS for index, group in enumerate(sorted(set(groups)))}
-    return [numbers[group] for group in groups]
+    fold_of_group = {group: index % FOLDS for index, group in enumerate(sorted(set(groups)))}
+    return [fold_of_group[group] for group in groups]
 
 
 class Fit(NamedTuple):
-    """The constants, and predicted / measured - 1 of the time of each run."""
+    """The result of `calibrate`. Errors are predicted / measured - 1 of the time of each run."""
 
     factors: Mapping[str, Mapping[str, float]]
-    """By the name of a GPU, what its shipped constants are multiplied by."""
+    """By the names of a GPU and of a constant, the factor on the shipped value."""
     before: FloatArray
     """The errors with the shipped constants."""
     errors: FloatArray
+    """The errors with the fitted constants."""
     unseen: FloatArray | None
     """The errors with constants fitted without the run's group; `None` with only one run."""
     expected: Mapping[str, float]
-    """The fields of a calibration with the expected errors that these runs determine."""
+    """The expected errors that these runs determine, by their field of `Calibration`."""
 
     def applied(self, gpu: str, shipped: Calibration) -> Calibration:
         """Return the calibration of a GPU, from its shipped one."""
-        values = {name: getattr(shipped, name) * x for name, x in self.factors[gpu].items()}
+        factors = self.factors[gpu]
+        values = {name: getattr(shipped, name) * factor for name, factor in factors.items()}
         values |= {name: min(values[name], 1.0) for name in SHARES}
         return shipped.model_copy(update={**values, **self.expected, "name": FITTED})
 
 
 def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> Fit:
-    """Return factors on the shipped constants for each GPU of some runs, and their errors.
+    """Fit one factor on each constant for each GPU type in `runs`, and cross-validate the fit.
 
-    Where all runs are of one group, single runs are left out in place of groups. `start` replaces
-    the shipped constants.
+    The factors multiply the shipped constants, or `start` if it is given.
     """
     gpus = [run.instance.clusters[0].gpu.name for run in runs]
     samples = [
-        Sample(run, start or run.instance.view.constants[0], {gpu}, OWN_WEIGHT)
+        Sample(run, start or run.instance.view.constants[0], {gpu}, SITE_WEIGHT)
         for run, gpu in zip(runs, gpus, strict=True)
     ]
-    factors = [
-        Factor(gpu, name, OWN_EFFICIENCY_SPREAD if name.endswith("efficiency") else OWN_SPREAD)
-        for gpu in dict.fromkeys(gpus)
-        for name in CONSTANTS
-    ]
+    factors = []
+    for gpu in dict.fromkeys(gpus):
+        for name in CONSTANTS:
+            spread = SITE_EFFICIENCY_SPREAD if name.endswith("efficiency") else SITE_SPREAD
+            factors.append(Factor(gpu, name, spread))
+
     regression = Regression(samples, factors)
     before = regression.errors(np.zeros(len(factors)), range(len(runs)))
     logs, errors = regression.fit()
+
     by_gpu: dict[str, dict[str, float]] = {gpu: {} for gpu in gpus}
     for factor, value in zip(factors, np.exp(logs).tolist(), strict=True):
         by_gpu[factor.owner][factor.constant] = value
-    groups = [run.group for run in runs]
-    has_groups = len(set(groups)) > 1
+
     unseen = None
     expected = {}
     if len(runs) > 1:
-        folds = folds_of(groups if has_groups else [str(index) for index in range(len(runs))])
-        unseen = np.expm1(regression.left_out(folds)[:, 0])
-        kinds = [kind_of(run.instance.view.transformer, run.plan) for run in runs]
-        for kind in dict.fromkeys(kinds):
-            count = len({group for group, own in zip(groups, kinds, strict=True) if own == kind})
-            mean = float(np.abs(unseen[np.array(kinds) == kind]).mean())
-            published = getattr(samples[kinds.index(kind)].start, KINDS[kind]) or NOISE
-            expected[KINDS[kind]] = max(mean, NOISE if count >= FEWEST_FOR_ERROR else published)
-    return Fit(by_gpu, np.expm1(before[:, 0]), np.expm1(errors[:, 0]), unseen, expected)
+        groups = [run.group for run in runs]
+        if len(set(groups)) == 1:  # Leave out single runs, since the only group must stay.
+            groups = [str(index) for index in range(len(runs))]
+        unseen = np.expm1(regression.left_out(folds_of(groups))[:, _TIME])
+        expected = _expected_errors(samples, unseen)
+
+    return Fit(by_gpu, np.expm1(before[:, _TIME]), np.expm1(errors[:, _TIME]), unseen, expected)
+
+
+def _expected_errors(samples: Sequence[Sample], held_out_errors: FloatArray) -> dict[str, float]:
+    """Return the mean absolute held-out error of each kind of run (dense, FSDP or MoE).
+
+    The keys are the fields of `Calibration` that store these errors.
+    """
+    runs = [sample.run for sample in samples]
+    kinds = [kind_of(run.instance.view.transformer, run.plan) for run in runs]
+    expected = {}
+    for kind in dict.fromkeys(kinds):
+        field = KINDS[kind]
+        members = [index for index, other in enumerate(kinds) if other == kind]
+        mean_error = float(np.abs(held_out_errors[members]).mean())
+
+        min_error = NOISE
+        if len({runs[index].group for index in members}) < MIN_GROUPS_FOR_ERROR:
+            min_error = getattr(samples[members[0]].start, field) or NOISE
+        expected[field] = max(mean_error, min_error)
+    return expected

@@ -1,9 +1,14 @@
 """Regularised least-squares fit of one speed per pool to the measured step times of a pipeline.
 
-A pipeline runs at the pace of its busiest stage, so a run shows the speed of the pool that it loads
-most. The speeds are relative to each other; what all runs share is left to `corrections`. Runs of
-one layout with different layer partitions share that layout's prediction error, so their contrasts
-weigh most. Contrasts between layouts have a smaller weight and a robust (Cauchy) loss.
+A *pool* is a cluster of identical nodes, and its speed is a factor on the predicted speed of its
+GPUs. A pipeline runs at the pace of its busiest stage, so a run reveals the speed of the pool that
+is its bottleneck. `loading_plans` proposes one such trial run per pool, and `with_fitted_speeds`
+fits the speeds to the measured runs. The speeds are relative to the fastest pool; an error that all
+runs share is left to `costs.corrections`.
+
+A *layout* here is a choice of parallelism degrees and pools. Runs of one layout with different
+layer partitions share that layout's prediction error, so the differences between them weigh most.
+Differences between layouts have a smaller weight and a robust (Cauchy) loss.
 """
 
 from collections import defaultdict
@@ -14,7 +19,7 @@ from typing import Any
 import numpy as np
 from scipy.optimize import least_squares
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
 from planner.models.heterogeneous_training.costs.corrections import (
     LARGEST_NOISE,
@@ -39,10 +44,13 @@ from planner.solvers.heterogeneous_training.search.layouts.parameters import ALO
 
 OVERLOAD = 1.45
 """A pool's trial is the best plan if the other pools were this much slower than predicted."""
-LAYOUT_ERROR, SPEED_SPREAD = 0.05, 0.5
-"""Assumed standard deviations of the logarithm of a layout's error, and of a pool's speed."""
-PROBE, LEAST_RESPONSE = 1.1, 1.04
-"""A pool's speed is known if raising it by the first factor speeds up a run by the second."""
+LAYOUT_ERROR = 0.05
+"""Assumed standard deviation of log(measured / predicted) between layouts."""
+SPEED_SPREAD = 0.5
+"""Assumed standard deviation of the logarithm of a pool's speed."""
+PROBE_SPEEDUP = 1.1
+MIN_RESPONSE = 1.04
+"""A pool's speed is known if raising it by `PROBE_SPEEDUP` speeds up some run by this factor."""
 
 Timings = dict[PipelinePlan, list[float]]
 """The measured step times of the plans of one layout."""
@@ -52,41 +60,55 @@ def loading_plans(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterat
     """Yield for each pool of unknown speed a variant of a plan, with that pool as bottleneck."""
     if len(plan.clusters) < 2:
         return
+
     failures = tuple(run for run in instance.measurements if run.out_of_memory)
     for pool in sorted(plan.clusters - instance.view.corrections.known_speeds.keys()):
-        others = dict.fromkeys(plan.clusters - {pool}, 1 / OVERLOAD)
-        clusters = at_speeds(instance.view.clusters, others)
-        supposed = varied(instance, clusters=clusters, measurements=failures)
-        same = quick_search(narrowed(supposed, pinned_fields(plan)), Run(), ALONE_STEPS)
-        # In the plan's own layout, the pool may lack the memory for more layers.
-        other = quick_search(supposed, Run(), ALONE_STEPS, same.objective / (1 + LAYOUT_ERROR))
-        if found := other.solution or same.solution:
-            yield found
+        # A search that takes the other pools for slow gives this pool too many layers.
+        other_speeds = dict.fromkeys(plan.clusters - {pool}, 1 / OVERLOAD)
+        clusters = at_speeds(instance.view.clusters, other_speeds)
+        skewed = varied(instance, clusters=clusters, measurements=failures)
+        same_layout = quick_search(narrowed(skewed, pinned_fields(plan)), Run(), ALONE_STEPS)
+
+        # In the plan's own layout, the pool may lack the memory for more layers. Another layout
+        # is taken only if it is faster by more than the error between layouts.
+        cutoff = same_layout.objective / (1 + LAYOUT_ERROR)
+        any_layout = quick_search(skewed, Run(), ALONE_STEPS, cutoff)
+
+        trial = any_layout.solution or same_layout.solution
+        if trial is not None:
+            yield trial
 
 
 def with_fitted_speeds(instance: HeterogeneousTraining) -> list[dict[str, Any]]:
-    """Return the data of the measurements, with the speeds that they show in `measured_on`.
+    """Return the instance's measurements as JSON data, with the fitted speeds in `measured_on`.
 
-    The fit starts from the uncorrected predictions, so it replaces an earlier one. Runs from before
-    a change of the instance keep what they have.
+    The fit starts from the uncorrected predictions, so it replaces an earlier fit. A run whose
+    prediction has changed since it was recorded takes no part, and is returned unchanged.
     """
-    view, current = instance.view.uncorrected, []
-    probe = varied(instance, measurements=(), training=view.training)
+    view = instance.view.uncorrected
+    without_measurements = varied(instance, measurements=(), training=view.training)
+
+    fitted_records = []  # The `measured_on` of each run that takes part.
     layouts: dict[object, Timings] = defaultdict(lambda: defaultdict(list))
-    for trial in instance.view.corrections.timed if len(view.clusters) > 1 else ():
-        plan = trial.plan
-        if trial.is_current(evaluate(probe, plan).objective.value or 0):
-            current.append(trial.on)
-            layouts[Degrees.of(plan), frozenset(plan.clusters)][plan].append(trial.seconds)
+    if len(view.clusters) > 1:
+        for trial in instance.view.corrections.timed:
+            plan = trial.plan
+            predicted = evaluate(without_measurements, plan).objective.value or 0
+            if trial.is_current(predicted):
+                fitted_records.append(trial.on)
+                layout = Degrees.of(plan), frozenset(plan.clusters)
+                layouts[layout][plan].append(trial.seconds)
+
     speeds, unknown = _fitted_speeds(view, list(layouts.values()))
-    fitted, runs = _view_at(view, speeds), list(instance.measurements)
+    fitted_view = _view_at(view, speeds)
+
+    runs = list(instance.measurements)
     for index, run in enumerate(runs):
-        if run.step_time and (on := run.measured_on) and on in current:
-            seconds = Iteration(fitted, run.plan).time if speeds else None
-            on = on.model_copy(
-                update={"speeds": speeds, "unknown": unknown, "fitted_time": seconds}
-            )
-            runs[index] = run.model_copy(update={"measured_on": on})
+        record = run.measured_on
+        if run.step_time and record and record in fitted_records:
+            seconds = Iteration(fitted_view, run.plan).time if speeds else None
+            fields = {"speeds": speeds, "unknown": unknown, "fitted_time": seconds}
+            runs[index] = run.model_copy(update={"measured_on": record.model_copy(update=fields)})
     return [run.model_dump(mode="json") for run in runs]
 
 
@@ -95,37 +117,69 @@ def _view_at(view: View, speeds: Mapping[str, float]) -> View:
 
 
 def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float], tuple[str, ...]]:
-    """Return the speeds relative to the fastest, and the pools for which no run waited."""
-    plans = [plan for runs in layouts for plan in runs]
-    layout_of = np.array([number for number, runs in enumerate(layouts) for _ in runs], int)
-    is_across, sizes = np.array([len(x.clusters) > 1 for x in plans], bool), np.bincount(layout_of)
-    if not (is_across & (sizes[layout_of] > 1)).any():
-        return {}, ()  # The errors of the layouts cannot be separated from the speeds.
+    """Return each pool's speed relative to the fastest, and the pools whose speed no run reveals.
+
+    Both are empty if the runs cannot determine the speeds, or if speeds do not explain the runs.
+    """
+    plans = [plan for timings in layouts for plan in timings]
+    layout_of = np.array([index for index, timings in enumerate(layouts) for _ in timings], int)
+    plans_per_layout = np.bincount(layout_of)
+    spans_pools = np.array([len(plan.clusters) > 1 for plan in plans], bool)
+
+    # Only several partitions of one layout separate the speeds from the error of that layout.
+    shares_layout = plans_per_layout[layout_of] > 1
+    if not (spans_pools & shares_layout).any():
+        return {}, ()
+
     pools = sorted({pool for plan in plans if len(plan.clusters) > 1 for pool in plan.clusters})
-    measured = np.array([median(times) for runs in layouts for times in runs.values()])
+    measured = np.array([median(times) for timings in layouts for times in timings.values()])
 
     def log_ratios(speeds: FloatArray) -> FloatArray:
-        supposed = _view_at(view, dict(zip(pools, speeds.tolist(), strict=True)))
-        return np.asarray(np.log(measured / [Iteration(supposed, plan).time for plan in plans]))
+        """Return log(measured / predicted) of each plan, with the pools at these speeds."""
+        scaled = _view_at(view, dict(zip(pools, speeds.tolist(), strict=True)))
+        return np.asarray(np.log(measured / [Iteration(scaled, plan).time for plan in plans]))
 
     def residuals(speeds: FloatArray) -> FloatArray:
+        """Return the terms whose squares are minimised, beginning with one for each plan."""
         ratios = log_ratios(speeds / speeds.max())
-        means = np.bincount(layout_of, ratios) / sizes
-        within = (ratios - means[layout_of]) / NOISE
-        between = (means - np.median(ratios[is_across])) / LAYOUT_ERROR
-        robust = np.sign(between) * np.sqrt(np.log1p(between**2))
-        prior = np.log(speeds / speeds.min()) / SPEED_SPREAD  # Only evidence makes a pool faster.
-        return np.concatenate([within, robust, prior, [np.log(speeds).mean()]])
+        layout_means = np.bincount(layout_of, ratios) / plans_per_layout
+        within_layouts = (ratios - layout_means[layout_of]) / NOISE
 
+        # The square of this term is the Cauchy loss log(1 + deviation^2).
+        deviations = (layout_means - np.median(ratios[spans_pools])) / LAYOUT_ERROR
+        between_layouts = np.sign(deviations) * np.sqrt(np.log1p(deviations**2))
+
+        # Without evidence from the runs, a pool is taken to be as slow as the slowest.
+        prior = np.log(speeds / speeds.min()) / SPEED_SPREAD
+
+        # The other terms depend only on ratios of speeds, so this one fixes their common scale.
+        scale = np.log(speeds).mean()
+        return np.concatenate([within_layouts, between_layouts, prior, [scale]])
+
+    # Each evaluation simulates all plans, so the tolerances are coarse; they are tuning values.
     start = np.ones(len(pools))
     fit = least_squares(residuals, start, bounds=(0.1, 10), diff_step=0.01, xtol=2e-3, max_nfev=12)
     speeds = fit.x / fit.x.max()
     ratios = log_ratios(speeds)
-    inside = np.exp(np.median(ratios[~is_across])) if not is_across.all() else SLOWEST_UNTUNED
-    has_slow_link = np.exp(np.median(ratios[is_across])) > SLOW_LINK * inside
-    if has_slow_link or NOISE * np.abs(fit.fun[: len(plans)]).max() > LARGEST_NOISE:
+
+    # Reject the fit if the link is to blame, or if a run differs from its layout beyond noise.
+    largest_misfit = NOISE * np.abs(fit.fun[: len(plans)]).max()
+    if _suggests_slow_link(ratios, spans_pools) or largest_misfit > LARGEST_NOISE:
         return {}, ()
-    probes = np.where(np.eye(len(pools)), PROBE * speeds, speeds)
-    is_known = np.exp([(log_ratios(probe) - ratios).max() for probe in probes]) >= LEAST_RESPONSE
-    unknown = tuple(pools[at] for at in np.flatnonzero(~is_known))
+
+    # Speed up one pool at a time: if no run responds, that pool was never the bottleneck.
+    probes = np.where(np.eye(len(pools)), PROBE_SPEEDUP * speeds, speeds)  # [probed pool, pool]
+    responses = np.exp([(log_ratios(probe) - ratios).max() for probe in probes])
+    is_known = responses >= MIN_RESPONSE
+    unknown = tuple(pools[index] for index in np.flatnonzero(~is_known))
     return dict(zip(pools, speeds.round(3).tolist(), strict=True)), unknown
+
+
+def _suggests_slow_link(log_ratios: FloatArray, spans_pools: BoolArray) -> bool:
+    """Return whether runs across pools exceed their predictions far more than runs within one."""
+    ratio_within = SLOWEST_UNTUNED  # The usual worst case, if no run stays within a pool.
+    if not spans_pools.all():
+        ratio_within = np.exp(np.median(log_ratios[~spans_pools]))
+
+    ratio_across = np.exp(np.median(log_ratios[spans_pools]))
+    return bool(ratio_across > SLOW_LINK * ratio_within)

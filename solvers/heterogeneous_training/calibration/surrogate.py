@@ -1,7 +1,11 @@
 """Vectorised surrogate of a run's time and memory, as functions of the calibration constants.
 
-It evaluates many sets of constants at once, for finite differences. The layers use the evaluator's
-formulas. Only the schedule is replaced by a closed form, whose offset `constants` corrects.
+The regression in `constants` needs finite differences, so the surrogate evaluates many sets of
+constants at once. The costs of the layers come from the evaluator's formulas. Only the simulation
+of the pipeline schedule is replaced by a closed form, whose offset the regression corrects.
+
+A *part* of the model is a kind of layer, the embedding, or the output layer. In the shapes below,
+the axis `set` runs over the sets of constants.
 """
 
 from collections.abc import Mapping
@@ -16,72 +20,97 @@ from planner.models.costs.pricing import model_costs, reserved_bytes
 from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS, Rings
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
+_EMBEDDING = -2
+_OUTPUT = -1
+"""The last two parts, which follow the kinds of layers."""
+
 
 class Estimate(NamedTuple):
-    """One entry per set of constants."""
+    """The predictions for a run, each with one entry per set of constants."""
 
     seconds: FloatArray
     allocated: FloatArray
+    """Peak bytes that tensors take on the fullest GPU."""
     reserved: FloatArray
+    """Peak bytes that PyTorch's allocator reserves there."""
 
 
 class RunSurrogate:
-    """A plan on one cluster whose stages differ only in their layers."""
+    """The surrogate of one simulated plan on one cluster, whose stages differ only in layers."""
 
     def __init__(self, iteration: Iteration) -> None:
         view = iteration.view
         stages = len(iteration.stages)
         self._iteration = iteration
-        self._fit = view.constants[0]
+        self._calibration = view.constants[0]
         self._layout = iteration.layouts[0]
         rings = view.prices.rings(self._layout, iteration.places[0], iteration.sharing[0])
         self._rings = rings or NO_RINGS
-        kinds = view.prices.kinds
-        # [stage, part]: how often a stage has each kind of layer, the embedding and the output.
-        self._counts = np.zeros((stages, kinds.max() + 3))
+
+        # How often each stage holds each part, as [stage, part].
+        kind_of_layer = view.prices.kinds
+        kind_count = kind_of_layer.max() + 1
+        self._part_counts = np.zeros((stages, kind_count + 2))
         for chunk, (first, end) in enumerate(iteration.spans):
-            np.add.at(self._counts[chunk % stages], kinds[first:end], 1)
-        self._counts[0, -2] = self._counts[-1, -1] = 1
-        self._memory = np.array([[stage.memory] for stage in iteration.stages])
-        self._buffers = view.prices.costs(0, self._layout, self._rings).output.buffers
+            np.add.at(self._part_counts[chunk % stages], kind_of_layer[first:end], 1)
+        self._part_counts[0, _EMBEDDING] = 1
+        self._part_counts[-1, _OUTPUT] = 1
+
+        # Values at the run's own constants; the arrays are columns, to broadcast over the sets.
+        self._stage_memory = np.array([[stage.memory] for stage in iteration.stages])
+        self._output_buffers = view.prices.costs(0, self._layout, self._rings).output.buffers
         self._transfer_times = np.array(
-            [[each.busy] for each in iteration.boundaries[: stages - 1]]
+            [[boundary.busy] for boundary in iteration.boundaries[: stages - 1]]
         )
 
     def estimate(self, constants: Mapping[str, FloatArray]) -> Estimate:
-        """Return the estimates for `constants`, which replace those of the run's calibration."""
+        """Return the estimates; `constants` maps fields of the calibration to a value per set."""
         view = self._iteration.view
         layout = self._layout
-        fit = self._fit.model_copy(update=constants)
-        slower = self._fit.link_efficiency / fit.link_efficiency
+        calibration = self._calibration.model_copy(update=constants)
+
+        # The link efficiency applies only to the collectives (rings) that use no NICs.
+        link_slowdown = self._calibration.link_efficiency / calibration.link_efficiency
         rings = Rings._make(
-            ring if ring.uses_nics else Ring(ring.latency, ring.per_byte * slower)
+            ring if ring.uses_nics else Ring(ring.latency, ring.per_byte * link_slowdown)
             for ring in self._rings
         )
-        device = Device.of(view.clusters[0].gpu, fit)
+        device = Device.of(view.clusters[0].gpu, calibration)
         links = view.prices.links(0, rings)
         costs = model_costs(view.transformer, view.prices.sequence, layout, device, links)
         parts = (*costs.layers, costs.embedding, costs.output)
-        zero = np.zeros_like(slower)
-        work = self._counts @ [zero + part.forward + part.backward for part in parts]
-        work += 2 * layout.interleave * costs.handoff
-        tail = self._counts[0] @ [zero + part.sync + part.update for part in parts]
-        handling = costs.sent / layout.tensor * fit.send_time / 1e9
-        seconds = self._schedule(work, handling) + tail + costs.sync_latency
-        more_logits = self._counts[:, -1:] * (zero + costs.output.buffers - self._buffers)
-        allocated = (self._memory + more_logits).max(axis=0)
-        return Estimate(seconds, allocated, reserved_bytes(allocated, fit))
+        zero = np.zeros_like(link_slowdown)  # Adding it gives a scalar cost one entry per set.
 
-    def _schedule(self, work: FloatArray, handling: FloatArray) -> FloatArray:
-        """Return the seconds of all passes, from those of each stage per micro-batch."""
+        # Seconds of each stage per micro-batch, as [stage, set]. Each chunk has two passes.
+        work = self._part_counts @ [zero + part.forward + part.backward for part in parts]
+        work += 2 * layout.interleave * costs.handoff
+
+        # The first stage has the last backward pass, so its gradient sync and update come last.
+        closing = self._part_counts[0] @ [zero + part.sync + part.update for part in parts]
+        send_overhead = costs.sent / layout.tensor * calibration.send_time / 1e9
+        seconds = self._schedule_time(work, send_overhead) + closing + costs.sync_latency
+
+        # Of the simulated memory, only the buffers of the output layer (the logits) are varied.
+        buffer_change = zero + costs.output.buffers - self._output_buffers
+        memory = self._stage_memory + self._part_counts[:, _OUTPUT:] * buffer_change
+        allocated = memory.max(axis=0)
+        return Estimate(seconds, allocated, reserved_bytes(allocated, calibration))
+
+    def _schedule_time(self, work: FloatArray, send_overhead: FloatArray) -> FloatArray:
+        """Return the seconds of all passes: micro-batches x slowest stage + pipeline bubble.
+
+        `work` is `[stage, set]`, and `send_overhead` the seconds that each transfer adds.
+        """
         iteration = self._iteration
         if len(work) == 1:
             return np.asarray(iteration.batches * work[0])
+
         chunks = self._layout.interleave
-        sends = self._transfer_times + handling
-        ramp = (work.sum(axis=0) - work.max(axis=0)) / chunks + 2 * sends.sum(axis=0)
-        if iteration.view.blocks_sends(chunks):
+        sends = self._transfer_times + send_overhead  # [boundary, set]
+        bubble = (work.sum(axis=0) - work.max(axis=0)) / chunks + 2 * sends.sum(axis=0)
+
+        if iteration.view.blocks_sends(chunks):  # Both neighbours wait for each transfer.
             work = work.copy()
             work[:-1] += sends
             work[1:] += sends
-        return np.asarray(iteration.batches * work.max(axis=0) + ramp)
+        return np.asarray(iteration.batches * work.max(axis=0) + bubble)

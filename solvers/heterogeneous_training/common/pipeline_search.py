@@ -19,15 +19,19 @@ class PipelineSearch(Incumbent[PipelinePlan]):
         # exact optimum under the default gap.
         gap = 0.999 * run.budget.gap if run.budget.gap > Budget().gap else 0.0
         super().__init__(gap=gap, tolerance=TIE, report=self.report)
-        self.instance, self.view, self.run = instance, instance.view, run
+
+        self.instance = instance
+        self.view = instance.view
+        self.run = run
         self.certificate: Certificate | None = None
         self.stopped_by: StopReason | None = None
         self.soft_deadline = run
         """The part of the run after which the search stops as soon as it has a plan."""
 
     def tick(self) -> None:
-        """Raise `StoppedError` when the run is over, or with a plan at the soft deadline."""
-        if (reason := self.run.stopping()) or (self.solution and self.soft_deadline.stopping()):
+        """Raise `StoppedError` if the run is over, or if a plan exists at the soft deadline."""
+        reason = self.run.stopping()
+        if reason or (self.solution and self.soft_deadline.stopping()):
             self.stopped_by = reason or "time"
             raise StoppedError
 

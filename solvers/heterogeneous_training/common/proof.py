@@ -1,7 +1,11 @@
 """Certification of a search's lower bound, within a budget for its verification.
 
-The verifier's enumeration is run on the bound. If that takes too many steps, bisection finds a
-weaker bound that it can confirm, and the full one is returned as solver-reported.
+A `WorkCertificate` claims a weak bound that is cheap to recompute, such as total work over total
+capacity. An `ExhaustionCertificate` claims a stronger one, which the verifier confirms by
+enumerating all plans that could be faster. That may take too long, so `certify_bound` first runs
+the same enumeration itself, and certifies only a value for which it finishes.
+
+Effort is counted in steps of about a microsecond, so that it does not depend on the machine.
 """
 
 import contextlib
@@ -24,7 +28,10 @@ from planner.solvers.incumbent import Incumbent
 TIE = 2e-10
 """Plans whose times differ by less than this share are equally fast."""
 CHECK_STEPS = 10 * STEPS_PER_SECOND
-"""For a bound that closes the gap, where there is no time limit; a fifth of it for any other."""
+"""The verification effort that a certificate may need, if the run has no time limit."""
+_SHORT_SHARE = 0.2
+"""The share of that effort for a bound that leaves a gap; a tuning value."""
+_BISECTIONS = 3
 
 
 class WorkBoundIncumbent(Incumbent[Plan]):
@@ -50,38 +57,60 @@ class WorkBoundIncumbent(Incumbent[Plan]):
 def certify_bound(
     instance: HeterogeneousTraining, answer: Answer, verified: float, bound: float, run: Run
 ) -> Answer:
-    """Return the answer with its certified bound raised from `verified` towards `bound`."""
+    """Return the answer with its certified bound raised from `verified` towards `bound`.
+
+    If `bound` takes too long to verify, bisection finds a weaker value that can be certified, and
+    `bound` is returned beside it as a solver-reported bound.
+
+    Parameters
+    ----------
+    answer
+        The best plan, with the certificate that it already has.
+    verified
+        The seconds that this certificate proves.
+    bound
+        The seconds that the search has proved; infinite if it found that no plan exists.
+    """
     if bound <= verified:
         return answer
-    seconds_left = run.remaining()
-    max_steps = (
-        CHECK_STEPS
-        if seconds_left is None
-        else min(0.25 * seconds_left * STEPS_PER_SECOND, MAX_STEPS / 2)
-    )
-    part, value, high = run.part(0.5), bound, bound
-    closes_gap = bound * (1 + max(run.budget.gap, 1e-6)) >= (answer.objective or math.inf)
 
+    max_steps: float = CHECK_STEPS
+    seconds_left = run.remaining()
+    if seconds_left is not None:
+        max_steps = min(0.25 * seconds_left * STEPS_PER_SECOND, MAX_STEPS / 2)
+    proof_run = run.part(0.5)  # The planner's own verification needs the other half.
+
+    # The share of `max_steps` for each attempt. An infinite bound cannot be bisected.
+    closes_gap = bound * (1 + max(run.budget.gap, 1e-6)) >= (answer.objective or math.inf)
+    shares = [1.0]
+    if bound < math.inf:
+        shares = [1.0 if closes_gap else _SHORT_SHARE] + [_SHORT_SHARE] * _BISECTIONS
+
+    value = bound
+    too_hard = bound  # The lowest value whose enumeration did not finish.
     with contextlib.suppress(StoppedError):
-        for share in (1 if closes_gap else 0.2, 0.2, 0.2, 0.2) if bound < math.inf else (1,):
+        for share in shares:
+            effort = Effort(share * max_steps, proof_run.check)
             try:
-                # A faster plan is a defect of the method, which the planner's check will name.
-                has_faster(instance, value, effort := Effort(share * max_steps, part.check))
+                # Only the effort matters here. A faster plan would be a defect of the search,
+                # which the planner's verification will report.
+                has_faster(instance, value, effort)
             except SpentError:
-                high = value
+                too_hard = value
             else:
                 claim = value if value < math.inf else None
-                proof = ExhaustionCertificate(value=claim, steps=effort.steps)
-                answer = replace(answer, certificate=proof, infeasible=claim is None)
+                certificate = ExhaustionCertificate(value=claim, steps=effort.steps)
+                answer = replace(answer, certificate=certificate, infeasible=claim is None)
                 verified = value
                 if value == bound:
                     return answer
-            value = (verified + high) / 2
+            value = (verified + too_hard) / 2
+
     answer = replace(
         answer,
         solver="the dynamic program",
         solver_scope=SCOPE if instance.clusters else None,
-        stopped_by=answer.stopped_by or part.stopping(),
+        stopped_by=answer.stopped_by or proof_run.stopping(),
     )
     if bound < math.inf:
         return replace(answer, solver_bound=bound)

@@ -1,7 +1,12 @@
 """The `Builder` of `planner.formulate`: an integer program for the degrees of a given plan.
 
-It selects `layer_partition` under cost model 2 and `stage_assignment` for per-layer costs, and
-states the program's public variables, its scope and its accuracy.
+The user gives a plan `around`, whose parallelism degrees stay fixed. Under cost model 2, its GPUs
+stay fixed too, and the program (`layer_partition`) chooses the layers of each stage. With tables of
+per-layer costs, the program (`stage_assignment`) chooses both GPUs and layers.
+
+This module wraps either program as a `Formulation`. That names the variables which users may
+constrain, says in `scope` which plans the program covers and in `accuracy` whether its objective is
+their exact time, and decodes a solution into a plan. PuLP is imported only when it is needed.
 """
 
 import contextlib
@@ -40,26 +45,28 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     from planner.solvers.heterogeneous_training.formulation.layer_partition import partition_ilp
     from planner.solvers.heterogeneous_training.formulation.schedule import FULL
 
-    extras = [stage.extra_warmup for stage in around.stages]
+    extra_warmup = [stage.extra_warmup for stage in around.stages]
     degrees = Degrees.of(around)
     if "recompute" in view.search.per_stage:
         degrees = degrees._replace(recomputes=tuple(view.recomputes))
-    pipeline = PipelineFactory(view).build(degrees, view.places(around), extras)
+    pipeline = PipelineFactory(view).build(degrees, view.places(around), extra_warmup)
     if pipeline is None:
         raise CapabilityError("the stages of `around` are outside the search space")
     program = partition_ilp(pipeline, FULL)
-    stages = list(enumerate(program.has_layers))
-    has_layers = {
-        (stage, count): pick for stage, candidates in stages for count, pick in candidates.items()
-    }
-    layers = {
-        stage: lpSum(count * pick for count, pick in candidates.items())
-        for stage, candidates in stages
-    }
+
+    # The public variables: a binary per stage and layer count, and each stage's layer count.
+    has_layers = {}
+    layers = {}
+    for stage, binaries in enumerate(program.has_layers):
+        for count, binary in binaries.items():
+            has_layers[stage, count] = binary
+        layers[stage] = lpSum(count * binary for count, binary in binaries.items())
+
     scope = "the layers of each stage, for the degrees, GPUs and warm-up of one plan"
-    estimates = list(filter(None, [program.estimate, program.schedule.estimate]))
+    approximations = [reason for reason in (program.estimate, program.schedule.estimate) if reason]
     if view.corrections.ran:
-        estimates.append("measured plans are priced as untried ones")
+        approximations.append("measured plans are priced as untried ones")
+
     return Formulation(
         library="pulp",
         model=program.problem,
@@ -67,8 +74,8 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         objective="iteration_time",
         unit="s",
         scale=program.schedule.unit,
-        accuracy="approximation" if estimates else "exact",
-        scope="; ".join([scope, *estimates]),
+        accuracy="approximation" if approximations else "exact",
+        scope="; ".join([scope, *approximations]),
         decode=lambda _: pipeline.plan(np.array(chosen_layers(program))),
         agreement=partial(_partition_agreement, program.problem, has_layers),
     )
@@ -77,13 +84,17 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
 def _partition_agreement(
     problem: Any, has_layers: dict[tuple[int, int], Any], plan: PipelinePlan
 ) -> Agreement:
-    """Return the negative squared distance from a plan's layers, which spreads those that move."""
+    """Return an objective that is highest at a plan's layer counts, to derive a MIP start.
+
+    It is the negative squared distance, so layers that must move are spread over several stages.
+    """
     weights = [
-        (pick, -((count - plan.stages[stage].layers) ** 2))
-        for (stage, count), pick in has_layers.items()
+        (binary, -((count - plan.stages[stage].layers) ** 2))
+        for (stage, count), binary in has_layers.items()
     ]
     names = (row.name for row in problem.constraints())
-    return Agreement(weights, {name for name in names if name.startswith("precedence_")})
+    timing_rows = {name for name in names if name.startswith("precedence_")}
+    return Agreement(weights, timing_rows)
 
 
 def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
@@ -100,22 +111,28 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     program = stage_assignment_ilp(graph, [stage.extra_warmup for stage in around.stages], FULL)
     if not all(program.picks):
         raise CapabilityError("no stage fits with the warm-up of `around`; give another plan")
-    picks: dict[tuple[Any, ...], Any] = {}
-    layers: dict[int, list[Any]] = defaultdict(list)
-    hosted: dict[tuple[int, str], list[Any]] = defaultdict(list)
+
+    # Each binary picks one candidate for a stage: some GPUs, and a range of layers. It gets a
+    # readable name, and is a term of the public variables `layers` and `on_cluster`.
+    binary_by_name: dict[tuple[Any, ...], Any] = {}
+    layer_terms: dict[int, list[Any]] = defaultdict(list)
+    cluster_terms: dict[tuple[int, str], list[Any]] = defaultdict(list)
     for stage, (candidates, binaries) in enumerate(zip(program.stages, program.picks, strict=True)):
         for index, binary in enumerate(binaries):
-            parts = graph.tables.graph.states[candidates.state[index]].place.parts
-            clusters = [view.clusters[part.cluster].name for part in parts]
+            place = graph.tables.graph.states[candidates.state[index]].place
+            clusters = [view.clusters[part.cluster].name for part in place.parts]
             first, end = int(candidates.start[index]), int(candidates.end[index])
-            picks[stage, ".".join(clusters), first, end, index] = binary
-            layers[stage].append((end - first) * binary)
+
+            binary_by_name[stage, ".".join(clusters), first, end, index] = binary
+            layer_terms[stage].append((end - first) * binary)
             for name in clusters:
-                hosted[stage, name].append(binary)
-    name_variables({"stage": picks})
+                cluster_terms[stage, name].append(binary)
+    name_variables({"stage": binary_by_name})
+
     scope = f"the layers and contiguously placed GPUs of each stage, for {graph.config}"
     if view.search.extra_warmup:
         scope += " and the warm-up of one plan"
+
     accuracy: Accuracy = "exact"
     if not is_contiguous_placement(view, view.places(around)):
         accuracy = "restriction"
@@ -123,14 +140,15 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     if program.schedule.estimate:
         accuracy = "approximation"
         scope += f"; {program.schedule.estimate}"
+
     return Formulation(
         library="pulp",
         model=program.problem,
         variables={
-            "layers": {stage: lpSum(terms) for stage, terms in layers.items()},
+            "layers": {stage: lpSum(terms) for stage, terms in layer_terms.items()},
             "on_cluster": {
-                (stage, cluster.name): lpSum(hosted[stage, cluster.name])
-                for stage in layers
+                (stage, cluster.name): lpSum(cluster_terms[stage, cluster.name])
+                for stage in layer_terms
                 for cluster in view.clusters
             },
         },
@@ -148,19 +166,20 @@ def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:
     for bound, config in bounded_configurations(view):
         if not _has_configuration(around, config):
             continue
-        with contextlib.suppress(SpentError):
+
+        with contextlib.suppress(SpentError):  # Raised if the graph is too large to build.
             graph = StageGraphBuilder(view).below(config, _CUTOFF_FACTOR * bound)
             if not graph.has_plans:
                 continue
-            if (
-                graph.size + sum(len(crossing.busy) for crossing in graph.crossings)
-                <= MOST_VARIABLES
-            ):
+            boundary_count = sum(len(boundaries.busy) for boundaries in graph.crossings)
+            if graph.size + boundary_count <= MOST_VARIABLES:
                 return graph
+
         raise CapabilityError(
             f"the model for {config} would have more than {MOST_VARIABLES:,} variables; give a "
             "plan with fewer stages as `around`, or use fewer clusters"
         )
+
     if not is_contiguous_placement(view, view.places(around)):
         raise CapabilityError(
             "the model places stages contiguously, and no such placement fits the degrees of this "
@@ -170,6 +189,7 @@ def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:
 
 
 def _has_configuration(plan: PipelinePlan, config: Configuration) -> bool:
+    """Return whether a plan has the degrees, and one of the recomputations, of a configuration."""
     return (
         (plan.data, plan.micro_batch, plan.interleave, plan.sharded_optimizer, len(plan.stages))
         == (config.data, config.micro_batch, config.interleave, config.sharded, config.stages)
@@ -179,6 +199,7 @@ def _has_configuration(plan: PipelinePlan, config: Configuration) -> bool:
 
 
 def _why_no_program(instance: HeterogeneousTraining) -> str | None:
+    """Return why an instance has no integer program, or `None` if it has one."""
     if not instance.clusters:
         return "`graph` and `scattered` have no integer program; describe the GPUs as `clusters`"
     if instance.sailor_network:
@@ -192,8 +213,10 @@ def _why_no_program(instance: HeterogeneousTraining) -> str | None:
 def _formulate(instance: HeterogeneousTraining, around: Plan) -> Formulation:
     if not isinstance(around, PipelinePlan) or evaluate(instance, around).objective.value is None:
         raise CapabilityError("`around` must be a pipeline plan that this instance can evaluate")
-    build = layout_formulation if instance.view.costs.prices_layouts else per_layer_formulation
-    return build(instance.view, around)
+
+    if instance.view.costs.prices_layouts:
+        return layout_formulation(instance.view, around)
+    return per_layer_formulation(instance.view, around)
 
 
 LINEAR = Builder(build=_formulate, refuses=_why_no_program, needs_plan=lambda instance: True)

@@ -1,4 +1,13 @@
-"""The data of `stage_assignment`: the candidate stages and boundaries, and their durations."""
+"""The data of the integer program `stage_assignment`: its alternatives and their durations.
+
+A *candidate* for a pipeline stage is a set of GPUs (numbered as a placement `state`) with the
+layers from `start` to before `end`. A *boundary* is a possible transfer between two consecutive
+stages: it occupies the link for `busy` seconds, and arrives after a further `delay`. The
+`StageGraph` lists both, as tables with one array per field, and the program has a binary for each.
+
+The *extra warm-up* of a stage is the number of forward passes, beyond those of standard 1F1B, that
+it makes before its first backward pass.
+"""
 
 from collections.abc import Sequence
 from itertools import product
@@ -17,64 +26,82 @@ from planner.solvers.heterogeneous_training.formulation.durations import Duratio
 
 
 def with_warmup(
-    graph: StageGraph, extras: Sequence[int]
+    graph: StageGraph, extra_warmup: Sequence[int]
 ) -> tuple[list[IntArray], list[Candidates]]:
-    """Return each stage's candidates with a given extra warm-up, after their rows in the graph."""
-    rows = [
-        np.flatnonzero(candidates.extra == extra)
-        for candidates, extra in zip(graph.stages, extras, strict=True)
-    ]
-    stages = [
-        Candidates._make(column[kept] for column in candidates)
-        for candidates, kept in zip(graph.stages, rows, strict=True)
-    ]
-    return rows, stages
+    """Select each stage's candidates with the given extra warm-up.
+
+    Returns their row numbers in the graph's table of each stage, and the selected tables.
+    """
+    rows_by_stage = []
+    selected = []
+    for candidates, extra in zip(graph.stages, extra_warmup, strict=True):
+        rows = np.flatnonzero(candidates.extra == extra)
+        rows_by_stage.append(rows)
+        selected.append(Candidates._make(column[rows] for column in candidates))
+    return rows_by_stage, selected
 
 
 def wraparound(graph: StageGraph, stages: list[Candidates]) -> Boundaries:
     """Return the boundaries from the last stage to the first, which interleaving crosses."""
-    pairs = product(np.unique(stages[-1].state).tolist(), np.unique(stages[0].state).tolist())
-    edges = np.array([(*pair, *graph.tables.graph.send(*pair)) for pair in pairs])
-    edges = edges[np.isfinite(edges).all(axis=1)]
+    placements = graph.tables.graph
+    senders = np.unique(stages[-1].state).tolist()
+    receivers = np.unique(stages[0].state).tolist()
 
-    layers = np.full(len(edges), graph.tables.view.layers)
+    # One row per pair of placements: sender, receiver, and the three cost terms of a send.
+    # Its latency is infinite if no network joins the two.
+    edges = np.array([(*pair, *placements.send(*pair)) for pair in product(senders, receivers)])
+    edges = edges[np.isfinite(edges).all(axis=1)]
     source, target = edges[:, :2].astype(np.int64).T
-    return Boundaries(source, target, *graph.paths.boundary(len(stages) - 1, edges, layers))
+
+    # Only equal layers are interleaved, so the last layer's output has the size of any other.
+    end_layer = np.full(len(edges), graph.tables.view.layers)
+    busy, delay = graph.paths.boundary(len(stages) - 1, edges, end_layer)
+    return Boundaries(source, target, busy, delay)
 
 
 def candidate_durations(
     graph: StageGraph,
     stages: list[tuple[Candidates, list[Any]]],
     boundaries: list[tuple[Boundaries, list[Any]]],
-    extras: Sequence[int],
+    extra_warmup: Sequence[int],
 ) -> Durations:
-    """Return the durations of passes and transfers; each candidate comes with its binary."""
-    tables, chunks = graph.tables, graph.config.interleave
-    forward, backward = [], []
-    starts = [candidates.start for candidates, _ in stages]
-    for turn in range(chunks):
-        for index, (candidates, picks) in enumerate(stages):
-            # Only equal layers are interleaved, so a chunk costs the same wherever it lies.
-            layers = candidates.end - candidates.start
-            end = starts[index] + (layers + chunks - 1 - turn) // chunks
-            forward_times, backward_times, *_ = tables.seconds(
-                candidates.recompute, tables.graph.kind[candidates.state], starts[index], end
-            )
-            forward.append(Duration(forward_times.tolist(), picks))
-            backward.append(Duration(backward_times.tolist(), picks))
-            starts[index] = end
+    """Return the durations of passes and transfers, as functions of the program's binaries.
 
-    if chunks > 1:
+    `stages` and `boundaries` pair each table with its binaries, one per row. An interleaved stage
+    runs several chunks of layers, one in each turn of a micro-batch through the pipeline.
+    """
+    tables = graph.tables
+    chunks = graph.config.interleave
+
+    forward, backward = [], []
+    chunk_starts = [candidates.start for candidates, _ in stages]
+    for turn in range(chunks):
+        for stage, (candidates, binaries) in enumerate(stages):
+            # A stage's layers are split evenly into chunks. Only equal layers are interleaved, so
+            # a chunk costs the same wherever it lies in the model.
+            layers = candidates.end - candidates.start
+            chunk_end = chunk_starts[stage] + (layers + chunks - 1 - turn) // chunks
+            gpu_kind = tables.graph.kind[candidates.state]
+            forward_times, backward_times, *_ = tables.seconds(
+                candidates.recompute, gpu_kind, chunk_starts[stage], chunk_end
+            )
+            forward.append(Duration(forward_times.tolist(), binaries))
+            backward.append(Duration(backward_times.tolist(), binaries))
+            chunk_starts[stage] = chunk_end
+
+    if chunks > 1:  # Every turn crosses all boundaries, except that the last does not wrap around.
         boundaries = (boundaries * chunks)[:-1]
-    depths = usual_depth(np.arange(len(extras)), len(extras), chunks) + extras
+
+    stage_count = len(extra_warmup)
+    depths = usual_depth(np.arange(stage_count), stage_count, chunks) + extra_warmup
     return Durations(
         forward=forward,
         backward=backward,
-        busy=[Duration(arcs.busy.tolist(), joins) for arcs, joins in boundaries],
-        delay=[Duration(arcs.delay.tolist(), joins) for arcs, joins in boundaries],
+        busy=[Duration(table.busy.tolist(), binaries) for table, binaries in boundaries],
+        delay=[Duration(table.delay.tolist(), binaries) for table, binaries in boundaries],
         closing=[
-            Duration((candidates.sync + candidates.update).tolist(), picks)
-            for candidates, picks in stages
+            Duration((candidates.sync + candidates.update).tolist(), binaries)
+            for candidates, binaries in stages
         ],
         depths=tuple(depths.tolist()),
         batches=tables.batches,

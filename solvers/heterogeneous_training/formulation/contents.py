@@ -1,6 +1,9 @@
-"""The data of `layer_partition`: the contents of each stage, enumerated and priced.
+"""The data of the integer program `layer_partition`: the ways to fill each stage, and their costs.
 
-A content is the number of layers of each kind in each chunk of a stage.
+Layers of the same *kind*, such as dense or MoE, cost the same. A pipeline stage runs one *chunk* of
+consecutive layers in each *turn* of a micro-batch through the pipeline; there are several turns
+only with interleaving. A *content* of a stage is its number of layers of each kind in each chunk,
+which determines its time and memory. The program has a binary for each content that fits.
 """
 
 from itertools import product
@@ -20,58 +23,73 @@ class Contents(NamedTuple):
     """The contents of one stage that fit into its memory, by ascending number of layers."""
 
     layers: IntArray
+    """The total number of layers of each content."""
     kinds: FloatArray
     """The layers of each kind, as `[turn, content, kind]`."""
     costs: StageCosts
+    """The costs of each content on every stage; only this stage's entries are used."""
 
 
 def fitting_contents(
     pipeline: PlacedPipeline, max_contents: int
 ) -> tuple[list[Contents], str | None]:
-    """Return the contents of each stage, and why their costs are not exact, if they are not."""
-    enumerated, estimate = _enumerate(pipeline, max_contents)
+    """Return the contents of each stage, and why their costs are approximate (`None` if exact).
+
+    Beyond `max_contents` contents in all, every layer is priced as the mean layer of the model.
+    """
+    counts_by_stage, approximation = _enumerate_contents(pipeline, max_contents)
+
     contents = []
-    for stage, counts in enumerate(enumerated):
+    for stage, counts in enumerate(counts_by_stage):
         layers = counts.sum(axis=(1, 2)).round().astype(int)
         kinds = counts.swapaxes(0, 1)
+
+        # `chunk_costs` prices whole pipelines, so every stage is given the same content.
         costs = pipeline.chunk_costs(kinds[:, None].repeat(pipeline.stages, axis=1))
         fits = costs.overflow[stage] <= 0
         contents.append(Contents(layers[fits], kinds[:, fits], costs.take(fits)))
-    return contents, estimate
+    return contents, approximation
 
 
-def _enumerate(pipeline: PlacedPipeline, max_contents: int) -> tuple[list[FloatArray], str | None]:
-    """Return each stage's counts as `[content, turn, kind]`, and why they are not exact."""
-    spare = max(pipeline.view.layers - pipeline.min_layers.sum(), 0)
-    sizes = pipeline.chunk_sizes(pipeline.min_layers + np.arange(spare + 1)[:, None])
-    sizes = sizes.transpose(1, 2, 0)  # `[stage, number of layers, turn]`
-    windows = [np.unique(each, axis=0) for each in pipeline.windows]
-    ways = np.array([len(each) for each in windows], float)
+def _enumerate_contents(
+    pipeline: PlacedPipeline, max_contents: int
+) -> tuple[list[FloatArray], str | None]:
+    """Return each stage's contents as `[content, turn, kind]`, and why they are approximate."""
+    # A stage has its minimum of layers, plus up to all the layers that no stage requires.
+    spare_layers = max(pipeline.view.layers - pipeline.min_layers.sum(), 0)
+    layer_counts = pipeline.min_layers + np.arange(spare_layers + 1)[:, None]
+    chunk_sizes = pipeline.chunk_sizes(layer_counts).transpose(1, 2, 0)  # [stage, count, turn]
 
-    estimate = None
-    if ways[sizes].prod(axis=2).sum() > max_contents and ways.max() > 1:
+    # mixes[n] has the distinct kind counts of any n consecutive layers, as [mix, kind].
+    mixes = [np.unique(windows, axis=0) for windows in pipeline.windows]
+    mix_counts = np.array([len(mixes_of_size) for mixes_of_size in mixes], float)
+    content_count = mix_counts[chunk_sizes].prod(axis=2).sum()
+
+    approximation = None
+    if content_count > max_contents and mix_counts.max() > 1:
         mean_layer = pipeline.kind_prefix_sums[-1:] / pipeline.view.layers
-        windows = [size * mean_layer for size in range(len(windows))]
-        estimate = (
+        mixes = [size * mean_layer for size in range(len(mixes))]
+        approximation = (
             "time and memory are those of the mean layer, as there are more than "
             f"{max_contents:,} ways to fill the stages with unequal layers"
         )
 
-    contents = []
-    for stage_sizes in sizes:
-        kinds = np.array(
-            [each for row in stage_sizes for each in product(*(windows[n] for n in row))]
-        )
-        contents.append(kinds)
-    return contents, estimate
+    # A content combines one mix for each chunk.
+    contents_by_stage = []
+    for stage_sizes in chunk_sizes:
+        contents: list[tuple[FloatArray, ...]] = []
+        for sizes in stage_sizes:
+            contents.extend(product(*(mixes[size] for size in sizes)))
+        contents_by_stage.append(np.array(contents))
+    return contents_by_stage, approximation
 
 
 def content_durations(
     pipeline: PlacedPipeline, contents: list[Contents], binaries: list[list[Any]]
 ) -> Durations:
     """Return the durations of passes and transfers, given a binary for each content of a stage."""
-    chunks = list(np.ndindex(pipeline.chunks, pipeline.stages))
-    costs = [each.costs for each in contents]
+    chunks = list(np.ndindex(pipeline.chunks, pipeline.stages))  # (turn, stage) in model order.
+    costs = [stage_contents.costs for stage_contents in contents]
     return Durations(
         forward=[
             Duration(costs[stage].forward[turn, stage], binaries[stage]) for turn, stage in chunks
@@ -79,10 +97,11 @@ def content_durations(
         backward=[
             Duration(costs[stage].backward[turn, stage], binaries[stage]) for turn, stage in chunks
         ],
+        # Transfers take the same time whatever the contents are.
         busy=[Duration([pipeline.busy[stage]]) for _, stage in chunks[:-1]],
         delay=[Duration([pipeline.delay[stage]]) for _, stage in chunks[:-1]],
         closing=[
-            Duration(each.closing[stage], binaries[stage]) for stage, each in enumerate(costs)
+            Duration(costs[stage].closing[stage], binaries[stage]) for stage in range(len(costs))
         ],
         depths=tuple(pipeline.depths.tolist()),
         batches=pipeline.batches,

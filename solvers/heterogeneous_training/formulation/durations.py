@@ -7,27 +7,32 @@ from planner.models.base.arrays import FloatArray
 
 
 class Duration(NamedTuple):
-    """The seconds of some alternatives, and the binaries of which exactly one is set."""
+    """The duration sum_a seconds[a] binaries[a], where exactly one alternative a is chosen.
+
+    A constant duration has one alternative, and the number 1 in place of a binary.
+    """
 
     seconds: Sequence[float] | FloatArray
     binaries: Sequence[Any] = (1,)
 
 
 class Durations(NamedTuple):
-    """What a schedule depends on. Chunks are in the model's order, chunk c on stage c mod p."""
+    """The input of a 1F1B schedule on p stages. Chunk c of the model runs on stage c mod p."""
 
     forward: list[Duration]
     backward: list[Duration]
-    """Of each chunk, for one micro-batch."""
+    """The two passes of each chunk, for one micro-batch."""
     busy: list[Duration]
     delay: list[Duration]
-    """Of the boundary after each chunk but the last; see `Boundary`."""
+    """The transfer after each chunk but the last: its time on the link, and its further delay."""
     closing: list[Duration]
     """Gradient synchronisation and update of each stage."""
     depths: tuple[int, ...]
     """Forward passes of each stage before its first backward pass."""
     batches: int
+    """Micro-batches per iteration."""
     blocks_sends: bool
+    """Whether both stages wait for a transfer between them."""
 
 
 def time_unit(durations: Durations) -> float:
@@ -35,4 +40,5 @@ def time_unit(durations: Durations) -> float:
 
     No plan takes less, so a solver's absolute tolerances are at most relative ones.
     """
-    return float(max(min(each.seconds, default=0) for each in durations.forward) or 1)
+    shortest_passes = [min(duration.seconds, default=0) for duration in durations.forward]
+    return float(max(shortest_passes) or 1)

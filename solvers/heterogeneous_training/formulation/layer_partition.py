@@ -19,7 +19,8 @@ and `duration`, `precedence` and `finish`, which `schedule` states for the binar
 (4) is needed only where layers differ.
 
 The program chooses among contents that `contents` has enumerated and priced before. Memory is no
-constraint, since a content that does not fit has no variable.
+constraint, since a content that does not fit has no variable. Layers of one kind, such as dense or
+MoE, cost the same. A stage has one chunk of consecutive layers, or several if it is interleaved.
 """
 
 from collections import Counter, defaultdict
@@ -64,7 +65,7 @@ def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
     """Return the program that divides the layers among the stages of a pipeline."""
     problem = pulp.LpProblem("stages", pulp.LpMinimize)
     contents, estimate = fitting_contents(pipeline, detail.contents)
-    choices = [_variables(problem, stage, each) for stage, each in enumerate(contents)]
+    choices = [_variables(problem, stage, options) for stage, options in enumerate(contents)]
     has_layers = [choice.has_layers for choice in choices]
     binaries = [list(chain.from_iterable(choice.contents.values())) for choice in choices]
 
@@ -72,7 +73,9 @@ def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
         _layer_kinds(problem, stage, choice)
         _one_choice(problem, stage, choice)
     _all_layers(problem, has_layers, pipeline.view.layers)
-    if pipeline.view.prices.kinds.any() and not estimate:
+
+    has_unequal_layers = pipeline.view.prices.kinds.any()
+    if has_unequal_layers and not estimate:  # With an estimate, all layers count as the mean.
         _order(problem, pipeline, contents, binaries)
 
     schedule = add_schedule(problem, content_durations(pipeline, contents, binaries), detail)
@@ -121,7 +124,7 @@ def _order(
     binaries: list[list[pulp.LpVariable]],
 ) -> None:
     """(4) The chunks hold consecutive layers: a unit flow over the model's cut points."""
-    prefix_sums = pipeline.kind_prefix_sums
+    prefix_sums = pipeline.kind_prefix_sums  # The layers of each kind before each cut point.
     arriving: dict[int, list[Any]] = {0: [1]}  # By the layer at which the next chunk starts.
     for chunk, (turn, stage) in enumerate(np.ndindex(pipeline.chunks, pipeline.stages)):
         balance = defaultdict(list)  # By the mix of kinds: its runs, less its contents.
@@ -132,11 +135,12 @@ def _order(
         for start, inflow in arriving.items():
             runs = []
             for end in range(start, len(prefix_sums)):
-                held = tuple(prefix_sums[end] - prefix_sums[start])
-                if held in balance:
-                    runs.append(problem.add_variable(f"run({chunk},{start},{end})", 0, 1))
-                    balance[held].append(runs[-1])
-                    leaving[end].append(runs[-1])
+                mix = tuple(prefix_sums[end] - prefix_sums[start])
+                if mix in balance:
+                    run = problem.add_variable(f"run({chunk},{start},{end})", 0, 1)
+                    runs.append(run)
+                    balance[mix].append(run)
+                    leaving[end].append(run)
             problem += pulp.lpSum(runs) == pulp.lpSum(inflow), f"order_{chunk}_{start}"
 
         for index, terms in enumerate(balance.values()):

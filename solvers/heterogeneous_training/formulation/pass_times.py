@@ -1,7 +1,14 @@
-"""The 1F1B recurrence on linear expressions: which passes and transfers each pass waits for.
+"""The 1F1B recurrence on linear expressions: when each stage of a pipeline ends its last pass.
 
-The caller supplies the maximum of some times, which is the constraint `precedence` of `schedule`.
-A schedule with too many passes is shortened, and the other micro-batches add its period.
+A pass starts when its stage is free and its input has arrived. This module runs that recurrence
+with PuLP expressions in place of numbers. Where it needs the later of two times, it calls the
+caller's `maximum`, which adds a variable that is at least both (`precedence` in `schedule`).
+
+A schedule with too many passes is modelled for fewer micro-batches. Each omitted micro-batch then
+adds the *period* of the pipeline: the time per micro-batch in the steady state.
+
+The pipeline has p stages, and chunk c of the model's layers runs on stage c mod p. A transfer
+occupies its link for `busy`, and arrives after a further `delay`.
 """
 
 from collections.abc import Callable
@@ -38,22 +45,28 @@ class PassTimes:
         self.estimate: str | None = None
         """Why the result of `ends` is not exact, if it is not."""
 
-    def ends(self, most_passes: int) -> list[Any]:
-        """Return when each stage ends its last pass."""
-        batches, stages = self._durations.batches, len(self._durations.depths)
-        affordable = most_passes // (2 * len(self._forward))
+    def ends(self, max_passes: int) -> list[Any]:
+        """Return when each stage ends its last pass, modelling about `max_passes` at most."""
+        batches = self._durations.batches
+        stages = len(self._durations.depths)
+        max_batches = max_passes // (2 * len(self._forward))
+
+        modelled = batches
         if self._durations.blocks_sends:
-            modelled = batches if min(batches, 3 * stages) <= affordable else 1
+            if min(batches, 3 * stages) > max_batches:  # 3 p micro-batches would be exact.
+                modelled = 1
             ends = self._blocking_ends(modelled)
         else:
-            # Interleaving takes micro-batches in rounds of one per stage.
-            whole_rounds = max(affordable // stages, 1) * stages
-            modelled = batches if batches <= max(affordable, stages) else whole_rounds
+            if batches > max(max_batches, stages):
+                # Interleaving takes micro-batches in rounds of one per stage.
+                modelled = max(max_batches // stages, 1) * stages
             ends = self._overlapping_ends(modelled)
+
         if modelled == batches:
             return ends
+
         self.estimate = (
-            f"the schedule has more than {most_passes:,} passes, so {batches - modelled:,} of the "
+            f"the schedule has more than {max_passes:,} passes, so {batches - modelled:,} of the "
             f"{batches:,} micro-batches only add the period of the pipeline"
         )
         period = self._period()
@@ -64,58 +77,77 @@ class PassTimes:
         stages = len(self._durations.depths)
         load = pulp.lpSum(self._forward[stage::stages] + self._backward[stage::stages])
         if self._durations.blocks_sends:
-            sides = slice(max(stage - 1, 0), stage + 1)
-            load += pulp.lpSum(self._busy[sides] + self._delay[sides])
+            adjacent = slice(max(stage - 1, 0), stage + 1)  # The boundaries before and after it.
+            load += pulp.lpSum(self._busy[adjacent] + self._delay[adjacent])
         return load
 
     def _blocking_ends(self, batches: int) -> list[Any]:
         """Return `ends` where both stages wait for a transfer; see `Iteration.simulate_blocking`.
 
-        Only 3 p micro-batches are modelled, which is exact. In the steady state a path moves down
-        the pipeline within a turn, or up by one stage per turn, and each of its cycles is one
-        turn of one stage. So a longest path reaches one stage within p - 1 turns, stays there, and
-        leaves at most p - 1 turns before the end: it spends all the turns in the middle there.
+        In each turn, a stage makes a forward pass, exchanges with the next stage, and makes a
+        backward pass. Only 3 p micro-batches are modelled pass by pass, and each other one adds
+        the load of a stage to that stage's clock in the middle of the schedule.
+
+        This is exact. In the steady state, a critical path can move down the pipeline within a
+        turn, or up by one stage per turn. So a longest path reaches its bottleneck stage within
+        p - 1 turns, leaves it at most p - 1 turns before the end, and stays there in between.
         """
         stages = len(self._forward)
         modelled = min(batches, 3 * stages)
         skipped = batches - modelled
         exchange = [busy + delay for busy, delay in zip(self._busy, self._delay, strict=True)]
-        clock: list[Any] = [0] * stages
+
+        clock: list[Any] = [0] * stages  # When each stage is next free.
         for turn in range(modelled + stages - 1):
-            for index in range(stages) if skipped and turn == 2 * stages else ():
-                clock[index] = clock[index] + skipped * self._load(index)
-            for index in range(stages):
+            if skipped and turn == 2 * stages:
+                for stage in range(stages):
+                    clock[stage] = clock[stage] + skipped * self._load(stage)
+
+            for stage in range(stages):
+                later_stages = stages - 1 - stage
                 has_forward = turn < modelled
-                has_backward = 0 <= turn - (stages - 1 - index) < modelled
+                has_backward = 0 <= turn - later_stages < modelled
+
                 if has_forward:
-                    clock[index] = clock[index] + self._forward[index]
-                if index < stages - 1 and (has_forward or has_backward):
-                    clock[index] = clock[index + 1] = (
-                        self._maximum(*clock[index : index + 2]) + exchange[index]
-                    )
+                    clock[stage] = clock[stage] + self._forward[stage]
+                if later_stages and (has_forward or has_backward):
+                    both_ready = self._maximum(clock[stage], clock[stage + 1])
+                    clock[stage] = clock[stage + 1] = both_ready + exchange[stage]
                 if has_backward:
-                    clock[index] = clock[index] + self._backward[index]
+                    clock[stage] = clock[stage] + self._backward[stage]
         return clock
 
     def _overlapping_ends(self, batches: int) -> list[Any]:
         """Return `ends` where transfers overlap with passes, by the searches' recurrence."""
-        depths = self._durations.depths
-        tables = [self._forward + self._backward[::-1]]
-        tables += [[*each, 0, *each[::-1], 0] for each in (self._busy, self._delay)]
-        order = pass_order(depths, len(self._forward) // len(depths), batches)
-        return simulate_passes(tables, order, len(depths), self._maximum, may_outlast=_may_outlast)
+        # A micro-batch makes the forward passes, then the backward passes in reverse. No transfer
+        # follows the last pass of either direction.
+        work = self._forward + self._backward[::-1]
+        busy = [*self._busy, 0, *self._busy[::-1], 0]
+        delay = [*self._delay, 0, *self._delay[::-1], 0]
 
-    def _period(self) -> Any:
-        """Return the time per micro-batch of the slowest stage, boundary or run of stages."""
         depths = self._durations.depths
         stages = len(depths)
-        loads = [self._load(index) for index in range(stages)]
-        limits = loads + [pulp.lpSum(self._busy[index::stages]) for index in range(stages)]
-        if len(self._forward) == stages and not self._durations.blocks_sends:
+        order = pass_order(depths, len(self._forward) // stages, batches)
+        return simulate_passes(
+            [work, busy, delay], order, stages, self._maximum, may_outlast=_may_outlast
+        )
+
+    def _period(self) -> Any:
+        """Return the time per micro-batch of the slowest stage, boundary or range of stages."""
+        depths = self._durations.depths
+        stages = len(depths)
+        loads = [self._load(stage) for stage in range(stages)]
+        link_loads = [pulp.lpSum(self._busy[stage::stages]) for stage in range(stages)]
+        limits = loads + link_loads
+
+        is_interleaved = len(self._forward) != stages
+        if not is_interleaved and not self._durations.blocks_sends:
+            # Only so many micro-batches can be on the round trip between two stages at once.
             for first, last in combinations(range(stages), 2):
                 transfers = pulp.lpSum(self._busy[first:last] + self._delay[first:last])
                 round_trip = pulp.lpSum(loads[first : last + 1]) + 2 * transfers
-                limits.append(round_trip / (depths[first] - depths[last] + 1))
+                in_flight = depths[first] - depths[last] + 1
+                limits.append(round_trip / in_flight)
         return self._maximum(*limits)
 
 

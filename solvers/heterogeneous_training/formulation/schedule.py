@@ -80,6 +80,7 @@ def add_schedule(problem: pulp.LpProblem, durations: Durations, detail: Detail) 
         delay=_duration(problem, "delay", durations.delay, unit),
     )
 
+    # Each maximum in the recurrence adds a start variable; `count` numbers their names.
     passes = PassTimes(durations, variables, maximum=partial(_precedence, problem, count()))
     ends = passes.ends(detail.passes)
 
@@ -97,7 +98,7 @@ def _duration(
     """(1) Return a variable for each duration, so that the rows of the passes stay short."""
     variables = []
     for index, (seconds, binaries) in enumerate(durations):
-        units = [float(each) / unit for each in seconds]
+        units = [float(time) / unit for time in seconds]
         limits = min(units, default=0), max(units, default=0)
         variable = problem.add_variable(f"{name}({index})", *limits)
         problem += variable == pulp.lpDot(units, binaries), f"duration_{name}_{index}"

@@ -17,7 +17,8 @@ and `duration`, `precedence` and `finish`, which `schedule` states for the binar
 interleaving, (2) also joins the last stage to the first.
 
 The program serves per-layer costs, for one configuration. It chooses among stages that the
-`StageGraph` has enumerated and priced before, and all of them fit into memory.
+`StageGraph` has enumerated and priced before, and all of them fit into memory. A configuration
+fixes the parallelism degrees and the number of stages.
 """
 
 from collections import defaultdict
@@ -49,6 +50,7 @@ class StageAssignmentIlp(NamedTuple):
 
     problem: pulp.LpProblem
     stages: list[Candidates]
+    """For each stage, the table of its candidates."""
     rows: list[IntArray]
     """The index of each of these candidates in the stage graph."""
     picks: list[list[Any]]
@@ -59,27 +61,40 @@ class StageAssignmentIlp(NamedTuple):
 
 
 def stage_assignment_ilp(
-    graph: StageGraph, extras: Sequence[int], detail: Detail
+    graph: StageGraph, extra_warmup: Sequence[int], detail: Detail
 ) -> StageAssignmentIlp:
-    """Return the program; `extras` is the extra warm-up, which fixes the order of passes."""
+    """Return the program that chooses one path through a stage graph.
+
+    `extra_warmup` has each stage's warm-up passes beyond standard 1F1B, and so fixes the order of
+    the passes. `detail` limits how many passes are modelled exactly.
+    """
     problem = pulp.LpProblem("stages", pulp.LpMinimize)
-    rows, stages = with_warmup(graph, extras)
+    rows, stages = with_warmup(graph, extra_warmup)
     last = len(stages) - 1
-    arcs = list(graph.crossings[:last])
+    boundaries = list(graph.crossings[:last])
     if graph.config.interleave > 1:
-        arcs.append(wraparound(graph, stages))
-    picks = [_binaries(problem, f"pick_{stage}", len(x)) for stage, x in enumerate(rows)]
-    joins = [_binaries(problem, f"join_{stage}", len(x.busy)) for stage, x in enumerate(arcs)]
+        boundaries.append(wraparound(graph, stages))
+
+    picks = [
+        _binaries(problem, f"pick_{stage}", len(indices)) for stage, indices in enumerate(rows)
+    ]
+    joins = [
+        _binaries(problem, f"join_{stage}", len(table.busy))
+        for stage, table in enumerate(boundaries)
+    ]
 
     _one_choice(problem, picks[0])
-    for stage, (boundaries, binaries) in enumerate(zip(arcs, joins, strict=True)):
+    for stage, (table, binaries) in enumerate(zip(boundaries, joins, strict=True)):
         following = (stage + 1) % len(stages)
         ends, starts = _nodes(stages[stage], stages[following], is_wraparound=stage == last)
-        _boundary(problem, f"out_{stage}", ends, picks[stage], boundaries.source, binaries)
-        _boundary(problem, f"in_{stage}", starts, picks[following], boundaries.target, binaries)
+        _boundary(problem, f"out_{stage}", ends, picks[stage], table.source, binaries)
+        _boundary(problem, f"in_{stage}", starts, picks[following], table.target, binaries)
 
     durations = candidate_durations(
-        graph, list(zip(stages, picks, strict=True)), list(zip(arcs, joins, strict=True)), extras
+        graph,
+        stages=list(zip(stages, picks, strict=True)),
+        boundaries=list(zip(boundaries, joins, strict=True)),
+        extra_warmup=extra_warmup,
     )
     schedule = add_schedule(problem, durations, detail)
     return StageAssignmentIlp(problem, stages, rows, picks, joins[:last], schedule)
@@ -93,7 +108,7 @@ def _nodes(
     before: Candidates, after: Candidates, *, is_wraparound: bool
 ) -> tuple[IntArray, IntArray]:
     """Return the nodes at which the candidates before a boundary end, and those after it begin."""
-    if is_wraparound:
+    if is_wraparound:  # From the last stage to the first, only the placements must match.
         return before.state, after.state
     return label(before.state, before.end), label(after.state, after.start)
 

@@ -1,7 +1,8 @@
 """What-if searches around a training plan: only its fastest GPU type, or a nearby global batch.
 
-Each solves a modified instance briefly, and returns a sentence that compares the throughputs. They
-raise `StoppedError` when their run is over.
+Each piece of advice solves a modified instance briefly, and returns a sentence that compares the
+throughputs. `seconds` is always the iteration time of the given plan. The searches raise
+`StoppedError` when their run is over.
 """
 
 from planner.models.descriptions.shipped import lacks_bf16
@@ -34,22 +35,29 @@ def mixing_advice(
 ) -> str | None:
     """Return the gain of a plan over its fastest GPU type alone; `None` if it uses one type."""
     view = instance.view
-    idle = idle_gpus(instance, plan)
-    pools = [view.clusters[at] for at in view.alive]
-    used = {pool.gpu.name for pool in pools if idle.get(pool.name, 0) < pool.gpus}
-    if len(used) < 2:
+    idle_by_pool = idle_gpus(instance, plan)
+    pools = [view.clusters[index] for index in view.alive]
+    used_types = {pool.gpu.name for pool in pools if idle_by_pool.get(pool.name, 0) < pool.gpus}
+    if len(used_types) < 2:
         return None
+
     fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
-    kept = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
-    other = on_clusters(instance, kept)._with_flash_attention(not lacks_bf16(fastest))
-    search = quick_search(other, run, ALONE_STEPS)
-    gpus = f"{other.view.gpus:,} {fastest} alone"
+    fast_pools = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
+    # The GPUs that lack bf16 are those that cannot run FlashAttention.
+    alone = on_clusters(instance, fast_pools)._with_flash_attention(not lacks_bf16(fastest))
+    search = quick_search(alone, run, ALONE_STEPS)
+    gpus = f"{alone.view.gpus:,} {fastest} alone"
     if search.solution is None:
         return f"No plan was found on the {gpus}."
-    view = next(instance._preparations_for(search.solution)).view
-    if view.corrections.ran:  # Which runs take precedence depends on the size of the cluster.
-        search.objective = Iteration(view, search.solution).time
-    view.best_alone[kept] = search.solution, search.objective  # The headline compares with it too.
+
+    # Which measured runs correct a prediction depends on the size of the cluster, so the plan is
+    # timed again on all pools, with the FlashAttention setting that suits the plan's GPUs.
+    full_view = next(instance._preparations_for(search.solution)).view
+    if full_view.corrections.ran:
+        search.objective = Iteration(full_view, search.solution).time
+    # The headline compares with this plan too, and need not search again.
+    full_view.best_alone[fast_pools] = search.solution, search.objective
+
     gain = search.objective / seconds - 1
     if gain < 0:
         return f"The {gpus} give {100 * (seconds / search.objective - 1):.0f} % more throughput."
@@ -57,7 +65,11 @@ def mixing_advice(
 
 
 def _nearby_batches(batch: int, gpus: int) -> list[int]:
-    """Return batches near one that more GPUs divide evenly, in replicas of 1, 2, 4, ... GPUs."""
+    """Return global batches close to `batch` that allow more data-parallel replicas.
+
+    With replicas of 1, 2, 4, ... GPUs, the batch is rounded to a multiple of their number, until
+    that number divides the given batch.
+    """
     batches = []
     replicas = gpus
     while batch % replicas:
@@ -75,33 +87,46 @@ def batch_advice(
 ) -> str | None:
     """Return which GPUs a plan leaves out, and a nearby batch that uses them or is clearly faster.
 
-    `field` is the prefix of the suggested override, such as `training.global_batch=`.
+    `field` is the prefix of the suggested override, such as `training.global_batch=`. The result
+    is `None` if no GPU is idle and no such batch is found.
     """
-    view, words = instance.view, idle_words(instance, plan)
+    view = instance.view
+    idle_sentence = idle_words(instance, plan)
     idle = sum(idle_gpus(instance, plan).values())
     samples_per_second = view.training.global_batch / seconds
     min_gain = MIN_GAIN_FROM_IDLE_GPUS if idle else MIN_GAIN
+
     # The batch that the most GPUs divide is the likeliest; idle GPUs justify a second search.
-    for batch in _nearby_batches(view.training.global_batch, view.gpus)[: 2 if idle else 1]:
-        other = varied(instance, training=view.training.model_copy(update={"global_batch": batch}))
-        if not idle:  # Otherwise, more GPUs may pay for more recomputation.
-            other = narrowed(other, competitive_fields(instance, seconds, run))
-        search = quick_search(other, run, _STEPS, batch / samples_per_second / (1 + min_gain))
+    max_searches = 2 if idle else 1
+    for batch in _nearby_batches(view.training.global_batch, view.gpus)[:max_searches]:
+        training = view.training.model_copy(update={"global_batch": batch})
+        modified = varied(instance, training=training)
+        if not idle:
+            # Skip the recomputations and shardings that cannot compete at the given batch. With
+            # idle GPUs they stay, since more GPUs may make up for more recomputation.
+            modified = narrowed(modified, competitive_fields(instance, seconds, run))
+
+        cutoff = batch / samples_per_second / (1 + min_gain)
+        search = quick_search(modified, run, _STEPS, cutoff)
         if search.solution is None:
             continue
-        left = sum(idle_gpus(other, search.solution).values())
+
+        still_idle = sum(idle_gpus(modified, search.solution).values())
         gain = batch / search.objective / samples_per_second - 1
         faster = f"gives {100 * gain:.0f} % more samples per second."
-        if left < idle:
-            used = f"{view.gpus - left:,}" if left else "all"
-            return f"{words} `{field}{batch}` uses {used} and {faster}"
+        if still_idle < idle:
+            used = f"{view.gpus - still_idle:,}" if still_idle else "all"
+            return f"{idle_sentence} `{field}{batch}` uses {used} and {faster}"
         if gain >= MIN_GAIN:
-            return f"{words or ''} `{field}{batch}` {faster}".lstrip()
-    return words and f"{words} No faster plan was found with them, at this batch or a nearby one."
+            return f"{idle_sentence or ''} `{field}{batch}` {faster}".lstrip()
+
+    if not idle_sentence:
+        return idle_sentence
+    return f"{idle_sentence} No faster plan was found with them, at this batch or a nearby one."
 
 
 def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | None:
-    """Return which GPUs are idle; the layout search also looks for a batch that uses them."""
+    """Return which GPUs are idle; under cost model 2, also look for a batch that uses them."""
     if not instance.view.costs.prices_layouts:
         return idle_words(instance, plan)
     seconds = Iteration(instance.view, plan).time

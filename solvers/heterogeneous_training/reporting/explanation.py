@@ -17,15 +17,17 @@ def explain(
     binding = bottlenecks(instance, plan, certificate)
     if not binding or not isinstance(plan, PipelinePlan):
         return binding
-    unused = []
+
+    remarks = []
     for hint in hints(instance, plan):
         message: str | None = hint.message
         if hint.code == "gpus-idle":
             message = idle_gpu_advice(instance, plan)
-        unused.append(hint.model_copy(update={"message": message}))
+        remarks.append(hint.model_copy(update={"message": message}))
+
     if instance.search.is_pinned:
         message = "`search` allows this layout alone. The bound says nothing of other layouts."
-        unused.append(
+        remarks.append(
             Reason(code="layout-pinned", constraint="search", where="all degrees", message=message)
         )
-    return [*binding, *unused]
+    return [*binding, *remarks]

@@ -1,4 +1,12 @@
-"""The decision of a training plan: its parallelism degrees, against an even split or one pool."""
+"""The headline of a training plan: the summary that a user reads first.
+
+`headline` states the decision (GPUs and parallelism degrees), adds details on the network, and
+names the baselines to compare with: an even layer split, and the best single pool (cluster).
+`figures` gives the throughput. Both get an `Outcome`, which holds the plan's step time as `value`,
+its metrics, and the step times of the baselines that have already been solved.
+
+The helpers that return a sentence return an empty string if they have nothing to say.
+"""
 
 import math
 from collections.abc import Callable
@@ -27,9 +35,13 @@ from planner.solvers.heterogeneous_training.methods import (
     WITHOUT_FLASH_ATTENTION,
 )
 
-_SMALL_JOB = 32, 2, 1_024
-"""The most GPUs, clusters and samples per batch."""
+# The largest job for which a headline plans an even split; these are tuning values.
+_EVEN_SPLIT_MAX_GPUS = 32
+_EVEN_SPLIT_MAX_CLUSTERS = 2
+_EVEN_SPLIT_MAX_BATCH = 1_024
+
 LISTED_STAGES = 8
+"""Up to this many stages, differing degrees are listed one by one; beyond it, as a range."""
 NO_BASELINE = "The plan is one of the usual layouts, so there is no separate baseline."
 
 _ZERO_STAGES = ("none", "optimizer", "gradients", "parameters")
@@ -37,27 +49,30 @@ _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": 
 
 
 def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -> Headline:
-    """Return the layout, with the baselines and with what limits it."""
+    """Return the headline of a plan on scattered devices, of a layer graph, or on clusters."""
     if isinstance(plan, GridPlan):
         regions = counted(len({name for stage in plan.regions for name in stage}), "region")
         degrees = f"PP {len(plan.regions)} and DP {len(plan.regions[0])}"
         return Headline(decision=f"Train with {degrees} across {regions}", plan_note="predicted")
+
     if isinstance(plan, GraphPlan):
-        tensor = _degree([stage.tensor for stage in plan.stages])
-        data = _degree([stage.data for stage in plan.stages])
+        tensor = _degree_text([stage.tensor for stage in plan.stages])
+        data = _degree_text([stage.data for stage in plan.stages])
         degrees = f"TP {tensor}, PP {len(plan.stages)} and DP {data}"
         return Headline(decision=f"Train with {degrees}", plan_note="predicted")
 
     iteration = Iteration(instance.view, plan, simulate=False)
     details = {
-        "nodes": _spreading(iteration),
-        "bottleneck": _slow_links(iteration, outcome.value),
-        "network": _sockets(iteration),
+        "nodes": _spreading_detail(iteration),
+        "bottleneck": _slow_link_detail(iteration, outcome.value),
+        "network": _socket_detail(iteration),
     }
+
     baselines, is_too_large = _baselines(instance, plan, outcome)
-    remarks = [_measurements(outcome), _old_gpus(instance, outcome)]
+    remarks = [_measurement_remark(outcome), _flash_attention_remark(instance, outcome)]
     if not (baselines or is_too_large):
         remarks.append(NO_BASELINE)
+
     return Headline(
         decision=_decision(instance, plan),
         baselines=baselines,
@@ -72,6 +87,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
 
 
 def _decision(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
+    """Return the first sentence, such as "Train on all 16 GPUs with TP 2 and DP 8"."""
     available = sum(pool.gpus for pool in instance.clusters)
     if plan.gpus < available:
         gpus = f"{plan.gpus:,} of the {available:,} GPUs"
@@ -84,7 +100,7 @@ def _decision(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
         return f"Train on {gpus} with {settings}"
     if plan.gpus == 1:
         return f"Train on {gpus}"
-    degrees = [each for each in _degrees(plan) if each not in ("TP 1", "PP 1", "DP 1")]
+    degrees = [term for term in _degree_terms(plan) if term not in ("TP 1", "PP 1", "DP 1")]
     return f"Train on {gpus} with {joined(degrees)}"
 
 
@@ -92,16 +108,17 @@ def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) ->
     """Return the throughput of a pipeline plan, in all and per GPU."""
     if not isinstance(plan, PipelinePlan):
         return None
-    metrics = outcome.metrics
-    short = ", ".join(_degrees(plan)).removeprefix("TP 1, ").removeprefix("PP 1, ")
-    short = trainer_settings(instance.view.training, plan) or short
-    tokens = metrics.get("tokens_per_second")
-    return throughput(short, outcome, tokens, metrics["gpus"], "peak_memory")
+
+    degrees = ", ".join(_degree_terms(plan)).removeprefix("TP 1, ").removeprefix("PP 1, ")
+    short_decision = trainer_settings(instance.view.training, plan) or degrees
+    tokens = outcome.metrics.get("tokens_per_second")
+    return throughput(short_decision, outcome, tokens, outcome.metrics["gpus"], "peak_memory")
 
 
-def _measurements(outcome: Outcome) -> str:
+def _measurement_remark(outcome: Outcome) -> str:
     """Return how trial runs have changed the predicted time."""
-    source, ratio = outcome.metrics.get("time_source"), outcome.metrics.get("time_ratio")
+    source = outcome.metrics.get("time_source")
+    ratio = outcome.metrics.get("time_ratio")
     if source == "measured":
         return f"The measured step takes {ratio:.2f} times as long as predicted."
     if source:
@@ -112,53 +129,70 @@ def _measurements(outcome: Outcome) -> str:
 def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
     """Return a plan in the terms of Hugging Face's Trainer; `None` if that does not run it."""
     stage = plan.stages[0]
-    if not training.uses_trainer or len(plan.stages) * stage.tensor * plan.context > 1:
+    is_data_parallel_only = len(plan.stages) * stage.tensor * plan.context <= 1
+    if not training.uses_trainer or not is_data_parallel_only:
         return None
-    words = []
+
+    settings = []
     if training.effective_framework == "deepspeed":
-        words.append(f"DeepSpeed ZeRO-{_ZERO_STAGES.index(plan.effective_sharding)}")
+        settings.append(f"DeepSpeed ZeRO-{_ZERO_STAGES.index(plan.effective_sharding)}")
     elif plan.data > 1:
-        name = "FSDP2" if plan.effective_sharding in FSDP else "DDP"
+        strategy = "FSDP2" if plan.effective_sharding in FSDP else "DDP"
         if plan.shard_group not in (None, plan.data):
-            name += f" in groups of {plan.shard_group}"
-        words.append(
-            name + " (no reshard after forward)" * (plan.effective_sharding == "gradients")
-        )
-    words.append(f"batch {plan.micro_batch} per device")
-    if (steps := math.ceil(training.global_batch / (plan.data * plan.micro_batch))) > 1:
-        words.append(f"gradient accumulation {steps:,}")
-    words.append("no " * (stage.recompute == "none") + "gradient checkpointing")
-    return ", ".join(words)
+            strategy += f" in groups of {plan.shard_group}"
+        if plan.effective_sharding == "gradients":
+            strategy += " (no reshard after forward)"
+        settings.append(strategy)
+
+    settings.append(f"batch {plan.micro_batch} per device")
+    accumulation_steps = math.ceil(training.global_batch / (plan.data * plan.micro_batch))
+    if accumulation_steps > 1:
+        settings.append(f"gradient accumulation {accumulation_steps:,}")
+
+    if stage.recompute == "none":
+        settings.append("no gradient checkpointing")
+    else:
+        settings.append("gradient checkpointing")
+    return ", ".join(settings)
 
 
-def _old_gpus(instance: HeterogeneousTraining, outcome: Outcome) -> str:
+def _flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) -> str:
     """Return why GPUs without FlashAttention stay idle, or why the job does not use it."""
     job = instance.view.training
     if not job.attention_by_gpu:
         return ""
-    old = joined([f"{x.gpus:,} {x.gpu.name}" for x in instance.clusters if needs_fp16([x])])
+
+    # The GPUs that need fp16 (V100, T4) are those that cannot run FlashAttention.
+    old_pools = [pool for pool in instance.clusters if needs_fp16([pool])]
+    old_gpus = joined([f"{pool.gpus:,} {pool.gpu.name}" for pool in old_pools])
+
     if not job.flash_attention:
-        alone = outcome.baselines.get(WITH_FLASH_ATTENTION) or math.inf
-        is_close = alone < (1 + (outcome.metrics.get("expected_error") or 0)) * outcome.value
-        doubt = " Their gain is within the expected error, so consider leaving them out." * is_close
-        return f"FlashAttention is off, because the {old} cannot run it.{doubt}"
-    other = outcome.baselines.get(WITHOUT_FLASH_ATTENTION)
-    cost = f", and without it a step takes {other:.3g} s, not {outcome.value:.3g}" if other else ""
-    return f"The {old} stay idle: they cannot run FlashAttention{cost}."
+        remark = f"FlashAttention is off, because the {old_gpus} cannot run it."
+        time_on_newer_gpus = outcome.baselines.get(WITH_FLASH_ATTENTION) or math.inf
+        expected_error = outcome.metrics.get("expected_error") or 0
+        if time_on_newer_gpus < (1 + expected_error) * outcome.value:
+            remark += " Their gain is within the expected error, so consider leaving them out."
+        return remark
+
+    comparison = ""
+    if time_without := outcome.baselines.get(WITHOUT_FLASH_ATTENTION):
+        comparison = f", and without it a step takes {time_without:.3g} s, not {outcome.value:.3g}"
+    return f"The {old_gpus} stay idle: they cannot run FlashAttention{comparison}."
 
 
-def _spreading(iteration: Iteration) -> str:
+def _spreading_detail(iteration: Iteration) -> str:
     """Return over how many nodes the stages of each pool are spread, and why."""
     view = iteration.view
     nodes = used_nodes(view, iteration.places)
     pools = [f"{len(nodes[view.index[name]])} nodes of `{name}`" for name in iteration.plan.spread]
     if not pools:
         return ""
+
     senders = len(border_nodes(iteration))
     return f"Stages are spread over {joined(pools)}, so that {senders} nodes send between pools."
 
 
-def _slow_links(iteration: Iteration, step_time: float) -> str:
+def _slow_link_detail(iteration: Iteration, step_time: float) -> str:
     """Return which links between pools set the pace of the pipeline, if any do."""
     links = pacing_links(iteration, step_time)
     if not links:
@@ -176,68 +210,82 @@ def _slow_links(iteration: Iteration, step_time: float) -> str:
     return f"{cause} To see what faster links gain, solve again with them."
 
 
-def _sockets(iteration: Iteration) -> str:
-    """Return which transfers take sockets in a job that also has RDMA."""
+def _socket_detail(iteration: Iteration) -> str:
+    """Return which transfers use TCP sockets in a job that also has RDMA."""
     transports = iteration.transports
-    kinds = {"activations": transports.sends, "gradients": transports.reductions}
-    slow = joined([kind for kind, networks in kinds.items() if SOCKET in networks])
-    if not (transports.is_mixed and slow) or any(transports.conflicts()):
+    networks_by_traffic = {"activations": transports.sends, "gradients": transports.reductions}
+    over_tcp = [traffic for traffic, networks in networks_by_traffic.items() if SOCKET in networks]
+    if not transports.is_mixed or not over_tcp or any(transports.conflicts()):
         return ""
-    return f"Between pools, {slow} travel over TCP."
+    return f"Between pools, {joined(over_tcp)} travel over TCP."
 
 
-def _degrees(plan: PipelinePlan) -> list[str]:
-    words = [f"TP {_degree([stage.tensor for stage in plan.stages])}", f"PP {len(plan.stages)}"]
+def _degree_terms(plan: PipelinePlan) -> list[str]:
+    """Return the degrees as terms, such as ["TP 2", "PP 4", "DP 8 (ZeRO-1)"]."""
+    tensor = _degree_text([stage.tensor for stage in plan.stages])
+    terms = [f"TP {tensor}", f"PP {len(plan.stages)}"]
     optional = {"VPP": plan.interleave, "CP": plan.context, "EP": plan.expert}
-    words += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]
-    sharding = _SHARDINGS.get(plan.effective_sharding) if plan.data * plan.context > 1 else None
-    if sharding and plan.shard_group not in (None, plan.data * plan.context):
-        sharding += f" over {plan.shard_group}"
-    words.append(f"DP {plan.data}" + (f" ({sharding})" if sharding else ""))
-    return words
+    terms += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]
+
+    data_term = f"DP {plan.data}"
+    replicas = plan.data * plan.context
+    if replicas > 1 and plan.effective_sharding in _SHARDINGS:
+        sharding = _SHARDINGS[plan.effective_sharding]
+        if plan.shard_group not in (None, replicas):
+            sharding += f" over {plan.shard_group}"
+        data_term += f" ({sharding})"
+    return [*terms, data_term]
 
 
-def _degree(degrees: list[int]) -> str:
-    return str(degrees[0]) if len(set(degrees)) == 1 else _by_stage(degrees)
-
-
-def _by_stage(counts: list[int]) -> str:
-    if len(counts) <= LISTED_STAGES:
-        return "/".join(map(str, counts))
-    return " to ".join(map(str, sorted({min(counts), max(counts)}))) + " per stage"
+def _degree_text(degree_by_stage: list[int]) -> str:
+    """Return a degree that may differ between stages, as "4", "4/2/2" or "2 to 4 per stage"."""
+    if len(set(degree_by_stage)) == 1:
+        return str(degree_by_stage[0])
+    if len(degree_by_stage) <= LISTED_STAGES:
+        return "/".join(map(str, degree_by_stage))
+    return f"{min(degree_by_stage)} to {max(degree_by_stage)} per stage"
 
 
 def _baselines(
     instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
 ) -> tuple[list[Baseline], bool]:
-    """Return what is done without a planner, and whether all of it takes too long to plan."""
-    layers = [stage.layers for stage in plan.stages]
-    used = {host.cluster for stage in plan.stages for host in stage.hosts}
-    is_even = max(layers) - min(layers) <= 1
+    """Return the baselines to compare with, and whether there are none as the job is too large.
+
+    A baseline's `plan` is a function, so that its search runs only if the comparison is shown.
+    """
     baselines = []
-    if capable_alone := outcome.baselines.get(WITH_FLASH_ATTENTION):
-        baselines.append(Baseline(name="the newer GPUs alone", value=capable_alone))
-    if is_even and len(used) == 1:
+    if time_on_newer_gpus := outcome.baselines.get(WITH_FLASH_ATTENTION):
+        baselines.append(Baseline(name="the newer GPUs alone", value=time_on_newer_gpus))
+
+    layers = [stage.layers for stage in plan.stages]
+    used_pools = {host.cluster for stage in plan.stages for host in stage.hosts}
+    is_even = max(layers) - min(layers) <= 1
+    if is_even and len(used_pools) == 1:  # The plan is itself an even split on one pool.
         return baselines, False
-    has_layer_split = not instance.view.training.uses_trainer
-    has_pools = len(used) > 1 and not instance.search.every_cluster
+
     # The pool comes first and wins a tie: the best even split often leaves the other pools idle.
-    alone = cache(partial(_plan_on_one_pool, instance))
-    if has_pools:
+    compares_pools = len(used_pools) > 1 and not instance.search.every_cluster
+    pool_plan = cache(partial(_plan_on_one_pool, instance))
+    if compares_pools:
         best_pool = Baseline(
             name="the best pool alone",
             short="best pool",
-            note=lambda: _pool_of(alone()),
+            note=lambda: _pool_of(pool_plan()),
             method="single_cluster",
-            plan=alone,
+            plan=pool_plan,
         )
         baselines.append(best_pool)
+
+    has_layer_split = not instance.view.training.uses_trainer  # The Trainer has no pipeline.
     if has_layer_split and _is_quick_to_split_evenly(instance):
-        name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
-        even = None
-        if has_pools and instance.view.costs.prices_layouts:
-            even = partial(_even_split_faster_than, instance, alone)
-        baselines.append(Baseline(name=name, short="even split", method="uniform", plan=even))
+        name = "the best even layer split"
+        if instance.search.is_pinned:
+            name += " at these degrees"
+        even_plan = None
+        if compares_pools and instance.view.costs.prices_layouts:
+            even_plan = partial(_even_split_faster_than, instance, pool_plan)
+        baselines.append(Baseline(name=name, short="even split", method="uniform", plan=even_plan))
+
     return baselines, has_layer_split and not baselines
 
 
@@ -251,19 +299,22 @@ def _pool_of(plan: Plan | None) -> str:
 def _even_split_faster_than(
     instance: HeterogeneousTraining, best_pool: Callable[[], Plan | None]
 ) -> Plan | None:
-    """Return the best even split, unless the best pool, whose time prunes the search, beats it."""
+    """Return the best even split; `None` if it cannot beat the plan that `best_pool` returns."""
     rival = best_pool()
     if not isinstance(rival, PipelinePlan):
         return uniform(instance, Run()).plan
+
     cutoff = evaluate(instance, rival).objective.value or math.inf
     return Uniform(instance, Run(), cutoff).solve().solution
 
 
 def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
+    """Return the best feasible plan found inside any one pool, or `None`."""
     if not instance.view.costs.prices_layouts:
         return best_pool_plan(instance)
+
+    # If the baseline finds no plan, it returns an arbitrary infeasible one.
     plan = single_cluster(instance, Run()).plan
-    # Where it finds none, the method returns an arbitrary plan, whose violation says nothing.
     is_feasible = isinstance(plan, PipelinePlan) and not evaluate(instance, plan).violations
     return plan if is_feasible else None
 
@@ -271,9 +322,8 @@ def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
 def _is_quick_to_split_evenly(instance: HeterogeneousTraining) -> bool:
     """Return whether the baseline `uniform` is fast enough for a headline."""
     view = instance.view
-    max_gpus, max_clusters, max_batch = _SMALL_JOB
     return (
-        view.gpus <= max_gpus
-        and len(view.alive) <= max_clusters
-        and view.training.global_batch <= max_batch
+        view.gpus <= _EVEN_SPLIT_MAX_GPUS
+        and len(view.alive) <= _EVEN_SPLIT_MAX_CLUSTERS
+        and view.training.global_batch <= _EVEN_SPLIT_MAX_BATCH
     )
