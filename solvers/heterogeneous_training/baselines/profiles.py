@@ -154,7 +154,7 @@ def _by_rule(instance: HeterogeneousTraining, run: Run, split: Split, *, may_mix
         return config.stages.bit_length()
 
     search = ProfileSearch(instance, run)
-    first_plan = None  # Returned if no plan of the rule is feasible.
+    first_plan: PipelinePlan | None = None  # Returned if no plan of the rule is feasible.
     with contextlib.suppress(StoppedError):
         search.list_configs()
         for bound, config in sorted(search.configs, key=pipeline_length_class):
@@ -226,7 +226,7 @@ def best_pool_plan(instance: HeterogeneousTraining) -> PipelinePlan | None:
     restricted = [on_clusters(instance, {index}) for index in instance.view.alive]
     bounds = [least_work_bound(alone.view) for alone in restricted]
 
-    best_plan = None
+    best_plan: PipelinePlan | None = None
     best_time = math.inf
     for index in np.argsort(bounds, kind="stable"):
         if bounds[index] >= best_time:

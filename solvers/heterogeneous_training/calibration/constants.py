@@ -105,7 +105,7 @@ class Sample(NamedTuple):
 
 
 def _robust_loss(errors: FloatArray) -> FloatArray:
-    """Return the loss of each error: quadratic to `NOISE`, linear to `OUTLIER`, then logarithmic."""
+    """Return each error's loss: quadratic to `NOISE`, linear to `OUTLIER`, then logarithmic."""
     size = np.hypot(errors, NOISE)
     loss: FloatArray = OUTLIER / NOISE * np.log1p((size - NOISE) / OUTLIER)
     return loss
@@ -346,7 +346,7 @@ def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> 
         by_gpu[factor.owner][factor.constant] = value
 
     unseen = None
-    expected = {}
+    expected: dict[str, float] = {}
     if len(runs) > 1:
         groups = [run.group for run in runs]
         if len(set(groups)) == 1:  # Leave out single runs, since the only group must stay.

@@ -78,7 +78,7 @@ def certify_bound(
     seconds_left = run.remaining()
     if seconds_left is not None:
         max_steps = min(0.25 * seconds_left * STEPS_PER_SECOND, MAX_STEPS / 2)
-    proof_run = run.part(0.5)  # The planner's own verification needs the other half.
+    proof_run = run.part(0.5)  # Verification will later repeat the enumeration.
 
     # The share of `max_steps` for each attempt. An infinite bound cannot be bisected.
     closes_gap = bound * (1 + max(run.budget.gap, 1e-6)) >= (answer.objective or math.inf)

@@ -1,11 +1,22 @@
 """Min-max pipeline partitioning of a layer graph, by bisection over a dynamic program.
 
-The model is Piper's (Tarnawski et al. 2021). A stage holds the layers between two nested downsets
-(cuts) of the graph. For a given cutoff on the stage time, the program keeps at each cut the Pareto
-front of the devices and replicas that the later layers need.
+The model is Piper's (Tarnawski et al. 2021). The layers form a directed acyclic graph. Each
+pipeline stage has its own tensor degree and number of replicas (data degree), and each layer has
+*variants* that trade time for memory. The objective is the time per micro-batch of the slowest
+stage. A *cut* is a set of layers that contains all their inputs, and a stage holds the layers
+between two nested cuts.
 
-The variants of a stage's layers are a multiple-choice knapsack within memory, solved by Pareto
-fronts (Nemhauser and Ullmann 1969).
+The search has three levels:
+
+1. `_bisect` varies a cutoff on the time of a stage.
+2. `_CutProgram.plan_below` looks for a plan below that cutoff, from the last cut to the first. At
+   each cut it keeps the Pareto front of the devices and replicas that the later layers need.
+   Replicas matter since they increase the micro-batches in flight, and so the memory, upstream.
+3. `_CutProgram._fastest_variants` chooses the variants of a stage within memory. This is a
+   multiple-choice knapsack, solved by Pareto fronts (Nemhauser and Ullmann 1969).
+
+The *work* of a layer is its least time multiplied by the devices that share it. The work bound is
+the total work divided by all devices.
 """
 
 import functools
@@ -34,25 +45,32 @@ from planner.solvers.heterogeneous_training.common.proof import (
 
 Names = tuple[str, ...]
 Cuts = list[frozenset[str]]
+TimedVariants = list[tuple[float, Variant]]
+"""The variants of a layer, each after its seconds per micro-batch, the fastest first."""
+
+# All of these are tuning values.
 _MAX_FRONT = 2_000
-_FAR = 1_000
+"""A larger Pareto front of the knapsack is thinned, after which the search proves no bound."""
+_MAX_CUTOFF_RATIO = 1_000
 """Multiple of the work bound from which the cutoff becomes infinite."""
-_GROWTH = 1.5
+_CUTOFF_GROWTH = 1.5
 """Factor by which the cutoff rises until there is a plan."""
 _BISECTION_RATIO = 1.01
 """Ratio of upper to lower limit at which bisection ends."""
 _STEP_GROWTH = 1.02
-_COARSE = (8, 16, 32)
-"""Blocks of consecutive layers that the first searches keep together."""
+"""After each better plan, the exact search aims lower by this further factor."""
+_COARSE_BLOCKS = (8, 16, 32)
+"""The first searches divide the layers into this many blocks, and cut only between blocks."""
 
 
 class _Label(NamedTuple):
-    """The stages behind a cut, each as tensor degree, data degree, layers and their variants."""
+    """A partial plan: the stages after a cut, their totals, and the time of the slowest."""
 
     devices: int
     replicas: int
     time: float
     stages: tuple[tuple[int, int, Names, Names], ...]
+    """The tensor degree, data degree, layers and chosen variants of each stage."""
 
 
 class _CutProgram:
@@ -61,139 +79,205 @@ class _CutProgram:
     def __init__(self, graph: LayerGraph, run: Run) -> None:
         self.graph = graph
         self.run = run
-        self.all = graph.cuts()
+        self.all_cuts = graph.cuts()
         self.tensors = sorted({tensor for _, tensor in graph.variants})
+        self.is_exact = True
+        """Whether no Pareto front of a knapsack has been thinned so far."""
+
         self.work = {
-            x.name: min(variant.time * variant.tensor for variant in x.variants)
-            for x in graph.layers
+            layer.name: min(variant.time * variant.tensor for variant in layer.variants)
+            for layer in graph.layers
         }
-        self.leanest = {
+        """The least device seconds of each layer, in topological order."""
+        self.min_bytes = {
             key: (
-                min(x.memory for x in variants.values()),
-                min(x.activations for x in variants.values()),
+                min(variant.memory for variant in variants.values()),
+                min(variant.activations for variant in variants.values()),
             )
             for key, variants in graph.variants.items()
         }
-        """By layer and tensor degree: the least bytes held once, and per micro-batch in flight."""
+        """By layer and tensor degree: the least fixed bytes, and activations per micro-batch."""
+
         self.max_in_flight = functools.lru_cache(200_000)(self._max_in_flight)
-        self.row = functools.lru_cache(20_000)(self._row)
-        self.choices = functools.lru_cache(20_000)(self._choices)
-        self.fastest = functools.lru_cache(200_000)(self._fastest)
-        self.is_exact = True
-
-    def _choices(
-        self, names: Names, tensor: int
-    ) -> tuple[float, list[list[tuple[float, Variant]]]]:
-        """Return the least seconds of a stage, and the variants of each layer with theirs."""
-        stage, neighbours = frozenset(names), self.graph.neighbours
-        rows = [self.row(name, tensor, stage.intersection(neighbours[name])) for name in names]
-        return sum(row[0][0] if row else math.inf for row in rows), rows
-
-    def _row(self, name: str, tensor: int, beside: frozenset[str]) -> list[tuple[float, Variant]]:
-        """Return a layer's variants, fastest first, if these neighbours are in its stage."""
-        variants = self.graph.variants.get((name, tensor), {}).values()
-        row = [(layer_seconds(self.graph, name, variant, beside), variant) for variant in variants]
-        return sorted(row, key=itemgetter(0))
-
-    def _fastest(self, names: Names, tensor: int, data: int, depth: int) -> tuple[float, Names]:
-        """Return the least time of a stage that fits, with its variants."""
-        per_byte, free = sync_seconds(self.graph, data), self.graph.memory_limit
-        rows = [
-            [
-                (time + per_byte * x.weights, x.memory + depth * x.activations, x.name)
-                for time, x in row
-            ]
-            for row in self.choices(names, tensor)[1]
-        ]
-        times, sizes, chosen = zip(*map(min, rows), strict=True)
-        if sum(sizes) <= free:
-            return sum(times) / data, chosen
-        leanest = [min(size for _, size, _ in row) for row in rows]
-        free -= sum(leanest)
-        front: list[tuple[float, float, Names]] = [(0.0, 0.0, ())]
-        for row, least in zip(rows, leanest, strict=True):
-            self.run.check()
-            longer = [
-                (total + time, used + (size - least), (*picked, name))
-                for time, size, name in row
-                for total, used, picked in front
-            ]
-            front, smallest = [], math.inf
-            for total, used, picked in sorted(longer, key=itemgetter(0, 1)):
-                if used <= free and used < smallest:
-                    front.append((total, used, picked))
-                    smallest = used
-            if not front:
-                return math.inf, ()
-            while len(front) > _MAX_FRONT:
-                front, self.is_exact = front[::-2][::-1], False
-        total, _, picked = front[0]
-        return total / data, picked
-
-    def _max_in_flight(self, names: Names, tensor: int) -> float:
-        """Return a number of micro-batches in flight above which a stage cannot fit."""
-        if any((name, tensor) not in self.leanest for name in names):
-            return 0.0
-        held, kept = map(sum, zip(*(self.leanest[name, tensor] for name in names), strict=True))
-        return float((self.graph.memory_limit - held) / max(kept, 1e-30))
-
-    def _prepend_stage(
-        self, names: Names, suffixes: list[_Label], devices: float, cutoff: float
-    ) -> Iterator[_Label]:
-        """Yield labels with one more stage: for each tensor degree, with the fewest replicas."""
-        work = sum(self.work[name] for name in names)
-        suffixes = [suffix for suffix in suffixes if suffix.devices + work / cutoff <= devices]
-        for tensor in self.tensors if suffixes else ():
-            if (max_in_flight := self.max_in_flight(names, tensor)) < 1:
-                continue
-            least = self.choices(names, tensor)[0]
-            datas = self.graph.datas[bisect_left(self.graph.datas, least / cutoff) :]
-            for suffix in suffixes:
-                for data in datas:
-                    used = suffix.devices + data * tensor
-                    replicas = suffix.replicas + data
-                    if used > devices or replicas > self.graph.micro_batches:
-                        break
-                    if (depth := -(-replicas // data)) > max_in_flight:
-                        continue
-                    time, variants = self.fastest(names, tensor, data, depth)
-                    if time < cutoff:
-                        stages = (tensor, data, names, variants), *suffix.stages
-                        yield _Label(used, replicas, max(time, suffix.time), stages)
-                        break
+        self.layer_variants = functools.lru_cache(20_000)(self._layer_variants)
+        self.stage_variants = functools.lru_cache(20_000)(self._stage_variants)
+        self.fastest_variants = functools.lru_cache(200_000)(self._fastest_variants)
 
     def searches(self) -> Iterator[tuple[Cuts, bool]]:
         """Yield the cuts of each search and whether it is quick; only the last one is exact.
 
-        The work grows with the cube of the cuts, so a few of them give a plan almost at once.
+        The effort grows with the cube of the cuts, so a few of them give a plan almost at once.
         """
         names = list(self.work)
-        for blocks in _COARSE:
-            if blocks <= len(names) and 2 * blocks <= len(self.all):
+        for blocks in _COARSE_BLOCKS:
+            if blocks <= len(names) and 2 * blocks <= len(self.all_cuts):
                 ends = (len(names) * block // blocks for block in range(blocks + 1))
                 yield [frozenset(names[:end]) for end in ends], True
-        yield self.all, True
-        yield self.all, False
+
+        yield self.all_cuts, True
+        yield self.all_cuts, False
 
     def plan_below(self, cutoff: float, cuts: Cuts, *, is_quick: bool) -> _Label | None:
-        """Return a plan with stages between `cuts` that all take less than the cutoff, if any.
+        """Return a plan whose stages all take less than `cutoff` seconds, or `None`.
 
-        A quick search keeps three labels per cut, and may miss it.
+        Stages begin and end at `cuts`, which run from the empty set to all layers. A quick search
+        keeps only three labels per cut, so it may miss a plan.
         """
         labels = {cuts[-1]: [_Label(0, 0, 0.0, ())]}
         for start in cuts[-2::-1]:
-            devices = self.graph.devices - sum(self.work[x] for x in start) / cutoff + 1e-9
-            candidates, kept = list[_Label](), list[_Label]()
-            for end in (x for x in labels if labels[x] and start < x):
-                self.run.check()
-                names = tuple(x for x in self.work if x in end and x not in start)
-                candidates += self._prepend_stage(names, labels[end], devices, cutoff)
+            # The layers before this cut need at least their work / cutoff of the devices.
+            earlier_work = sum(self.work[name] for name in start)
+            max_devices = self.graph.devices - earlier_work / cutoff + 1e-9
+
+            candidates: list[_Label] = []
+            for end, suffixes in labels.items():
+                if suffixes and start < end:  # A proper subset.
+                    self.run.check()
+                    names = tuple(name for name in self.work if name in end and name not in start)
+                    candidates += self._prepend_stage(names, suffixes, max_devices, cutoff)
+
+            # In ascending order of devices, a label is undominated if it has fewer replicas.
+            front: list[_Label] = []
             for label in sorted(candidates):
-                if not kept or label.replicas < kept[-1].replicas:
-                    kept.append(label)
-            is_thinned = is_quick and len(kept) > 3
-            labels[start] = [kept[0], kept[len(kept) // 2], kept[-1]] if is_thinned else kept
+                if not front or label.replicas < front[-1].replicas:
+                    front.append(label)
+
+            if is_quick and len(front) > 3:
+                front = [front[0], front[len(front) // 2], front[-1]]
+            labels[start] = front
+
         return min(labels[cuts[0]], key=lambda label: label.time, default=None)
+
+    def _prepend_stage(
+        self, names: Names, suffixes: list[_Label], max_devices: float, cutoff: float
+    ) -> Iterator[_Label]:
+        """Yield the labels that put a stage with these layers before one of the `suffixes`.
+
+        For each suffix and tensor degree, the stage gets the fewest replicas that beat the cutoff.
+        """
+        work = sum(self.work[name] for name in names)
+        suffixes = [suffix for suffix in suffixes if suffix.devices + work / cutoff <= max_devices]
+        if not suffixes:
+            return
+
+        for tensor in self.tensors:
+            max_in_flight = self.max_in_flight(names, tensor)
+            if max_in_flight < 1:
+                continue
+
+            # Replicas divide the time, so fewer than min_seconds / cutoff are too slow.
+            min_seconds, _ = self.stage_variants(names, tensor)
+            data_degrees = self.graph.datas[bisect_left(self.graph.datas, min_seconds / cutoff) :]
+            for suffix in suffixes:
+                for data in data_degrees:
+                    devices = suffix.devices + data * tensor
+                    replicas = suffix.replicas + data
+                    if devices > max_devices or replicas > self.graph.micro_batches:
+                        break
+
+                    in_flight = -(-replicas // data)  # Rounded up.
+                    if in_flight > max_in_flight:
+                        continue
+
+                    time, variants = self.fastest_variants(names, tensor, data, in_flight)
+                    if time < cutoff:
+                        stages = (tensor, data, names, variants), *suffix.stages
+                        yield _Label(devices, replicas, max(time, suffix.time), stages)
+                        break
+
+    def _max_in_flight(self, names: Names, tensor: int) -> float:
+        """Return a number of micro-batches in flight above which a stage cannot fit."""
+        if any((name, tensor) not in self.min_bytes for name in names):
+            return 0.0
+
+        fixed, activations = zip(*(self.min_bytes[name, tensor] for name in names), strict=True)
+        return float((self.graph.memory_limit - sum(fixed)) / max(sum(activations), 1e-30))
+
+    def _stage_variants(self, names: Names, tensor: int) -> tuple[float, list[TimedVariants]]:
+        """Return the seconds of a stage with its fastest variants, and all variants by layer."""
+        stage = frozenset(names)
+        neighbours = self.graph.neighbours
+        by_layer = [
+            self.layer_variants(name, tensor, stage.intersection(neighbours[name]))
+            for name in names
+        ]
+        min_seconds = sum(variants[0][0] if variants else math.inf for variants in by_layer)
+        return min_seconds, by_layer
+
+    def _layer_variants(self, name: str, tensor: int, same_stage: frozenset[str]) -> TimedVariants:
+        """Return a layer's variants; edges to the neighbours in `same_stage` need no transfer."""
+        variants = self.graph.variants.get((name, tensor), {}).values()
+        timed = [
+            (layer_seconds(self.graph, name, variant, same_stage), variant) for variant in variants
+        ]
+        return sorted(timed, key=itemgetter(0))
+
+    def _fastest_variants(
+        self, names: Names, tensor: int, data: int, in_flight: int
+    ) -> tuple[float, Names]:
+        """Return the least seconds per micro-batch of a stage that fits, and each layer's variant.
+
+        The seconds are infinite if no choice of variants fits into memory.
+        """
+        sync_per_byte = sync_seconds(self.graph, data)
+        _, variants_by_layer = self.stage_variants(names, tensor)
+        options_by_layer = [
+            [
+                (
+                    time + sync_per_byte * variant.weights,
+                    variant.memory + in_flight * variant.activations,
+                    variant.name,
+                )
+                for time, variant in variants
+            ]
+            for variants in variants_by_layer
+        ]
+
+        # No knapsack is needed if the fastest variants of all layers fit together.
+        times, sizes, fastest = zip(*map(min, options_by_layer), strict=True)
+        if sum(sizes) <= self.graph.memory_limit:
+            return sum(times) / data, fastest
+
+        seconds, chosen = self._knapsack(options_by_layer)
+        return seconds / data, chosen
+
+    def _knapsack(
+        self, options_by_layer: list[list[tuple[float, float, str]]]
+    ) -> tuple[float, Names]:
+        """Choose one (seconds, bytes, name) per layer, for the least total seconds within memory.
+
+        Returns those seconds and the names; infinity and no names if nothing fits.
+        """
+        # Bytes are counted above each layer's smallest option, so that a partial choice is
+        # rejected as soon as the later layers cannot fit.
+        min_sizes = [min(size for _, size, _ in options) for options in options_by_layer]
+        capacity = self.graph.memory_limit - sum(min_sizes)
+
+        # Undominated (seconds, bytes, names) of the layers so far: seconds rise as bytes fall.
+        front: list[tuple[float, float, Names]] = [(0.0, 0.0, ())]
+        for options, min_size in zip(options_by_layer, min_sizes, strict=True):
+            self.run.check()
+            extended = [
+                (seconds + time, used + (size - min_size), (*chosen, name))
+                for time, size, name in options
+                for seconds, used, chosen in front
+            ]
+
+            front = []
+            min_used = math.inf
+            for seconds, used, chosen in sorted(extended, key=itemgetter(0, 1)):
+                if used <= capacity and used < min_used:
+                    front.append((seconds, used, chosen))
+                    min_used = used
+            if not front:
+                return math.inf, ()
+
+            while len(front) > _MAX_FRONT:
+                front = front[::-2][::-1]  # Every second entry, including the smallest in bytes.
+                self.is_exact = False
+
+        seconds, _, chosen = front[0]
+        return seconds, chosen
 
 
 def _plan(label: _Label) -> GraphPlan:
@@ -204,38 +288,52 @@ def _plan(label: _Label) -> GraphPlan:
     return GraphPlan(stages=stages)
 
 
-def _bisect(best: WorkBoundIncumbent, cuts: _CutProgram, allowed: Cuts, *, is_quick: bool) -> None:
-    """Bisect on the time of the slowest stage, with boundaries at the `allowed` cuts."""
-    low, step = best.bound, 1.0
-    while (high := best.target) > (_BISECTION_RATIO if is_quick else 1) * low:
+def _bisect(best: WorkBoundIncumbent, program: _CutProgram, cuts: Cuts, *, is_quick: bool) -> None:
+    """Bisect on the time of the slowest stage, and store better plans and bounds in `best`."""
+    low = best.bound  # No plan has been found below this time.
+    step = 1.0
+    final_ratio = _BISECTION_RATIO if is_quick else 1
+    while best.target > final_ratio * low:
+        high = best.target  # A plan must beat this time to matter.
         if best.solution is None:
             # Low cutoffs are refuted quickly, and high ones give poor plans slowly.
-            cutoff = _GROWTH * low if 0 < low < _FAR * best.work_bound else math.inf
+            keeps_growing = 0 < low < _MAX_CUTOFF_RATIO * best.work_bound
+            cutoff = _CUTOFF_GROWTH * low if keeps_growing else math.inf
         else:
-            # The quick search leaves little to gain, so the exact one starts at its plan.
-            middle = (low + high) / 2 if high > _BISECTION_RATIO * low else high
-            cutoff = middle if is_quick else max(middle, high / step)
-        # The first cutoff that all cuts refute is low, so it is a cheap early bound.
-        is_early = best.bound == best.work_bound and cuts.is_exact
-        is_full = allowed is cuts.all and (not is_quick or is_early)
-        if label := cuts.plan_below(cutoff, allowed, is_quick=not is_full):
+            cutoff = (low + high) / 2 if high > _BISECTION_RATIO * low else high
+            if not is_quick:
+                # The quick search leaves little to gain, so the exact one starts at its plan.
+                cutoff = max(cutoff, high / step)
+
+        # Only a search with all cuts and labels proves a bound. Until it has raised the work
+        # bound, it replaces the quick search too: a low cutoff is cheap to refute.
+        wants_first_bound = best.bound == best.work_bound and program.is_exact
+        is_exhaustive = cuts is program.all_cuts and (not is_quick or wants_first_bound)
+
+        label = program.plan_below(cutoff, cuts, is_quick=not is_exhaustive)
+        if label is not None:
             best.submit(_plan(label), label.time)
             step *= _STEP_GROWTH
         else:
             low = cutoff
-            if cuts.is_exact and is_full:
+            if program.is_exact and is_exhaustive:
                 best.bound = cutoff
 
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
-    """Return the plan whose slowest stage is fastest."""
+    """Return the plan whose slowest stage is fastest, with a certified lower bound."""
     assert instance.graph is not None
-    cuts, stopped_by = _CutProgram(instance.graph, run), None
-    best = WorkBoundIncumbent(graph_bound(instance.graph), run, run.budget.gap - 1e-6, TIE)
+    program = _CutProgram(instance.graph, run)
+    # Aim just inside the requested gap, so that rounding cannot exceed it.
+    gap = run.budget.gap - 1e-6
+    best = WorkBoundIncumbent(graph_bound(instance.graph), run, gap, tolerance=TIE)
+
+    stopped_by = None
     try:
-        for allowed, is_quick in cuts.searches():
-            _bisect(best, cuts, allowed, is_quick=is_quick)
+        for cuts, is_quick in program.searches():
+            _bisect(best, program, cuts, is_quick=is_quick)
     except StoppedError:
         stopped_by = run.stopping()
+
     answer = replace(best.answer(), stopped_by=stopped_by)
     return certify_bound(instance, answer, best.work_bound, min(best.bound, best.target), run)

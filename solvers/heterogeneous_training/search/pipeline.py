@@ -26,11 +26,14 @@ def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
         search = LayoutSearch(instance, run)
         layout_method.run_phases(search)
         prefer_fewer_gpus(search)
+
+        # The user may prefer a simpler plan to the fastest, and otherwise a measured one.
         answer = choose_plan(search)
         if not instance.search.simplest_within:
             answer = prefer_measured(search, answer)
     else:
         answer = profile_method.solve(instance, run)
+
     if not isinstance(answer.plan, PipelinePlan):
         return answer
     notes = (hint.message for hint in hints(instance, answer.plan))
@@ -44,7 +47,8 @@ def ilp(instance: HeterogeneousTraining, run: Run) -> Answer:
 
     if instance.view.costs.prices_layouts:
         search = IlpLayoutSearch(instance, run)
-        answer, version = layout_method.run_phases(search), search.version
+        answer = layout_method.run_phases(search)
+        version = search.version
     else:
         answer, version = profile_ilp.solve(instance, run)
     return replace(answer, backends={"highs": version} if version else {})

@@ -1,13 +1,18 @@
 """Exact dynamic program for a grid of scattered devices in few regions.
 
-Devices of one region are interchangeable, so a pipeline stage is a mix: a device count per region.
-For each threshold on the gradient time of a stage, the program finds the sequence of mixes with the
-least total boundary time. Its state is the last mix and the devices left.
+The rows of the grid are pipeline stages. The objective is the slowest gradient exchange within any
+stage, plus the time of each boundary between consecutive stages, which is that of its slowest link.
+
+Devices of one region are interchangeable, so a stage is described by its *mix*: its device count in
+each region. For each threshold on the gradient time, the program finds the sequence of mixes within
+that threshold that has the least total boundary time. It extends partial sequences (*labels*) one
+stage at a time, and keeps the cheapest label for each last mix and set of remaining devices.
 """
 
 import math
 from collections.abc import Callable
 from itertools import combinations_with_replacement
+from typing import NamedTuple
 
 import numpy as np
 
@@ -15,73 +20,134 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.grid import pair_costs
 from planner.models.heterogeneous_training.input.machines import Scattered
 
+# Limits on time and memory, beyond which the program gives up. All are tuning values.
 MAX_LABELS = 1_000_000
-_MAX_REGIONS, _MAX_ENUMERATED, _MAX_MIXES, _MAX_HALL_TESTS = 10, 10_000, 1_500, 1e9
+_MAX_EXTENSIONS = 10 * MAX_LABELS  # Pairs of a label and a next mix, in one stage.
+_MAX_WORK = 200 * MAX_LABELS  # In all; an extension counts 1, and a new label 20 more.
+_MAX_REGIONS = 10
+_MAX_ENUMERATED = 10_000  # Mixes, including those for which a region has too few devices.
+_MAX_MIXES = 1_500
+_MAX_HALL_TESTS = 1e9
 
 
-def _mixes(scattered: Scattered) -> tuple[IntArray, FloatArray, FloatArray] | None:
-    """Return each mix of regions in a stage, its gradient time, and the best boundary of each two.
+class _MixTables(NamedTuple):
+    """The possible mixes of a stage, and their times in seconds."""
 
-    Two mixes can be matched within a time if every set of regions has enough partners (Hall).
-    """
-    size = len(scattered.regions)
+    mixes: IntArray
+    """Device counts as `[mix, region]`."""
+    sync_times: FloatArray
+    """The gradient exchange of each mix."""
+    boundary_times: FloatArray
+    """The slowest link between two stages in their best matching, as `[mix, next mix]`."""
+
+
+def _mix_tables(scattered: Scattered) -> _MixTables | None:
+    """Return the tables of all mixes, or `None` if they would be too large."""
+    regions = len(scattered.regions)
+    if regions > _MAX_REGIONS:
+        return None
+    if math.comb(regions + scattered.replicas - 1, regions - 1) > _MAX_ENUMERATED:
+        return None
+
     devices = [region.devices for region in scattered.regions]
-    if size > _MAX_REGIONS or math.comb(size + scattered.replicas - 1, size - 1) > _MAX_ENUMERATED:
-        return None
-    picks = combinations_with_replacement(range(size), scattered.replicas)
-    mixes = np.array([np.bincount(pick, minlength=size) for pick in picks])
+    multisets = combinations_with_replacement(range(regions), scattered.replicas)
+    mixes = np.array([np.bincount(multiset, minlength=regions) for multiset in multisets])
     mixes = mixes[(mixes <= devices).all(axis=1)]
-    sync, send = pair_costs(scattered)
-    thresholds = np.unique(send)[::-1]
-    if len(mixes) > _MAX_MIXES or len(mixes) ** 2 * 2**size * len(thresholds) > _MAX_HALL_TESTS:
+
+    sync, send = pair_costs(scattered)  # Both are [region, region].
+    hall_tests = len(mixes) ** 2 * 2**regions * len(np.unique(send))
+    if len(mixes) > _MAX_MIXES or hall_tests > _MAX_HALL_TESTS:
         return None
-    boundary = np.full((len(mixes),) * 2, thresholds[0])
-    sets = np.arange(1, 2**size)[:, None] >> np.arange(size) & 1
+
+    # A device exchanges gradients with each other device of its stage in turn, and the stage
+    # waits for the slowest of the regions that it uses.
+    other_devices = mixes[:, None, :] - np.eye(regions)  # [mix, own region, other region]
+    seconds_by_region = (other_devices * sync).sum(axis=2)
+    sync_times = np.where(mixes > 0, seconds_by_region, 0).max(axis=1)
+    return _MixTables(mixes, sync_times, _boundary_times(mixes, send))
+
+
+def _boundary_times(mixes: IntArray, send: FloatArray) -> FloatArray:
+    """Return for each two mixes the least time within which their devices can all be paired.
+
+    By Hall's theorem, a time suffices if, for every set of regions, the second mix has at least as
+    many devices within that time of the set as the first mix has in the set.
+    """
+    # All non-empty sets of regions as 0/1 rows, from the bits of the numbers 1, 2, 3, ...
+    regions = len(send)
+    region_sets = (np.arange(1, 2**regions)[:, None] >> np.arange(regions)) & 1
+    senders = (region_sets @ mixes.T).astype(np.int16)  # [set, mix]
+
+    # The thresholds descend, so each pair of mixes ends with the lowest one that suffices.
+    thresholds = np.unique(send)[::-1]
+    times = np.full((len(mixes), len(mixes)), thresholds[0])
     for threshold in thresholds[1:]:
-        need, partners = (
-            (x @ mixes.T).astype(np.int16) for x in (sets, sets @ (send <= threshold) > 0)
-        )
-        boundary[(need[:, :, None] <= partners[:, None, :]).all(axis=0)] = threshold
-    others = ((mixes[:, None, :] - np.eye(size)) * sync).sum(axis=2)
-    return mixes, np.where(mixes > 0, others, 0).max(axis=1), boundary
+        is_reachable = (region_sets @ (send <= threshold)) > 0  # [set, region]
+        receivers = (is_reachable @ mixes.T).astype(np.int16)  # [set, mix]
+        has_matching = (senders[:, :, None] <= receivers[:, None, :]).all(axis=0)
+        times[has_matching] = threshold
+    return times
 
 
 def best_mixes_below(
-    scattered: Scattered, value: float, tick: Callable[[], None] = lambda: None
+    scattered: Scattered, cutoff: float, tick: Callable[[], None] = lambda: None
 ) -> tuple[float, IntArray | None] | None:
-    """Return the least time below `value` with its mixes `[stage, region]`, else `value` alone.
+    """Return the optimal time and its mixes as `[stage, region]`, if that time is below `cutoff`.
 
-    Tries every sequence of mixes; returns `None` where they are too many.
+    The result is `(cutoff, None)` if no grid is faster, and `None` if the program is too large to
+    finish. `tick` is called once per stage, and may raise an exception to stop the search.
     """
-    if (tables := _mixes(scattered)) is None:
+    tables = _mix_tables(scattered)
+    if tables is None:
         return None
-    mixes, sync, boundary = tables
+
     devices = np.array([region.devices for region in scattered.regions])
-    best, work = None, 0
-    for threshold in np.unique(sync):
-        allowed = np.flatnonzero(sync <= threshold)
-        steps = boundary[np.ix_(allowed, allowed)]
-        path = np.arange(len(allowed))[:, None]
-        left = devices - mixes[allowed]
-        cost = np.full(len(allowed), threshold)
-        for stages_left in reversed(range(scattered.stages - 1)):
+    best_mixes = None
+    work = 0
+    for sync_limit in np.unique(tables.sync_times):
+        allowed = np.flatnonzero(tables.sync_times <= sync_limit)
+        mixes = tables.mixes[allowed]
+        boundary_times = tables.boundary_times[np.ix_(allowed, allowed)]
+
+        # One row per label: its mix in each stage so far, its unused devices, and its time.
+        paths = np.arange(len(mixes))[:, None]
+        unused = devices - mixes
+        costs = np.full(len(mixes), sync_limit)
+
+        for later_stages in reversed(range(scattered.stages - 1)):
             tick()
-            work += len(cost) * len(allowed)
-            if len(cost) * len(allowed) > 10 * MAX_LABELS or work > 200 * MAX_LABELS:
+            extensions = len(costs) * len(mixes)
+            work += extensions
+            if extensions > _MAX_EXTENSIONS or work > _MAX_WORK:
                 return None
-            longer = cost[:, None] + steps[path[:, -1]]
-            parent, new = np.nonzero(longer + stages_left * steps.min() < value)
+
+            # Append each mix to each label, unless even the fastest later boundaries are too slow.
+            extended_costs = costs[:, None] + boundary_times[paths[:, -1]]  # [label, next mix]
+            lower_bounds = extended_costs + later_stages * boundary_times.min()
+            parent, next_mix = np.nonzero(lower_bounds < cutoff)
             work += 20 * len(parent)
             if len(parent) > MAX_LABELS:
                 return None
-            left, cost = left[parent] - mixes[allowed[new]], longer[parent, new]
-            keep = np.flatnonzero((left >= 0).all(axis=1))
-            keep = keep[np.argsort(cost[keep], kind="stable")]
-            labels = np.column_stack([left, new])[keep].astype(np.int16)
-            keep = keep[np.unique(labels.view(f"V{2 * labels.shape[1]}"), return_index=True)[1]]
-            path = np.column_stack([path[parent[keep]], new[keep]])
-            left = left[keep]
-            cost = cost[keep]
-        if len(cost) and cost.min() < value:
-            value, best = float(cost.min()), mixes[allowed[path[cost.argmin()]]]
-    return value, best
+
+            unused = unused[parent] - mixes[next_mix]
+            costs = extended_costs[parent, next_mix]
+            keep = _cheapest_per_state(unused, next_mix, costs)
+            paths = np.column_stack([paths[parent[keep]], next_mix[keep]])
+            unused = unused[keep]
+            costs = costs[keep]
+
+        if len(costs) and costs.min() < cutoff:
+            cutoff = float(costs.min())
+            best_mixes = mixes[paths[costs.argmin()]]
+    return cutoff, best_mixes
+
+
+def _cheapest_per_state(unused: IntArray, last_mix: IntArray, costs: FloatArray) -> IntArray:
+    """Return the index of the cheapest feasible label for each state (unused devices, last mix)."""
+    feasible = np.flatnonzero((unused >= 0).all(axis=1))
+    by_cost = feasible[np.argsort(costs[feasible], kind="stable")]
+
+    # Viewed as one string of bytes, a row is a single key. `unique` finds its first occurrence.
+    states = np.column_stack([unused, last_mix])[by_cost].astype(np.int16)
+    _, first_occurrences = np.unique(states.view(f"V{2 * states.shape[1]}"), return_index=True)
+    return np.asarray(by_cost[first_occurrences])

@@ -1,9 +1,17 @@
 """Runners-up to a training plan, and the simplest plan that is nearly as fast.
 
-Configurations are grouped into kinds by TP, PP, EP and the use of FSDP. Branch and bound ranks the
-kinds by estimated time, and the best get a brief search of their own. For the simplest plan,
-configurations are simulated in the order of their number of parallelisms until one is fast enough.
-The searches raise `StoppedError` when their run is over.
+A *configuration* (`Degrees`) is a choice of all parallelism degrees. Configurations of one *kind*
+share their TP, PP and EP degrees and their use of FSDP, so they count as the same strategy. A
+*candidate* is a plan of a configuration with an estimated time. Both searches here start from a
+*shortlist*: the configurations whose lower bounds are within a margin of the given plan's time.
+
+- `Alternatives.runners_up` repeatedly takes the best candidate of any kind that it has not seen,
+  and runs a brief search within that kind.
+- `Alternatives.simplest` simulates candidates in the order of their number of parallelisms, until
+  one is fast enough.
+
+Effort is counted in steps of about a microsecond. The searches raise `StoppedError` when their run
+is over.
 """
 
 import heapq
@@ -46,7 +54,7 @@ _TIME_SHARE = 0.5
 """Of the time that the main search has left; verification needs the rest."""
 _KINDS_SEARCHED = 2 * RUNNERS_UP
 _STEPS = STEPS_PER_SECOND / 4
-"""Effort per cluster of each pass over the configurations."""
+"""Effort of each pass over the configurations, per cluster and for up to four clusters."""
 
 
 class TimedPlan(NamedTuple):
@@ -60,7 +68,10 @@ def parallelism_count(view: View, degrees: Degrees) -> int:
     """Return how many of TP, PP, interleaving, CP, EP and FSDP a configuration uses."""
     tensor = max(*degrees.tensors, degrees.expert_tensor)
     sizes = tensor, degrees.stages, degrees.interleave, degrees.context, degrees.expert
-    return [*(size > 1 for size in sizes), Kind.of(view.given, degrees).is_fsdp].count(True)
+    count = len([size for size in sizes if size > 1])
+    if Kind.of(view.given, degrees).is_fsdp:
+        count += 1
+    return count
 
 
 class Complexity(NamedTuple):
@@ -78,163 +89,207 @@ class Complexity(NamedTuple):
 
 
 class Alternatives:
-    """The plans that are not much slower than a given one."""
+    """The search for plans that are not much slower than a `given` one.
+
+    If that plan `is_optimal`, its own kind is not searched again.
+    """
 
     def __init__(
         self, instance: HeterogeneousTraining, given: TimedPlan, run: Run, *, is_optimal: bool
     ) -> None:
-        self.instance, self.view, self.run = instance, instance.view, run.part()
+        self.instance = instance
+        self.view = instance.view
+        self.run = run.part()
         self.run.budget = replace(self.run.budget, gap=_KIND_GAP)
-        self.found = [given]
-        """Every plan that was simulated."""
+        self._given = given
+
         self._shortlist(_FIRST_MARGIN)
-        self.found += map(TimedPlan._make, self._search.measured)
+        self._plans = [given, *map(TimedPlan._make, self._search.measured)]
+        """The given plan, the plans with measured times, and the results of the searches."""
+
         self._effort = _STEPS * min(self._search.cluster_count, 4)
         self._candidate_cache: dict[Degrees, list[Candidate]] = {}
         self._best_of_kind: dict[Kind, TimedPlan | None] = {}
         if is_optimal:
-            self._best_of_kind[Kind.of(self.view.given, Degrees.of(given.plan))] = given
+            self._best_of_kind[self._kind_of(given.plan)] = given
 
     @property
     def fastest(self) -> TimedPlan:
         """The fastest plan so far."""
-        return min(self.found, key=by_time)
+        return min(self._plans, key=by_time)
 
     def runners_up(self, *shown: PipelinePlan) -> list[TimedPlan]:
         """Return the best plans of the fastest kinds other than those of `shown`, in order."""
-        taken = {Kind.of(self.view.given, Degrees.of(plan)) for plan in shown}
-        best: list[TimedPlan] = []
-        measured = [Kind.of(self.view.given, Degrees.of(plan)) for _, plan in self._search.measured]
-        for kind in dict.fromkeys(x for x in measured if x not in taken):
-            taken.add(kind)
-            best = self._ranked(best, kind, None)
+        seen_kinds = {self._kind_of(plan) for plan in shown}
+        ranking: list[TimedPlan] = []
+
+        # The kinds of measured plans are searched first, whatever their estimates are.
+        for _, plan in self._search.measured:
+            kind = self._kind_of(plan)
+            if kind not in seen_kinds:
+                seen_kinds.add(kind)
+                ranking = self._ranking_with(ranking, kind, start=None)
+
         for _ in range(_KINDS_SEARCHED):
-            cutoff = best[-1].time if len(best) == RUNNERS_UP else math.inf
-            leader = self._leader(taken, cutoff)
-            may_be_unlisted = cutoff > self._cutoff and self._margin < RUNNER_UP_MARGIN
-            if leader is None and may_be_unlisted:
+            cutoff = ranking[-1].time if len(ranking) == RUNNERS_UP else math.inf
+            leader = self._best_candidate(seen_kinds, cutoff)
+
+            wider_list_may_help = cutoff > self._cutoff and self._margin < RUNNER_UP_MARGIN
+            if leader is None and wider_list_may_help:
                 self._shortlist(RUNNER_UP_MARGIN)
-                leader = self._leader(taken, cutoff)
+                leader = self._best_candidate(seen_kinds, cutoff)
             if leader is None:
                 break
+
             kind = Kind.of(self.view.given, leader.pipeline.degrees)
-            taken.add(kind)
-            best = self._ranked(best, kind, leader)
-        return best
+            seen_kinds.add(kind)
+            ranking = self._ranking_with(ranking, kind, start=leader)
+        return ranking
 
     def simplest(self, margin: float = SIMPLICITY_MARGIN) -> TimedPlan:
         """Return the plan of the least `Complexity` within a share `margin` of the fastest."""
         if margin > self._margin:
             self._shortlist(RUNNER_UP_MARGIN)
+
         cutoff = self.fastest.time * (1 + margin)
         count_of = partial(parallelism_count, self.view)
         max_count = count_of(Degrees.of(self.fastest.plan))
-        close = [x for x, bound in self._bounds.items() if bound < cutoff]
-        for count, configs in groupby(sorted(close, key=count_of), count_of):
-            if count > max_count or self._simulate_simplest(list(configs), cutoff):
+        close_configs = [degrees for degrees, bound in self._bounds.items() if bound < cutoff]
+        for count, configs in groupby(sorted(close_configs, key=count_of), count_of):
+            if count > max_count:
                 break
-        cutoff = self.fastest.time * (1 + margin)
-        close_plans = [each for each in self.found if each.time <= cutoff]
+            if self._find_simplest_below(list(configs), cutoff):
+                break
+
+        cutoff = self.fastest.time * (1 + margin)  # That search may have found a faster plan.
+        close_plans = [timed for timed in self._plans if timed.time <= cutoff]
         return min(
-            close_plans, key=lambda each: (Complexity.of(self.instance, each.plan), each.time)
+            close_plans, key=lambda timed: (Complexity.of(self.instance, timed.plan), timed.time)
         )
+
+    def _kind_of(self, plan: PipelinePlan) -> Kind:
+        return Kind.of(self.view.given, Degrees.of(plan))
 
     def _shortlist(self, margin: float) -> None:
         """List the configurations that may be within a margin of the given plan."""
         self._margin = margin
-        # The search and the evaluator differ in the last digits, but should share a shortlist.
-        self._cutoff = float(f"{self.found[0].time * (1 + margin):.9g}")
-        may_spread = bool(self.found[0].plan.spread)
+        # Shortlists are cached by their cutoff. It is rounded because the search and the
+        # evaluator time the same plan differently in the last digits.
+        self._cutoff = float(f"{self._given.time * (1 + margin):.9g}")
+
+        may_spread = bool(self._given.plan.spread)
         search = collecting_search(
             self.instance, self.run.part(), self._cutoff, may_spread=may_spread
         )
         self._search = search
         self._bounds = dict(search.by_bound(search.shortlist))
+        """The lower bound of each shortlisted configuration, the most promising first."""
         self._kinds = {
-            x: Kind.of(self.view.given, x) for x in search.table.degrees(search.shortlist)
+            degrees: Kind.of(self.view.given, degrees)
+            for degrees in search.table.degrees(search.shortlist)
         }
+        """The kind of each configuration, in the order of the shortlist's rows."""
         self._ranking_steps = 0
 
     def _candidates(self, degrees: Degrees) -> list[Candidate]:
         """Return a configuration's candidates that fit into memory, one per stage placement."""
         if degrees not in self._candidate_cache:
-            candidates = self._search.candidates(degrees, self._bounds[degrees])
-            self._candidate_cache[degrees] = [x for x in candidates if x.fits]
+            built = self._search.candidates(degrees, self._bounds[degrees])
+            self._candidate_cache[degrees] = [candidate for candidate in built if candidate.fits]
         return self._candidate_cache[degrees]
 
-    def _leader(self, taken: set[Kind], cutoff: float) -> Candidate | None:
-        """Return the best candidate below a cutoff outside some kinds, by branch and bound."""
-        search, leader = self._search, None
+    def _best_candidate(self, excluded: set[Kind], cutoff: float) -> Candidate | None:
+        """Return the best candidate below `cutoff` outside the excluded kinds, or `None`."""
         can_widen = self._margin < RUNNER_UP_MARGIN
+        best = None
         for degrees, bound in self._bounds.items():
             to_beat = min(cutoff, self._cutoff)
-            if bound * (1 + _KIND_GAP) >= to_beat or self._kinds[degrees] in taken:
+            if bound * (1 + _KIND_GAP) >= to_beat or self._kinds[degrees] in excluded:
                 continue
-            may_stop = self._ranking_steps > self._effort and (can_widen or cutoff < math.inf)
-            if may_stop and degrees not in self._candidate_cache:
-                continue
-            begin = search.steps
-            candidate = min(self._candidates(degrees), key=by_time, default=None)
-            self._ranking_steps += search.steps - begin
-            if candidate and candidate.time < to_beat:
-                leader, cutoff = candidate, candidate.time
-        return leader
 
-    def _ranked(
-        self, best: list[TimedPlan], kind: Kind, start: Candidate | None
-    ) -> list[TimedPlan]:
-        """Return the runners-up with the best plan of a further kind, if that is fast enough."""
-        if kind not in self._best_of_kind:
-            self._best_of_kind[kind] = self._search_kind(kind, start)
-        found = self._best_of_kind[kind]
-        if found and found.time <= self.fastest.time * (1 + RUNNER_UP_MARGIN):
-            return heapq.nsmallest(RUNNERS_UP, [*best, found], key=by_time)
+            # Once the effort is spent, only cached candidates count. The exception is the widest
+            # shortlist, where the search continues until it has some time to beat.
+            is_spent = self._ranking_steps > self._effort
+            may_skip = is_spent and (can_widen or cutoff < math.inf)
+            if may_skip and degrees not in self._candidate_cache:
+                continue
+
+            steps_before = self._search.steps
+            candidate = min(self._candidates(degrees), key=by_time, default=None)
+            self._ranking_steps += self._search.steps - steps_before
+            if candidate and candidate.time < to_beat:
+                best = candidate
+                cutoff = candidate.time
         return best
 
-    def _search_kind(self, kind: Kind, leader: Candidate | None) -> TimedPlan | None:
-        """Return the best plan that a brief search finds within a kind."""
+    def _ranking_with(
+        self, ranking: list[TimedPlan], kind: Kind, start: Candidate | None
+    ) -> list[TimedPlan]:
+        """Return the ranking with the best plan of a further kind, if that is fast enough."""
+        if kind not in self._best_of_kind:
+            self._best_of_kind[kind] = self._search_kind(kind, start)
+
+        best = self._best_of_kind[kind]
+        if best and best.time <= self.fastest.time * (1 + RUNNER_UP_MARGIN):
+            return heapq.nsmallest(RUNNERS_UP, [*ranking, best], key=by_time)
+        return ranking
+
+    def _search_kind(self, kind: Kind, start: Candidate | None) -> TimedPlan | None:
+        """Return the best plan that a brief search from `start` finds within a kind, or `None`."""
         fields = kind.search_fields(self.view.training, self.view.ranges.shardings)
         instance = narrowed(self.instance, fields)
         search = LayoutSearch(instance, self.run.part(), may_spread=self._search.may_spread)
         search.submit_measured()
-        if leader:
-            search.improve_and_submit(leader)
-        is_of_kind = np.array([x == kind for x in self._kinds.values()], bool)
+        if start:
+            search.improve_and_submit(start)
+
+        is_of_kind = np.array([other == kind for other in self._kinds.values()], bool)
         search_within(search, self._search, is_of_kind)
 
         plan = search.solution
-        if plan is None or Kind.of(self.view.given, Degrees.of(plan)) != kind:
+        if plan is None or self._kind_of(plan) != kind:
             return None
-        self.found.append(TimedPlan(search.objective, plan))
-        return self.found[-1]
+        best = TimedPlan(search.objective, plan)
+        self._plans.append(best)
+        return best
 
-    def _simulate_simplest(self, configs: list[Degrees], cutoff: float) -> bool:
-        """Simulate candidates, the simplest first; return whether one meets the cutoff."""
-        search, end = self._search, self._search.steps + self._effort
+    def _find_simplest_below(self, configs: list[Degrees], cutoff: float) -> bool:
+        """Simulate candidates, the simplest first, and store the first that meets the cutoff.
+
+        Returns whether there is such a plan.
+        """
+        search = self._search
+        step_limit = search.steps + self._effort
         promising = []
         for degrees in configs:
-            if search.steps > end:
+            if search.steps > step_limit:
                 break
-            promising += [x for x in self._candidates(degrees) if x.time < cutoff * (1 + _KIND_GAP)]
-        promising.sort(key=lambda x: (Complexity.of(self.instance, x.plan()), x.time))
-        search.objective, end = cutoff, search.steps + 2 * self._effort
+            for candidate in self._candidates(degrees):
+                if candidate.time < cutoff * (1 + _KIND_GAP):
+                    promising.append(candidate)
+        promising.sort(key=lambda entry: (Complexity.of(self.instance, entry.plan()), entry.time))
+
+        search.objective = cutoff
+        step_limit = search.steps + 2 * self._effort
         for candidate in promising:
-            if search.steps > end:
+            if search.steps > step_limit:
                 break
-            search.simulated.clear()
+
+            search.simulated.clear()  # So that it will hold only this candidate's result.
             search.improve_and_submit(candidate)
-            best = search.simulated.get(candidate.pipeline.degrees)
-            if best and best.time <= cutoff:
-                self.found.append(TimedPlan(best.time, best.plan()))
+            improved = search.simulated.get(candidate.pipeline.degrees)
+            if improved and improved.time <= cutoff:
+                self._plans.append(TimedPlan(improved.time, improved.plan()))
                 return True
         return False
 
 
 def choose_plan(search: LayoutSearch) -> Answer:
-    """Return the answer of a finished search, with the plan that `simplest_within` asks for."""
+    """Return a finished search's answer, with the simplest plan if the instance asks for that."""
     margin = search.view.search.simplest_within
     if search.solution is None or not margin:
         return search.answer()
+
     fastest = TimedPlan(search.objective, search.solution)
     run = search.run.part(_TIME_SHARE)
     try:
@@ -246,9 +301,12 @@ def choose_plan(search: LayoutSearch) -> Answer:
 
 
 def prefer_measured(search: LayoutSearch, answer: Answer) -> Answer:
-    """Return the answer with a plan that ran, if its own is not faster by `untried_margin`."""
+    """Replace an answer's untried plan by a measured one, unless it is clearly faster than that."""
     if not isinstance(answer.plan, PipelinePlan) or answer.objective is None:
         return answer
+
     time, plan = search.view.corrections.preferred((answer.objective, answer.plan), search.measured)
-    notes = [KEPT_MEASURED] * (time > answer.objective)
-    return replace(answer, plan=plan, objective=time, notes=(*answer.notes, *notes))
+    notes = list(answer.notes)
+    if time > answer.objective:
+        notes.append(KEPT_MEASURED)
+    return replace(answer, plan=plan, objective=time, notes=tuple(notes))

@@ -1,13 +1,21 @@
 """Greedy construction and random neighbourhood moves for placing pipeline stages on clusters.
 
 An *arrangement* says, in pipeline order, how many data-parallel replicas of each stage lie in each
-cluster. A stage is *pure* if it uses one cluster, and *mixed* otherwise. Initial arrangements take
-stages from the clusters that can hold the most layers, and try several orders of these clusters.
+cluster. A stage is *pure* if it uses one cluster, and *mixed* otherwise. For a given configuration
+(parallelism degrees), the `Arranger` does three things:
+
+- `initial_arrangements` takes stages from the clusters that can process the most layers, and tries
+  several orders of these clusters.
+- `random_neighbour` changes an arrangement by one move, for hill climbing.
+- `places` turns an arrangement into GPU numbers. A stage takes consecutive GPUs, or is *spread*
+  over the nodes of its cluster, so that it can send through more NICs.
+
+`tensor` is always a TP degree, which is the number of GPUs of one replica.
 """
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import combinations, combinations_with_replacement, groupby, permutations
+from itertools import chain, combinations, combinations_with_replacement, groupby, permutations
 from typing import NamedTuple
 
 import numpy as np
@@ -26,14 +34,15 @@ from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 
 _MOVES = 2 * ("move_run",) + ("reverse", "move_stage", "drop", "add", "replace") + 3 * ("swap",)
-"""Drawn uniformly. A run is a maximal sequence of stages with the same allocation."""
+"""Drawn uniformly, so repetitions are weights; these are tuning values."""
 
 
 class Allocation(NamedTuple):
-    """The TP degree of a stage, and pairs of a cluster and its number of replicas."""
+    """The GPUs that one stage takes from each cluster, without their numbers."""
 
     tensor: int
     parts: tuple[tuple[int, int], ...]
+    """Pairs of a cluster and the number of replicas in it."""
 
 
 Arrangement = tuple[Allocation, ...]
@@ -48,14 +57,19 @@ def arrangement_of(places: Sequence[Place]) -> Arrangement:
 
 
 def allows_stage_count(view: View, degrees: Degrees, stages: int) -> bool:
-    """Return whether a configuration can change to this number of stages within its family."""
-    is_offered = stages in view.pipelines and (stages > 1) == (degrees.stages > 1)
-    batch = degrees.data, degrees.micro_batch
-    return is_offered and not view.indivisible(*batch, degrees.interleave, stages)
+    """Return whether a configuration can change to this number of stages, all else being equal."""
+    # The other degrees were checked either for a pipeline or for a single stage, not for both.
+    switches_pipelining = (stages > 1) != (degrees.stages > 1)
+    if stages not in view.pipelines or switches_pipelining:
+        return False
+    return not view.indivisible(degrees.data, degrees.micro_batch, degrees.interleave, stages)
 
 
 class Arranger:
-    """Generates arrangements for one configuration; moves may change its number of stages."""
+    """Generates arrangements for one configuration; moves may change its number of stages.
+
+    `fastest_first` lists the indices of the clusters that have nodes.
+    """
 
     def __init__(
         self,
@@ -65,54 +79,74 @@ class Arranger:
         *,
         may_spread: bool = False,
     ) -> None:
-        self.factory, self.view, self.degrees = factory, factory.view, degrees
+        self.factory = factory
+        self.view = factory.view
+        self.degrees = degrees
         self.clusters = list(fastest_first)
         self.may_spread = may_spread
         """Whether stages are spread over their cluster's nodes if that relieves its NICs."""
         self.replicas = degrees.data * degrees.context
-        layouts = (degrees.layout(self.view.training, x, "none") for x in degrees.tensors)
+
+        layouts = (degrees.layout(self.view.training, tensor, "none") for tensor in degrees.tensors)
         self._block = {layout.tensor: int(block_gpus(layout)) for layout in layouts}
+        """By TP degree, the fewest GPUs that split no TP, CP, EP or shard group."""
 
     def places(self, arrangement: Arrangement) -> list[Place] | None:
-        """Return the stages on the next free GPUs of their clusters, or `None` if these run out."""
-        next_gpu, places = [0] * len(self.view.clusters), []
+        """Return the stages on the next free GPUs of their clusters.
+
+        The result is `None` if the GPUs run out, or if a cluster that must be used stays idle.
+        """
+        next_gpu = [0] * len(self.view.clusters)
+        places = []
         for tensor, shares in arrangement:
             parts = []
             for cluster, replicas in shares:
-                first = next_gpu[cluster] + -next_gpu[cluster] % self._block[tensor]
+                padding = -next_gpu[cluster] % self._block[tensor]  # Up to the next block.
+                first = next_gpu[cluster] + padding
                 next_gpu[cluster] = first + replicas * tensor
                 if next_gpu[cluster] > self.view.clusters[cluster].gpus:
                     return None
                 parts.append(Part(cluster, first, replicas))
+
             if not parts:
                 return None
             places.append(Place(tensor, tuple(parts)))
+
         if self.view.search.every_cluster and not all(next_gpu[i] for i in self.clusters):
             return None
         return self._spread(places) if self.may_spread else places
 
     def _spread(self, places: list[Place]) -> list[Place]:
-        """Return the stages, spread in each cluster where that gives a border stage more NICs."""
+        """Spread the stages of each cluster in which that gives more NICs to a border stage.
+
+        A border stage is one whose neighbour in the pipeline lies in another cluster.
+        """
         network = self.view.network
-        relieved = set()
+        to_spread = set()
         for pair in stage_pairs(places, is_interleaved=self.degrees.interleave > 1):
-            for own, other in (pair, pair[::-1]):
-                cluster, neighbour = own.parts[0].cluster, other.parts[-1].cluster
-                if cluster == neighbour:
+            for place, neighbour in (pair, pair[::-1]):
+                cluster = place.parts[0].cluster
+                other_cluster = neighbour.parts[-1].cluster
+                if cluster == other_cluster:
                     continue
-                block = self._block[own.tensor]
-                hop = network.hop((cluster, neighbour))
+
+                block = self._block[place.tensor]
+                hop = network.hop((cluster, other_cluster))
                 if hop is None or spreading_error(self.view, places, cluster, block):
                     continue
-                before = network.sharing_replicas(own, cluster, hop.fabric)
-                after = network.sharing_replicas(own._replace(spread=block), cluster, hop.fabric)
-                if after < before:
-                    relieved.add(cluster)
 
-        return [
-            x._replace(spread=self._block[x.tensor]) if x.parts[0].cluster in relieved else x
-            for x in places
-        ]
+                # The replicas that share the NICs of one node, without and with spreading.
+                before = network.sharing_replicas(place, cluster, hop.fabric)
+                after = network.sharing_replicas(place._replace(spread=block), cluster, hop.fabric)
+                if after < before:
+                    to_spread.add(cluster)
+
+        spread_places = []
+        for place in places:
+            if place.parts[0].cluster in to_spread:
+                place = place._replace(spread=self._block[place.tensor])
+            spread_places.append(place)
+        return spread_places
 
     def initial_arrangements(self, seconds: float) -> list[Arrangement]:
         """Return distinct greedy arrangements, for an expected iteration time of `seconds`."""
@@ -121,74 +155,111 @@ class Arranger:
             arrangements += self._with_common_tensor(tensor, seconds)
         if len(self.degrees.tensors) > 1 and len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS:
             arrangements += self._with_tensor_per_cluster()
-        return list(dict.fromkeys(x for x in arrangements if len(x) == self.degrees.stages))
+
+        complete = (stages for stages in arrangements if len(stages) == self.degrees.stages)
+        return list(dict.fromkeys(complete))
 
     def _with_common_tensor(self, tensor: int, seconds: float) -> Iterator[Arrangement]:
         """Yield arrangements with one TP degree; some may have too few stages."""
         stages = self.degrees.stages
         if len(self.clusters) == 1:
-            yield (self._pure(tensor, self.clusters[0]),) * stages
+            yield (self._pure_stage(tensor, self.clusters[0]),) * stages
             return
+
         capacity, sync_time = {}, {}
         for cluster in self.clusters:
             capacity[cluster], sync_time[cluster] = self._layer_capacity(tensor, cluster, seconds)
         by_capacity = sorted(self.clusters, key=lambda cluster: -capacity[cluster])
-        # Later stages end their backward passes first, which hides a slow synchronisation.
-        by_sync = sorted(self.clusters, key=lambda cluster: sync_time[cluster])
+        mixing_options = (False, True) if self.view.may_mix else (False,)
+
+        # If some clusters cannot reach each other, fill the clusters along connected routes.
         for route in self._routes(by_capacity):
-            for may_mix in {False, self.view.may_mix}:
+            for may_mix in mixing_options:
                 yield tuple(self.available_stages(tensor, route, may_mix)[:stages])
-        orders: list[Sequence[int]] = [by_sync, by_capacity]
-        if len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS:
-            orders += permutations(self.clusters)
-        supplies = [
-            self.available_stages(tensor, by_capacity, x) for x in {False, self.view.may_mix}
-        ]
+
+        # A supply lists all stages that the clusters can hold, those of the most capacity first.
+        supplies = [self.available_stages(tensor, by_capacity, mixes) for mixes in mixing_options]
         if self.view.search.every_cluster:
-            supplies = list(map(_one_of_each_first, supplies))
+            supplies = [_one_of_each_first(supply) for supply in supplies]
+
+        # Put the best stages of each supply into several orders. Later stages end their backward
+        # passes first, which hides a slow synchronisation.
+        by_sync = sorted(self.clusters, key=lambda cluster: sync_time[cluster])
+        orders: list[Sequence[int]] = [by_sync, by_capacity]
+        tries_all_orders = len(self.clusters) <= parameters.MAX_PERMUTED_CLUSTERS
+        if tries_all_orders:
+            orders += permutations(self.clusters)
         for order in dict.fromkeys(map(tuple, orders)):
-            yield from (_sort_by_cluster(supply[:stages], order) for supply in supplies)
-        if len(self.clusters) > parameters.MAX_PERMUTED_CLUSTERS:
+            for supply in supplies:
+                yield _sort_by_cluster(supply[:stages], order)
+
+        if not tries_all_orders:
             # The output layer may outweigh several layers, so a fast stage also comes last.
-            yield from ((*supply[1:stages], *supply[:1]) for supply in supplies)
+            for supply in supplies:
+                yield (*supply[1:stages], *supply[:1])
+
         if self.view.may_mix:  # The same mix on every stage keeps each replica in one cluster.
-            yield (self._mixed(tensor, by_capacity, self._gpus() // stages),) * stages
+            gpus_per_stage = self._usable_gpus() // stages
+            yield (self._mixed_stage(tensor, by_capacity, gpus_per_stage),) * stages
 
     def _routes(self, best_first: Sequence[int]) -> Iterator[list[int]]:
         """Yield greedy paths of connected clusters, unless all clusters reach each other."""
-        hop, covered = self.view.network.hop, set[int]()
+        hop = self.view.network.hop  # `None` for clusters without a link.
         if all(map(hop, combinations(self.clusters, 2))):
             return
+
+        covered: set[int] = set()
         for start in best_first:
-            if start not in covered:
-                route = [start]
-                while ahead := [x for x in best_first if x not in route and hop((route[-1], x))]:
-                    route.append(ahead[0])
-                covered.update(route)
-                yield route
+            if start in covered:
+                continue
+
+            route = [start]
+            while True:
+                unvisited = [cluster for cluster in best_first if cluster not in route]
+                reachable = [cluster for cluster in unvisited if hop((route[-1], cluster))]
+                if not reachable:
+                    break
+                route.append(reachable[0])
+
+            covered.update(route)
+            yield route
 
     def _with_tensor_per_cluster(self) -> Iterator[Arrangement]:
         """Yield arrangements that fill the fastest clusters, each with one tensor degree."""
-        choices = combinations_with_replacement(self.degrees.tensors, len(self.clusters))
-        for tensors in choices:
-            supply = [
-                self._pure(tensor, cluster)
-                for cluster, tensor in zip(self.clusters, tensors, strict=True)
-                for _ in range(self.view.usable[cluster] // (tensor * self.replicas))
-            ]
+        for tensors in combinations_with_replacement(self.degrees.tensors, len(self.clusters)):
+            supply: list[Allocation] = []
+            for cluster, tensor in zip(self.clusters, tensors, strict=True):
+                count = self.view.usable[cluster] // (tensor * self.replicas)
+                supply += [self._pure_stage(tensor, cluster)] * count
             yield tuple(supply[: self.degrees.stages])
 
-    def _gpus(self) -> np.ndarray:
+    def _usable_gpus(self) -> np.ndarray:
+        """Return a new array with the number of GPUs that a plan can have in each cluster."""
         return np.array(self.view.usable)
 
-    def _pure(self, tensor: int, cluster: int) -> Allocation:
+    def _pure_stage(self, tensor: int, cluster: int) -> Allocation:
         return Allocation(tensor, ((cluster, self.replicas),))
 
+    def _mixed_stage(self, tensor: int, order: Sequence[int], free_gpus: np.ndarray) -> Allocation:
+        """Return a stage on the free GPUs of the clusters in `order`; without parts if too few."""
+        block = self._block[tensor]
+        missing = self.replicas
+        parts = []
+        for cluster in order:
+            gpus_in_blocks = int(free_gpus[cluster]) // block * block
+            replicas = min(missing, gpus_in_blocks // tensor)
+            if replicas:
+                parts.append((cluster, replicas))
+                missing -= replicas
+        return Allocation(tensor, () if missing else tuple(sorted(parts)))
+
     def _layer_capacity(self, tensor: int, cluster: int, seconds: float) -> tuple[float, float]:
-        """Estimate how many layers a stage in a cluster can take, and their gradient sync time."""
+        """Estimate the layers that a pure stage can process in `seconds`, and their sync time."""
         stage = self.factory.stage(self.degrees, Place(tensor, (Part(cluster, 0, self.replicas),)))
         if stage is None:
             return 0.0, np.inf
+
+        # The mean over the kinds of layers, under the first recomputation, on the only cluster.
         layer = stage.parts[0, 0, :OVERHEAD].mean(axis=0)
         batches = self.view.batches(self.degrees.data, self.degrees.micro_batch)
         compute_time = batches * (layer[FORWARD] + layer[BACKWARD])
@@ -199,80 +270,104 @@ class Arranger:
         self, tensor: int, order: Sequence[int], may_mix: bool
     ) -> list[Allocation]:
         """Return as many stages as the clusters can supply, taken in this order."""
-        free, stages = self._gpus(), list[Allocation]()
-        for reached, cluster in enumerate(order, start=1):
-            count, free[cluster] = divmod(free[cluster], tensor * self.replicas)
-            stages += [self._pure(tensor, cluster)] * count
-            if may_mix and (stage := self._mixed(tensor, order[:reached], free)).parts:
-                stages.append(stage)
-                for member, replicas in stage.parts:
-                    free[member] -= replicas * tensor
+        free_gpus = self._usable_gpus()
+        stages: list[Allocation] = []
+        for visited, cluster in enumerate(order, start=1):
+            count, free_gpus[cluster] = divmod(free_gpus[cluster], tensor * self.replicas)
+            stages += [self._pure_stage(tensor, cluster)] * count
+            if not may_mix:
+                continue
+
+            # The remaining GPUs of the clusters so far may add up to one more stage.
+            mixed = self._mixed_stage(tensor, order[:visited], free_gpus)
+            if mixed.parts:
+                stages.append(mixed)
+                for member, replicas in mixed.parts:
+                    free_gpus[member] -= replicas * tensor
         return stages
 
-    def _mixed(self, tensor: int, order: Sequence[int], free: np.ndarray) -> Allocation:
-        """Return a stage on `free` GPUs, taken in this order; without parts if too few are free."""
-        needed, parts, block = self.replicas, [], self._block[tensor]
-        for cluster in order:
-            if replicas := min(needed, int(free[cluster]) // block * block // tensor):
-                parts.append((cluster, replicas))
-                needed -= replicas
-        return Allocation(tensor, () if needed else tuple(sorted(parts)))
-
     def random_neighbour(self, arrangement: Arrangement, rng: "np.random.Generator") -> Arrangement:
-        """Return an arrangement after one random move."""
-        stages = list(arrangement)
-        runs = [list(run) for _, run in groupby(stages)]
+        """Return an arrangement after one random move; it may be empty, or need too many GPUs."""
         move = _MOVES[rng.integers(len(_MOVES))]
+        if move == "swap":
+            stages = list(arrangement)
+            one, other = rng.integers(len(stages), size=2)
+            stages[one], stages[other] = stages[other], stages[one]
+            return tuple(stages)
+
+        # The other moves work on runs: maximal sequences of stages with the same allocation.
+        runs = [list(run) for _, run in groupby(arrangement)]
         if move == "move_run":
-            runs.insert(rng.integers(len(runs)), runs.pop(rng.integers(len(runs))))
+            target = rng.integers(len(runs))
+            source = rng.integers(len(runs))
+            runs.insert(target, runs.pop(source))
         elif move == "reverse":
             start, end = sorted(rng.integers(len(runs) + 1, size=2))
             runs[start:end] = runs[start:end][::-1]
         elif move == "move_stage":
-            runs.insert(rng.integers(len(runs) + 1), [runs[rng.integers(len(runs))].pop()])
-        elif move == "swap":
-            one, other = rng.integers(len(stages), size=2)
-            stages[one], stages[other] = stages[other], stages[one]
-            return tuple(stages)
+            target = rng.integers(len(runs) + 1)
+            source = rng.integers(len(runs))
+            runs.insert(target, [runs[source].pop()])
+
+        # To replace stages is to drop some, and then to add as many.
         if move in ("drop", "replace"):
             run = runs[rng.integers(len(runs))]
-            del run[: 1 if rng.random() < parameters.SINGLE_DROP_PROBABILITY else len(run)]
+            if rng.random() < parameters.SINGLE_DROP_PROBABILITY:
+                del run[0]
+            else:
+                run.clear()
         if move in ("add", "replace"):
-            self._add(runs, max(len(stages) - sum(map(len, runs)), 1), rng)
-        return tuple(stage for run in runs for stage in run)
+            dropped = len(arrangement) - sum(map(len, runs))
+            self._add_stages(runs, max(dropped, 1), rng)
 
-    def _add(self, runs: list[list[Allocation]], count: int, rng: "np.random.Generator") -> None:
-        """Add up to `count` identical stages on idle GPUs, next to a run of the same if any."""
-        free = self._gpus()
-        for tensor, parts in (stage for run in runs for stage in run):
-            for cluster, replicas in parts:
-                free[cluster] -= replicas * tensor
+        return tuple(chain.from_iterable(runs))
+
+    def _add_stages(
+        self, runs: list[list[Allocation]], count: int, rng: "np.random.Generator"
+    ) -> None:
+        """Insert up to `count` identical stages on idle GPUs into `runs`."""
+        free_gpus = self._usable_gpus()
+        for stage in chain.from_iterable(runs):
+            for cluster, replicas in stage.parts:
+                free_gpus[cluster] -= replicas * stage.tensor
+
         tensor = self.degrees.tensors[rng.integers(len(self.degrees.tensors))]
+        stage_gpus = tensor * self.replicas
         order = rng.permutation(self.clusters).tolist()
-        with_capacity = [cluster for cluster in order if free[cluster] >= tensor * self.replicas]
+        with_capacity = [cluster for cluster in order if free_gpus[cluster] >= stage_gpus]
+
         may_mix = self.view.may_mix
         if with_capacity and (not may_mix or rng.random() < parameters.PURE_STAGE_PROBABILITY):
-            stage = self._pure(tensor, with_capacity[0])
-            count = min(count, free[with_capacity[0]] // (tensor * self.replicas))
+            new_stage = self._pure_stage(tensor, with_capacity[0])
+            count = min(count, free_gpus[with_capacity[0]] // stage_gpus)
         elif may_mix:
-            stage, count = self._mixed(tensor, order, free), 1
+            new_stage = self._mixed_stage(tensor, order, free_gpus)
+            count = 1
         else:
             return
-        matching = [index for index, run in enumerate(runs) if stage in run]
-        runs.insert(matching[0] if matching else rng.integers(len(runs) + 1), [stage] * count)
+
+        # Next to identical stages if there are any, and otherwise at a random position.
+        matching = [index for index, run in enumerate(runs) if new_stage in run]
+        position = matching[0] if matching else int(rng.integers(len(runs) + 1))
+        runs.insert(position, [new_stage] * count)
 
 
 def _one_of_each_first(supply: list[Allocation]) -> list[Allocation]:
     """Move one stage of each allocation to the front, so that a short prefix has every cluster."""
     distinct = list(dict.fromkeys(supply))
-    return distinct + list((Counter(supply) - Counter(distinct)).elements())
+    repetitions = Counter(supply) - Counter(distinct)
+    return distinct + list(repetitions.elements())
 
 
 def _sort_by_cluster(stages: list[Allocation], order: Sequence[int]) -> Arrangement:
-    """Return stages in an order of clusters, mixed ones between those of their clusters."""
-    ranked: list[Allocation] = []
+    """Sort stages by an order of the clusters; a mixed stage lies between its clusters."""
+
+    def mean_position(stage: Allocation) -> float:
+        return sum(order.index(cluster) for cluster, _ in stage.parts) / len(stage.parts)
+
+    # The parts within each stage follow the same order.
+    reordered: list[Allocation] = []
     for (tensor, parts), run in groupby(stages):
-        ordered = tuple(sorted(parts, key=lambda part: order.index(part[0])))
-        ranked += [Allocation(tensor, ordered)] * len(list(run))
-    ranked.sort(key=lambda x: sum(order.index(cluster) for cluster, _ in x.parts) / len(x.parts))
-    return tuple(ranked)
+        sorted_parts = tuple(sorted(parts, key=lambda part: order.index(part[0])))
+        reordered += [Allocation(tensor, sorted_parts)] * len(list(run))
+    return tuple(sorted(reordered, key=mean_position))

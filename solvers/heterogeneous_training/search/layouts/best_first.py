@@ -1,7 +1,17 @@
 """Best-first search over configurations (parallelism degrees), in the order of their lower bounds.
 
-Each function is a stage of the search. The cheap work bound ranks all configurations, and the
-period bound shortlists those for which plans are built.
+There may be millions of configurations, so plans are built only for a *shortlist*. Two lower bounds
+on the iteration time select it:
+
+- The *work bound*, total work over total GPU capacity, is cheap. It is computed for each *family*:
+  the configurations that differ only in their numbers of stages and chunks.
+- The *period bound* tests whether the stages could process all layers within a given time.
+  `table.prune` drops the configurations that fail this test, and `table.bisect` turns the test into
+  a bound for each configuration. `FINE` makes the test tighter and slower.
+
+Each public function is one stage of the search, and reads and updates the `LayoutSearch`. Its
+`cutoff` is the time above which plans are of no interest, and `unlisted_bound` is a lower bound for
+all configurations outside the shortlist.
 """
 
 import math
@@ -20,6 +30,8 @@ def certify_work_bound(search: LayoutSearch) -> None:
     """List the families of configurations, and certify the lowest of their work bounds."""
     table = table_of(search.view, search.tick)
     search.table = table.for_all_placements if search.may_spread else table
+
+    # In ascending order, for the families that may fit into memory. Without any, no plan exists.
     bounds = table.bounds[table.below(math.inf)]
     search.certify(PeriodCertificate(value=float(bounds[0]) if len(bounds) else None))
 
@@ -28,64 +40,91 @@ def find_first_plan(search: LayoutSearch) -> None:
     """Explore ever larger batches of configurations until there is a time to beat."""
     if search.has_cutoff:
         return
-    table, precision = search.table, parameters.FIRST_PRECISION
-    families, size, batches = table.below(math.inf), parameters.FIRST_FAMILIES, []
+
+    table = search.table
+    families = table.below(math.inf)  # The most promising first.
+    family_count = parameters.FIRST_FAMILIES
+    first_batch_size = parameters.FIRST_CONFIGURATIONS // search.cluster_count
+    bounded_batches = []
     while len(families):
-        configs = table.configurations(families[:size])
-        first_batch = parameters.FIRST_CONFIGURATIONS // search.cluster_count
-        for batch in configs.doubling_batches(first_batch):
-            batches.append(table.prune(batch, math.inf, search.tick, precision))
-            # Configurations that need every GPU may all fail for one reason, so move on early.
+        configs = table.configurations(families[:family_count])
+        for batch in configs.doubling_batches(first_batch_size):
+            bounded = table.prune(batch, math.inf, search.tick, parameters.FIRST_PRECISION)
+            bounded_batches.append(bounded)
+
+            # Configurations that need every GPU may all fail for one reason, so a batch gets
+            # limited effort. A short probe suffices if its plan is close to the batch's bounds.
             for steps in (parameters.PROBE_STEPS, parameters.FIRST_STEPS):
-                search.explore(batches[-1], steps, may_overrun=False)
-                if np.all(search.objective < parameters.FIRST_PLAN_RATIO * batches[-1].bound):
+                search.explore(bounded, steps, may_overrun=False)
+                if np.all(search.objective < parameters.FIRST_PLAN_RATIO * bounded.bound):
                     break
             if search.solution:
                 return
-        families, size = families[size:], parameters.FAMILY_GROWTH * size
-    search.explore(Configurations.concatenate(batches), parameters.FIRST_STEPS)
+
+        families = families[family_count:]
+        family_count *= parameters.FAMILY_GROWTH
+
+    # As a last resort, explore beyond the effort until some plan fits into memory.
+    search.explore(Configurations.concatenate(bounded_batches), parameters.FIRST_STEPS)
 
 
 def shortlist_configurations(search: LayoutSearch) -> None:
-    """Shortlist the configurations that may beat the best plan; of too many, the most promising."""
+    """Shortlist the configurations that may beat the best plan, or the most promising of them."""
     table = search.table
     search.unlisted_bound = search.cutoff
     configs = table.configurations(table.below(search.cutoff))
-    is_plain = configs.interleave == 1  # Their bounds are tighter than the interleaved ones.
-    shortlists = [_shortlist_of(search, configs.take(x)) for x in (is_plain, ~is_plain)]
-    search.shortlist = Configurations.concatenate(shortlists)
+
+    # Interleaved configurations have weaker bounds, so they would crowd the others out of one list.
+    is_plain = configs.interleave == 1
+    plain = _shortlist_of(search, configs.take(is_plain))
+    interleaved = _shortlist_of(search, configs.take(~is_plain))
+    search.shortlist = Configurations.concatenate([plain, interleaved])
 
 
 def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configurations:
     """Return the configurations with the lowest period bounds, and update `unlisted_bound`."""
-    table, precision = search.table, parameters.RANKING_PRECISION
+    table = search.table
+    precision = parameters.RANKING_PRECISION
     size = search.budget.shortlist // search.cluster_count
     cutoff = search.cutoff
-    listed = unranked = Configurations.concatenate([])
+
+    ranked = Configurations.concatenate([])  # These have their period bounds.
+    unranked = Configurations.concatenate([])  # These have only passed the test at a cutoff.
     for batch in configs.doubling_batches(2 * size):
-        # A bisection has a high fixed cost, so it waits until its bounds can lower the cutoff.
         unranked = Configurations.concatenate([unranked, table.prune(batch, cutoff, search.tick)])
-        if len(listed.bound) + len(unranked.bound) <= size or not search.has_cutoff:
+
+        # A bisection has a high fixed cost, so it waits until its bounds can lower the cutoff.
+        is_overfull = len(ranked.bound) + len(unranked.bound) > size
+        if not is_overfull or not search.has_cutoff:
             continue
-        ranked = table.bisect(unranked, cutoff, search.tick, precision)
+
+        newly_ranked = table.bisect(unranked, cutoff, search.tick, precision)
+        ranked = Configurations.concatenate([ranked, newly_ranked])
         unranked = Configurations.concatenate([])
-        listed = Configurations.concatenate([listed, ranked])
-        cutoff = min(cutoff, np.partition(listed.bound, size)[size] * (1 + precision))
+
+        # Later batches must beat the first bound that no longer fits into the shortlist.
+        first_excluded_bound = np.partition(ranked.bound, size)[size]
+        cutoff = min(cutoff, first_excluded_bound * (1 + precision))
+
         if search.objective > cutoff and not search.is_collecting:
-            # A full list may beat the plan: look now, not after the last batch.
-            search.explore(ranked, 2 * parameters.FIRST_STEPS)
+            # The whole list may beat the best plan, and a better plan prunes the later batches.
+            search.explore(newly_ranked, 2 * parameters.FIRST_STEPS)
             cutoff = min(cutoff, search.cutoff)
-    ranked = table.bisect(unranked, cutoff, search.tick, precision)
-    listed = Configurations.concatenate([listed, ranked])
+
+    newly_ranked = table.bisect(unranked, cutoff, search.tick, precision)
+    ranked = Configurations.concatenate([ranked, newly_ranked])
     search.unlisted_bound = min(search.unlisted_bound, float(cutoff))
-    return listed.take(listed.bound < cutoff)
+    return ranked.take(ranked.bound < cutoff)
 
 
 def tighten_lowest_bounds(search: LayoutSearch) -> None:
     """Recompute the lowest bounds of the shortlist with a finer resolution of stage positions."""
     count = int(parameters.TIGHTENED_SHARE * search.budget.shortlist / search.cluster_count)
-    ranked, precision = search.shortlist.by_bound(), parameters.RANKING_PRECISION
-    lowest, others = ranked.take(slice(count)), ranked.take(slice(count, None))
+    ranked = search.shortlist.by_bound()
+    lowest = ranked.take(slice(count))
+    others = ranked.take(slice(count, None))
+
+    precision = parameters.RANKING_PRECISION
     tightened = search.table.prune(lowest, search.cutoff, search.tick, precision, FINE)
     search.shortlist = Configurations.concatenate([tightened, others])
 
@@ -106,4 +145,4 @@ def explore_shortlist(search: LayoutSearch) -> None:
 INITIAL_STAGES = (certify_work_bound, find_first_plan)
 RANKING_STAGES = (shortlist_configurations, tighten_lowest_bounds)
 HEURISTIC_STAGES = (*RANKING_STAGES, explore_shortlist)
-"""Instead of a round, where a good plan is enough."""
+"""These follow `INITIAL_STAGES` in searches that need a good plan, but no tight bound."""

@@ -1,9 +1,18 @@
 """The search stages that certify a lower bound on the iteration time.
 
-The period bound is a relaxation, valid for every stage placement; where stages may be spread, it
-has a tighter form for consecutive GPUs. The exhaustion is a branch and bound over the
-configurations that it leaves open, valid for contiguous placements. A certificate stores only the
-bound, so each stage confirms its value by the test that verification will run.
+There are two proofs, which both go through the configurations (choices of parallelism degrees):
+
+- The *period bound* is a relaxation that tests whether the stages could process all layers within a
+  given time. A configuration is *open* at a time if this test cannot refute it there. The bound
+  holds for every stage placement, but has a tighter form that excludes *spread* stages, whose
+  replicas are distributed over the nodes of their cluster.
+- The *exhaustion* is a branch and bound over the plans of the open configurations. Its *scope* is
+  the contiguous placements, in which stages take consecutive GPUs of one cluster after another.
+
+A certificate stores only its value, so each function confirms that value by the test that
+verification will run. In the `LayoutSearch`, `target` is the time that a bound must reach to close
+the gap, and `unlisted_bound` holds for all configurations outside the `shortlist`. Effort is
+counted in steps of about a microsecond.
 """
 
 import math
@@ -24,33 +33,42 @@ from planner.solvers.heterogeneous_training.search.layouts.search import LayoutS
 
 def certify_period_bound(search: LayoutSearch) -> None:
     """Certify the highest time that the period bound refutes for all configurations."""
-    table, value = search.table, min(search.unlisted_bound, search.target)
-    covers_all = search.may_spread or not search.view.search.spread_stages
-    if not covers_all and not search.best_in_scope:
-        return
+    table = search.table
+    covers_all_placements = search.may_spread or not search.view.search.spread_stages
+    if not covers_all_placements and not search.best_in_scope:
+        return  # The bound would not apply to the best plan.
 
+    # Find the lowest bound in the shortlist precisely. Each batch prunes the later ones.
+    value = min(search.unlisted_bound, search.target)
     for batch in search.shortlist.doubling_batches(parameters.FIRST_BOUND_BATCH):
         refined = table.prune(batch, value, search.tick, parameters.BOUND_PRECISION, FINE)
         value = float(refined.bound.min(initial=value))
-    # Verification must refute this exact time, which the individual bounds do not imply.
+
+    # Verification must refute this exact time, which the individual bounds do not imply. So the
+    # value is lowered in growing steps until no configuration is open.
     backoff = parameters.BOUND_PRECISION
-    unrefuted = Configurations.concatenate([])
+    still_open = Configurations.concatenate([])
     while search.bound < value:
-        # Those that stayed open at the last value are few, and the likeliest to stay open again.
+        # Those that were open at the last value are few, and the likeliest to be open again.
         for positions in (COARSE, FINE):
-            unrefuted = table.prune(unrefuted, value, search.tick, positions=positions)
-        if not len(unrefuted.bound):
-            unrefuted = table.open_configurations(value, search.tick)
-        if not len(unrefuted.bound):
-            if value == math.inf:  # Spreading makes no further plan fit.
+            still_open = table.prune(still_open, value, search.tick, positions=positions)
+        if not len(still_open.bound):
+            still_open = table.open_configurations(value, search.tick)
+
+        if not len(still_open.bound):
+            if value == math.inf:  # No plan fits into memory, whether it is spread or not.
                 search.certify(PeriodCertificate(value=None))
-            elif covers_all:
+            elif covers_all_placements:
                 search.certify(PeriodCertificate(value=value))
             else:  # It holds for contiguous placements, and leaves none of them to enumerate.
                 search.certify(ExhaustionCertificate(value=value))
             search.report("bound")
             return
-        value = value / (1 + backoff) if value < math.inf else float(unrefuted.bound.min())
+
+        if value < math.inf:
+            value /= 1 + backoff
+        else:
+            value = float(still_open.bound.min())
         backoff *= 4
 
 
@@ -58,15 +76,19 @@ def certify_by_exhaustion(search: LayoutSearch) -> None:
     """Enumerate the open configurations within the step budget, and certify the bound reached."""
     if search.is_closed:
         return
-    exhaustion, steps = _Exhaustion(search), search.budget.exhaustion
+
+    exhaustion = _Exhaustion(search)
+    steps = search.budget.exhaustion
     value = exhaustion.bound(search.shortlist, search.unlisted_bound, steps)
+
     # This bound covers fewer placements, so it must close the gap or be clearly higher.
-    gain = 1.0 if value == search.target else parameters.MIN_EXHAUSTION_GAIN
-    if not search.best_in_scope or value <= gain * search.bound:
+    min_gain = 1.0 if value == search.target else parameters.MIN_EXHAUSTION_GAIN
+    if not search.best_in_scope or value <= min_gain * search.bound:
         return
+
     # Verification enumerates all that the period bound leaves open at this exact time.
-    unrefuted = search.table.open_configurations(value, search.tick)
-    confirmed = exhaustion.bound(unrefuted, value, parameters.CONFIRMATION_FACTOR * steps)
+    open_configs = search.table.open_configurations(value, search.tick)
+    confirmed = exhaustion.bound(open_configs, value, parameters.CONFIRMATION_FACTOR * steps)
     value = min(value, search.target)  # The enumeration may have found a better plan.
     if confirmed == value:
         claim = value if value < math.inf else None
@@ -89,31 +111,50 @@ class _Exhaustion:
         self.effort = Effort(tick=search.tick)
         self.exhausted: set[Degrees] = set()
 
-    def bound(self, configs: Configurations, value: float, steps: float) -> float:
+    def bound(self, configs: Configurations, value: float, max_steps: float) -> float:
         """Return a lower bound, at most `value`, on the contiguous plans of the configurations.
 
-        When a configuration exceeds its share of `steps`, the value is lowered, which prunes more.
+        `max_steps` limits the total effort of this object, including that of earlier calls.
         """
-        search, effort = self.search, self.effort
         configs = configs.by_bound()
-        for bound, degrees in zip(configs.bound, search.table.degrees(configs), strict=True):
-            backoff = parameters.FIRST_BACKOFF
-            while bound < (value := min(value, self._cutoff())) and degrees not in self.exhausted:
-                attempt_steps = steps * parameters.CONFIGURATION_EFFORT_SHARE
-                effort.most = min(steps, effort.steps + attempt_steps)
-                try:
-                    faster = fastest_plan(search.factory, degrees, value, effort)
-                except SpentError:
-                    can_lower = backoff < parameters.MAX_BACKOFF and value < math.inf
-                    can_retry = can_lower and effort.steps < steps
-                    value = max(value / (1 + backoff), bound) if can_retry else bound
-                    backoff *= parameters.BACKOFF_GROWTH
-                    continue
-                self.exhausted.add(degrees)
-                if faster:
-                    search.record(faster)
-                    value = min(value, faster.time)  # If it ran, the search has its measured time.
-        return float(min(value, search.target))
+        all_degrees = self.search.table.degrees(configs)
+        for period_bound, degrees in zip(configs.bound, all_degrees, strict=True):
+            value = self._exhaust(degrees, period_bound, value, max_steps)
+        return float(min(value, self.search.target))
+
+    def _exhaust(
+        self, degrees: Degrees, period_bound: float, value: float, max_steps: float
+    ) -> float:
+        """Return a time, at most `value`, that no contiguous plan of one configuration beats.
+
+        Each attempt enumerates the plans below the value. If it runs out of steps, the next
+        attempt uses a lower value, which prunes more. At worst, the period bound remains.
+        """
+        effort = self.effort
+        backoff = parameters.FIRST_BACKOFF
+        while True:
+            value = min(value, self._cutoff())
+            if period_bound >= value or degrees in self.exhausted:
+                return value
+
+            attempt_steps = max_steps * parameters.CONFIGURATION_EFFORT_SHARE
+            effort.most = min(max_steps, effort.steps + attempt_steps)
+            try:
+                faster = fastest_plan(self.search.factory, degrees, value, effort)
+            except SpentError:
+                can_lower = backoff < parameters.MAX_BACKOFF and value < math.inf
+                if can_lower and effort.steps < max_steps:
+                    value = max(value / (1 + backoff), period_bound)
+                else:
+                    value = period_bound
+                backoff *= parameters.BACKOFF_GROWTH
+                continue
+
+            self.exhausted.add(degrees)
+            if faster:
+                self.search.record(faster)
+                # The search may store a higher, measured time for this plan.
+                value = min(value, faster.time)
 
     def _cutoff(self) -> float:
         """Return the time below which the search accepts a plan with contiguous placement."""

@@ -1,10 +1,13 @@
 """Stochastic hill climbing on the GPUs and the order of pipeline stages, with successive halving.
 
-A move reorders, adds, drops or replaces stages. The layers are then partitioned again, and the move
-is accepted unless the estimated iteration time rises. Several climbs share the effort by successive
-halving (Karnin et al. 2013); they start from different families, that is, configurations that
-differ in more than their number of stages. At the default effort, the climbs end after their first
-round if none gains fast enough to overtake the best plan.
+A climb changes an *arrangement*: the clusters that the stages use, in pipeline order. A move
+reorders, adds, drops or replaces stages. The layers are then partitioned again, which gives a
+*candidate* plan, and the move is accepted unless its estimated iteration time rises.
+
+Several climbs share the effort by successive halving (Karnin et al. 2013). They start from
+different *families*: choices of parallelism degrees that differ in more than their number of
+stages. At the default effort, the climbs end after their first round if none gains fast enough to
+overtake the best plan. Effort is counted in steps of about a microsecond.
 """
 
 import numpy as np
@@ -19,54 +22,83 @@ from planner.solvers.heterogeneous_training.search.layouts.arrangement import (
 )
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, by_time
 
+_MOVE_STEPS = 60
+"""The effort that is counted for drawing a move."""
+
 
 def climb_placements(search: LayoutSearch) -> None:
     """Climb from the best plans of several families; the better half survives each round."""
     if search.cluster_count == 1 or search.is_closed:
         return
+
+    # A plan whose stages are not on contiguous GPUs must win by a margin. If the gap is smaller,
+    # only contiguous plans can win, and a later search stage enumerates those.
     is_brief = search.run.budget.is_default_effort
     if is_brief and search.objective <= search.bound * (1 + parameters.OUT_OF_SCOPE_MARGIN):
-        return  # Only contiguous plans would be accepted, and the next stage enumerates those.
+        return
+
     rng = search.run.rng("arrangements")
-    best_of_family: dict[Degrees, Candidate] = {}
-    for candidate in sorted(search.simulated.values(), key=by_time):
-        best_of_family.setdefault(candidate.pipeline.degrees._replace(stages=0), candidate)
-    starts = list(best_of_family.values())[: parameters.CLIMB_STARTS]
-    survivors = [x for x in starts if x.time <= parameters.CLIMB_START_RATIO * starts[0].time]
-    rounds = len(survivors).bit_length()
+    survivors = _starting_plans(search)
+    rounds = len(survivors).bit_length()  # The last round has a single survivor.
     for round_index in range(rounds):
         steps = search.budget.hill_climbing / rounds / len(survivors)
         climbed = [min(start, climb(search, start, steps, rng), key=by_time) for start in survivors]
-        # The best time if every climb repeated its gain.
+
+        # The best time if every climb repeated its relative gain.
         forecast = min(
             end.time**2 / start.time for start, end in zip(survivors, climbed, strict=True)
         )
         if is_brief and round_index == 0 and forecast >= search.objective * (1 - TIE):
             return
+
         survivors = sorted(climbed, key=by_time)[: max(len(climbed) // 2, 1)]
+
+
+def _starting_plans(search: LayoutSearch) -> list[Candidate]:
+    """Return the best simulated plan of each of the fastest families, the fastest first."""
+    best_of_family: dict[Degrees, Candidate] = {}
+    for candidate in sorted(search.simulated.values(), key=by_time):
+        family = candidate.pipeline.degrees._replace(stages=0)
+        best_of_family.setdefault(family, candidate)
+
+    plans = list(best_of_family.values())[: parameters.CLIMB_STARTS]
+    return [plan for plan in plans if plan.time <= parameters.CLIMB_START_RATIO * plans[0].time]
 
 
 def climb(
     search: LayoutSearch, start: Candidate, effort: float, rng: "np.random.Generator"
 ) -> Candidate:
-    """Climb from `start`, and return the best simulated plan of the configuration reached."""
-    degrees, step_limit = start.pipeline.degrees, search.steps + effort
+    """Climb from `start` for about `effort` steps, and submit the result to the search.
+
+    Returns the best simulated plan with the degrees that the climb reached, or else `start`.
+    """
+    step_limit = search.steps + effort
+    degrees = start.pipeline.degrees
     arranger = search.arranger(degrees)
     current = arrangement_of(start.pipeline.places)
+    # Rebuild the start, so that its time is estimated in the same way as those of its neighbours.
     best = search.candidate_on(arranger, current) or start
-    seen, failed_moves = {current}, 0
+
+    seen = {current}
+    failed_moves = 0  # Consecutive moves that led to a known or an invalid arrangement.
     while search.steps < step_limit and failed_moves < parameters.MAX_FAILED_MOVES:
         neighbour = arranger.random_neighbour(current, rng)
         if neighbour and rng.random() < parameters.SECOND_MOVE_PROBABILITY:
             neighbour = arranger.random_neighbour(neighbour, rng)
-        search.spend(60)
-        failed_moves += 1
+        search.spend(_MOVE_STEPS)
+
+        candidate = None
         if neighbour not in seen and allows_stage_count(search.view, degrees, len(neighbour)):
             seen.add(neighbour)
-            if candidate := search.candidate_on(arranger, neighbour):
-                failed_moves = 0
-                if candidate.time <= best.time:
-                    current, best = neighbour, candidate
+            candidate = search.candidate_on(arranger, neighbour)
+        if candidate is None:
+            failed_moves += 1
+            continue
+
+        failed_moves = 0
+        if candidate.time <= best.time:
+            current, best = neighbour, candidate
+
     if best.pipeline.places != start.pipeline.places:
         search.improve_and_submit(best, margin=parameters.CLIMB_MARGIN)
     return search.simulated.get(best.pipeline.degrees, start)

@@ -20,19 +20,23 @@ class IlpLayoutSearch(LayoutSearch):
     """The layout search with the ILP in place of local search on the layer partition."""
 
     version: str | None = None
+    """The version of HiGHS, once it has been called."""
 
     def improve_and_submit(self, candidate: Candidate, margin: float = 0.0) -> None:
         """Submit the candidate, and the ILP's partition if that can beat the best plan."""
         pipeline = candidate.pipeline
         self._record_if_fits(candidate)
+
         self.spend(_SOLVER_STEPS)
         ilp = partition_ilp(pipeline, QUICK)
         ilp.schedule.limit(self.cutoff)
-        if all(ilp.has_layers):
-            outcome = solve_pulp(ilp.problem, run=self.run.part())
-            self.version = outcome.version
-            if outcome.has_solution:
-                self._record_if_fits(best_partition(pipeline, np.array([chosen_layers(ilp)])))
+        if not all(ilp.has_layers):
+            return  # On some stage, no number of layers fits into memory.
+
+        outcome = solve_pulp(ilp.problem, run=self.run.part())
+        self.version = outcome.version
+        if outcome.has_solution:
+            self._record_if_fits(best_partition(pipeline, np.array([chosen_layers(ilp)])))
 
     def _record_if_fits(self, candidate: Candidate) -> None:
         if candidate.fits:

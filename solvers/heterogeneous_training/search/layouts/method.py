@@ -1,8 +1,15 @@
-"""The layout search as sequences of stages, and the effort that each stage gets.
+"""The layout search as sequences of search stages, and the effort that each stage gets.
 
-A round shortlists configurations (parallelism degrees) by their lower bounds, builds plans for the
-best of them, improves these by hill climbing, and enumerates what the bounds leave open. Under a
-time limit that the user has set, further rounds get more effort.
+The search chooses a *configuration* (parallelism degrees), the GPUs of each pipeline stage, and the
+layers on it. A *search stage* is a function that updates the shared state, a `LayoutSearch`.
+
+`run_phases` is the full search. It finds a first plan, and then runs rounds. A round *shortlists*
+the configurations with the lowest bounds, builds plans for them (*exploration*), improves their
+placement by hill climbing, and enumerates the plans that the bounds cannot prune (*exhaustion*).
+Further rounds, with more effort, run only under a time limit that the user has set.
+
+The other functions are shorter searches without a proof, for advice and runners-up. Effort is
+counted in steps of about a microsecond, and times and cutoffs are seconds per iteration.
 """
 
 import contextlib
@@ -57,13 +64,16 @@ BRIEF_STAGES = (
 
 
 def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_SCALES) -> Answer:
-    """Run the initial stages, and rounds with these multiples of the usual effort."""
+    """Run the full search; `scales` gives each round's effort as a multiple of the usual one."""
     run = search.run
+
+    # Start from the plans with measured times, and from the plan of an earlier solve.
     search.submit_measured()
     if isinstance(run.previous, PipelinePlan):
         previous = evaluate(search.instance, run.previous)
         if not previous.violations and previous.objective.value is not None:
             search.submit(run.previous, previous.objective.value, in_scope=previous.scope == SCOPE)
+
     search.soft_deadline = run.part(parameters.SEARCH_TIME_SHARE)
     with contextlib.suppress(StoppedError):
         search.run_stages(INITIAL_STAGES)
@@ -84,7 +94,7 @@ def _round_budget(clusters: int, scale: float) -> StepBudget:
     """Return the budget of a round that has `scale` times the usual effort."""
     steps = parameters.ROUND_STEPS * clusters**parameters.CLUSTER_EXPONENT
     steps = scale * min(steps, parameters.MAX_ROUND_STEPS)
-    growth = math.ceil(scale)
+    growth = math.ceil(scale)  # A scale below 1 does not reduce the two limits that use this.
     return StepBudget(
         # One cluster needs no hill climbing, so exploration gets that half too.
         exploration=steps if clusters == 1 else steps / 2,
@@ -97,33 +107,43 @@ def _round_budget(clusters: int, scale: float) -> StepBudget:
 
 
 def search_within(search: LayoutSearch, wider: LayoutSearch, is_allowed: BoolArray) -> None:
-    """Briefly search a part of a wider search space, which `is_allowed` marks in its shortlist."""
+    """Run a brief `search` on a restriction of the instance of a `wider` search.
+
+    `is_allowed` marks the configurations of the wider shortlist that the restriction permits.
+    """
     if search.objective <= wider.unlisted_bound:
-        # That shortlist has every configuration that matters, already bounded.
+        # No configuration outside the wider shortlist can beat the plan, so that list is reused.
         search.table = wider.table
         search.shortlist = wider.shortlist.take(is_allowed)
         search.unlisted_bound = wider.unlisted_bound
     else:
         search.run_stages((*INITIAL_STAGES, best_first.shortlist_configurations))
-    search.run_stages(
-        BRIEF_STAGES, _round_budget(search.cluster_count, parameters.BRIEF_EFFORT_SHARE)
-    )
+
+    budget = _round_budget(search.cluster_count, parameters.BRIEF_EFFORT_SHARE)
+    search.run_stages(BRIEF_STAGES, budget)
 
 
 def quick_search(
     instance: HeterogeneousTraining, run: Run, steps: float, cutoff: float = math.inf
 ) -> LayoutSearch:
-    """Return a search that has spent about `steps` on plans below a cutoff, and none on a proof."""
+    """Return a search that has spent about `steps` on plans below `cutoff`, and none on a proof.
+
+    Its `solution` is `None` if it found no such plan. With 0 steps, it stops at the first plan.
+    Raises `StoppedError` when the run is over.
+    """
     search = LayoutSearch(instance, run.part(), cutoff)
     search.tick()
     search.run_stages((*INITIAL_STAGES, LayoutSearch.submit_measured))
+
     if steps and search.has_cutoff:
         budget = StepBudget(exploration=steps, shortlist=parameters.QUICK_SHORTLIST_SIZE)
         search.run_stages((*HEURISTIC_STAGES, try_spread_stages), budget)
         search.table.release_costs()
+
     if search.solution:
-        found = search.objective, search.solution
-        search.objective, plan = search.view.corrections.preferred(found, search.measured)
+        # A measured plan replaces an untried one that is not clearly faster.
+        fastest = search.objective, search.solution
+        search.objective, plan = search.view.corrections.preferred(fastest, search.measured)
         search.solution = plan if search.objective < cutoff else None
     return search
 
@@ -131,20 +151,22 @@ def quick_search(
 def collecting_search(
     instance: HeterogeneousTraining, run: Run, cutoff: float, *, may_spread: bool = False
 ) -> LayoutSearch:
-    """Return a search with a fixed cutoff, whose shortlist is ready to be explored."""
+    """Return a search that collects plans below a fixed cutoff, with its shortlist ready."""
     search = LayoutSearch(instance, run, cutoff, is_collecting=True, may_spread=may_spread)
     search.tick()
     best_first.certify_work_bound(search)
-    known = search.table.shortlists
-    if cutoff not in known:
+
+    cached = search.table.shortlists  # Shared with other searches on this instance.
+    if cutoff not in cached:
         search.run_stages((best_first.shortlist_configurations,))
-        known[cutoff] = search.shortlist, search.unlisted_bound
-    search.shortlist, search.unlisted_bound = known[cutoff]
+        cached[cutoff] = search.shortlist, search.unlisted_bound
+    search.shortlist, search.unlisted_bound = cached[cutoff]
     return search
 
 
 def times_below(instance: HeterogeneousTraining, cutoff: float) -> dict[Degrees, float]:
     """Return the best time found for each promising configuration with a plan below a cutoff."""
     search = collecting_search(instance, Run(), cutoff)
+    # Half a second of effort per cluster, for up to four clusters; these are tuning values.
     search.explore(search.shortlist, STEPS_PER_SECOND * min(search.cluster_count, 4) / 2)
     return {degrees: best.time for degrees, best in search.simulated.items() if best.time < cutoff}

@@ -1,4 +1,8 @@
-"""Copies of a training instance with a restricted or a widened search space."""
+"""Copies of a training instance with a restricted or a widened search space.
+
+An instance's `search` lists the allowed values of each parallelism degree and option. `narrowed`
+replaces some of those lists, and the functions named `*_fields` compute such replacements.
+"""
 
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -35,19 +39,28 @@ def on_clusters(instance: HeterogeneousTraining, kept: Collection[int]) -> Heter
 
 
 def competitive_fields(instance: HeterogeneousTraining, seconds: float, run: Run) -> dict[str, Any]:
-    """Return the fields of `search` without choices that overflow, or whose work exceeds a time."""
-    table, all_styles = table_of(instance.view, run.check), styles(instance.view)
-    numbers = table.families.style[table.below(seconds)].tolist()
-    kept = [all_styles[number] for number in sorted(set(numbers))]
-    recomputes = dict.fromkeys(name for style in kept for name in style.recomputes)
-    shardings = dict.fromkeys(style.sharding for style in kept)
-    return {"recompute": tuple(recomputes), "sharding": tuple(shardings)} if kept else {}
+    """Return the recomputations and shardings with which some plan may fit and beat `seconds`.
+
+    The result holds fields of `search`. It is empty if the lower bounds rule out every plan.
+    """
+    # A family is a choice of degrees, and its style holds its recomputations and sharding.
+    table = table_of(instance.view, run.check)
+    style_indices = table.families.style[table.below(seconds)].tolist()
+    if not style_indices:
+        return {}
+
+    all_styles = styles(instance.view)
+    competitive = [all_styles[index] for index in sorted(set(style_indices))]
+    recomputes = dict.fromkeys(name for style in competitive for name in style.recomputes)
+    shardings = dict.fromkeys(style.sharding for style in competitive)
+    return {"recompute": tuple(recomputes), "sharding": tuple(shardings)}
 
 
 def pinned_fields(plan: PipelinePlan) -> dict[str, Any]:
     """Return the fields of `search` that allow only the degrees of a plan."""
     degrees = Degrees.of(plan)
     values = degrees._asdict() | {"pipeline": degrees.stages}
+
     fields: dict[str, Any] = {"tensor": list(degrees.tensors)}
     fields |= {name: [values[name]] for name in SHARED_CHOICES}
     fields["recompute"] = list(degrees.recomputes)

@@ -1,7 +1,8 @@
 """The best plan inside any one cluster: a baseline, and a stage of the search.
 
 Across slow links the lower bounds are weak, so the shortlist of a search over all clusters may miss
-the plans that need no link.
+the plans that need no link. Each cluster therefore gets a short heuristic search of its own, unless
+a lower bound shows that it cannot beat the best plan so far.
 """
 
 import contextlib
@@ -24,7 +25,7 @@ def in_one_cluster(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
     """Return a search with the best plan found inside any one cluster."""
     overall = LayoutSearch(instance, run)
     with contextlib.suppress(StoppedError):
-        certify_work_bound(overall)
+        certify_work_bound(overall)  # This also computes the bound of each cluster alone.
         for seconds, plan in overall.measured:
             if len(plan.clusters) == 1:
                 overall.submit(plan, seconds)
@@ -40,24 +41,29 @@ def try_single_clusters(search: LayoutSearch) -> None:
 
 
 def _search_each_cluster(overall: LayoutSearch) -> None:
+    """Search each cluster alone, the most powerful first, and submit the plans to `overall`."""
     instance = overall.instance
-    for kept in sorted(instance.view.alive, key=lambda index: -_peak(instance.clusters[index])):
-        if known := instance.view.best_alone.get(frozenset({kept})):
-            overall.submit(*known)
-        # Only a plan that beats those of the other clusters matters.
-        if known or overall.table.alone[kept] >= overall.objective:
+    for cluster in sorted(instance.view.alive, key=lambda i: -_peak_flops(instance.clusters[i])):
+        earlier_result = instance.view.best_alone.get(frozenset({cluster}))
+        if earlier_result is not None:
+            overall.submit(*earlier_result)
             continue
 
-        alone = LayoutSearch(on_clusters(instance, {kept}), overall.run.part(), overall.objective)
+        lower_bound = overall.table.alone[cluster]
+        if lower_bound >= overall.objective:
+            continue
+
+        restricted = on_clusters(instance, {cluster})
+        alone = LayoutSearch(restricted, overall.run.part(), cutoff=overall.objective)
         try:
             stages = (*INITIAL_STAGES, *HEURISTIC_STAGES)
             alone.run_stages(stages, StepBudget(exploration=ALONE_STEPS))
             alone.table.release_costs()
-        finally:
+        finally:  # Keep the plan even if the run is stopped.
             if alone.solution:
                 overall.submit(alone.solution, alone.objective)
         overall.tick()
 
 
-def _peak(cluster: Cluster) -> float:
+def _peak_flops(cluster: Cluster) -> float:
     return cluster.gpus * (cluster.gpu.peak or 0)

@@ -1,9 +1,15 @@
 """Heuristics for the min-max partition of a model's layers over the stages of a pipeline.
 
+A *partition* is the layer count of each stage. Its *score* estimates the iteration time in seconds
+by critical paths of the schedule, and a `Candidate` is a partition with its score as `time`.
+
 `balanced_partition` allocates layers greedily, as if all had the mean cost. If they differ, it also
 bisects on the time with a greedy probe, as in chains-on-chains partitioning (Pinar and Aykanat
-2004). `descend_by_score` then moves one layer at a time. A partition is the layer count of each
-stage, and its score is a critical-path estimate of the iteration time in seconds.
+2004). `descend_by_score` then moves one layer at a time.
+
+A stage's *load* is its time for one micro-batch, and its *closing* time is its gradient
+synchronisation and update. The *exposed synchronisation* is the part of the closing time that
+outlasts the backward passes of the stages before it. An interleaved stage has several *chunks*.
 """
 
 import math
@@ -22,18 +28,21 @@ from planner.models.heterogeneous_training.search_space.pipeline import (
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 
 _BACKWARD_SHARE = 2 / 3
-"""Of a stage's load, which is its time for one micro-batch."""
+"""The share of the backward pass in a stage's load: it takes about twice the forward pass."""
 
 
 def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     """Return each plan's longest path, with a tie-break and a penalty for memory overflow."""
-    paths = pipeline.path_bounds(costs)
+    paths = pipeline.path_bounds(costs)  # [bottleneck stage, plan]
     longest = paths.max(axis=0)
-    # Relieving one of several bottlenecks must lower the score, or a descent would stall.
-    crowding = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0) - 1
+
+    # Relieving one of several bottlenecks must lower the score, or a descent would stall. This
+    # term is 0 if all stages are bottlenecks, and approaches -1 if few of them are.
+    tie_break = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0) - 1
+
     overflow = np.maximum(costs.overflow, 0).sum(axis=0)
     penalty = np.where(overflow > 0, OUT_OF_MEMORY * (1 + overflow), 0)
-    return np.asarray(longest * (1 + parameters.TIE_BREAK_WEIGHT * crowding) + penalty)
+    return np.asarray(longest * (1 + parameters.TIE_BREAK_WEIGHT * tie_break) + penalty)
 
 
 def best_partition(pipeline: PlacedPipeline, layers: IntArray) -> Candidate:
@@ -43,92 +52,139 @@ def best_partition(pipeline: PlacedPipeline, layers: IntArray) -> Candidate:
 
 
 def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
-    """Return the best of several greedy partitions; `None` if there are too few layers.
+    """Return the best of several greedy partitions; `None` if there are too few layers."""
+    # Both tables are [stage, layer count], for layers with the model's mean mix of kinds.
+    layers_by_kind = np.bincount(pipeline.view.prices.kinds)
+    load, closing = pipeline.costs_by_layer_count(layers_by_kind / layers_by_kind.sum())
 
-    They differ in their limit on exposed synchronisation: the part of a stage's gradient reduction
-    and update that outlasts the backward passes of the stages before it.
-    """
-    kinds = np.bincount(pipeline.view.prices.kinds)
-    load, closing = pipeline.costs_by_layer_count(kinds / kinds.sum())
-    spare = pipeline.view.layers - int(pipeline.min_layers.sum())
-    if spare <= 0:
-        return best_partition(pipeline, pipeline.min_layers[None]) if spare == 0 else None
+    spare_layers = pipeline.view.layers - int(pipeline.min_layers.sum())
+    if spare_layers < 0:
+        return None
+    if spare_layers == 0:
+        return best_partition(pipeline, pipeline.min_layers[None])
+
     # Counts that overflow with mean layers are a last resort: the actual layers may still fit.
-    count = np.arange(load.shape[1])
-    cost = np.where(np.isfinite(load), load, OUT_OF_MEMORY * (1 + count))
-    cost[count <= pipeline.min_layers[:, None]] = np.inf
+    layer_counts = np.arange(load.shape[1])
+    cost = np.where(np.isfinite(load), load, OUT_OF_MEMORY * (1 + layer_counts))
+    cost[layer_counts <= pipeline.min_layers[:, None]] = np.inf  # Every stage has these anyway.
 
-    def allocate(cost: FloatArray) -> IntArray:
-        """Return the layers of each stage if the spare ones go where the load stays lowest."""
-        stage = np.argpartition(cost, spare - 1, axis=None)[:spare] // cost.shape[1]
-        return np.asarray(pipeline.min_layers + np.bincount(stage, minlength=pipeline.stages))
-
-    partitions = [allocate(cost)]
+    # The first partition balances the loads. The others also avoid exposed synchronisation,
+    # which is estimated from the loads of the first.
+    by_load = _allocate(pipeline, cost, spare_layers)
+    partitions = [by_load]
     stages = np.arange(pipeline.stages)
-    chunk_load = np.minimum(load[stages, partitions[0]], OUT_OF_MEMORY) / pipeline.chunks
+    chunk_load = np.minimum(load[stages, by_load], OUT_OF_MEMORY) / pipeline.chunks
     upstream_load = chunk_load.cumsum() - chunk_load
-    exposed_sync = closing - _BACKWARD_SHARE * upstream_load[:, None]
-    if pipeline.chunks > 1:
+    exposed_sync = closing - _BACKWARD_SHARE * upstream_load[:, None]  # [stage, layer count]
+
+    if pipeline.chunks > 1:  # Balance the critical path through each stage.
         path = pipeline.batches * cost + upstream_load[:, None] + np.maximum(exposed_sync, 0)
-        partitions.append(allocate(path))
-    max_exposed = exposed_sync[stages, partitions[0]].max()
+        partitions.append(_allocate(pipeline, path, spare_layers))
+
+    # Balance the loads under several limits on the exposed synchronisation.
+    max_exposed = exposed_sync[stages, by_load].max()
     bottleneck_work = pipeline.batches * pipeline.chunks * chunk_load.max()
     if max_exposed > parameters.NEGLIGIBLE_SYNC * bottleneck_work:
         for limit in parameters.SYNC_LIMITS:
+            # To exceed the limit is still better than to overflow memory.
             penalty = np.where(exposed_sync > limit * max_exposed, OUT_OF_MEMORY / 2, 0)
-            partitions.append(allocate(cost + penalty))
+            partitions.append(_allocate(pipeline, cost + penalty, spare_layers))
+
     best = best_partition(pipeline, np.array(partitions))
-    return bisect_partition(best) if pipeline.chunks == 1 and len(kinds) > 1 else best
+    has_unequal_layers = len(layers_by_kind) > 1
+    if has_unequal_layers and pipeline.chunks == 1:
+        return bisect_partition(best)
+    return best
+
+
+def _allocate(pipeline: PlacedPipeline, cost: FloatArray, spare_layers: int) -> IntArray:
+    """Return the partition that adds each spare layer to the stage whose cost then is lowest.
+
+    `cost` is `[stage, layer count]` and rises along each row. So the greedy choices are the
+    smallest entries of the whole table, and each of them adds one layer to the stage of its row.
+    """
+    smallest_entries = np.argpartition(cost, spare_layers - 1, axis=None)[:spare_layers]
+    added_layers = np.bincount(smallest_entries // cost.shape[1], minlength=pipeline.stages)
+    return np.asarray(pipeline.min_layers + added_layers)
 
 
 def bisect_partition(candidate: Candidate) -> Candidate:
-    """Improve a partition by bisection on a time, within which each stage takes all it can."""
+    """Improve a partition by bisection on the iteration time, with a greedy probe at each time."""
     pipeline = candidate.pipeline
-    intervals, total = IntervalCosts(pipeline), pipeline.view.layers
+    intervals = IntervalCosts(pipeline)
+
+    if not candidate.fits:
+        # With memory as the only limit, find a partition that fits and start again from there.
+        layers = _probe(pipeline, intervals, math.inf)
+        if layers is None:
+            return best_partition(pipeline, np.array([candidate.layers]))
+        first_fit = best_partition(pipeline, layers[None])
+        return bisect_partition(first_fit) if first_fit.fits else candidate
+
     partitions = [candidate.layers]
-    low, high = 0.0, candidate.time if candidate.fits else math.inf
+    low, high = 0.0, candidate.time
     for _ in range(parameters.BISECTION_PROBES):
-        # Until a partition fits, this is infinite and memory is the only limit.
         seconds = max((low + high) / 2, parameters.MIN_PROBE_SHARE * high)
-        cuts = [0]
-        for stage, row in enumerate(intervals.latest_ends(seconds)):
-            cuts.append(min(int(row[max(cuts[-1], 0)]), total - (pipeline.stages - 1 - stage)))
-        layers = np.diff(cuts)
-        if cuts[-1] == total and layers.min() > 0:
-            partitions.append(layers)
-            if math.isinf(high):
-                first_fit = best_partition(pipeline, layers[None])
-                return bisect_partition(first_fit) if first_fit.fits else candidate
-            high = seconds
-        elif math.isinf(high):
-            break
-        else:
+        layers = _probe(pipeline, intervals, seconds)
+        if layers is None:
             low = seconds
+        else:
+            partitions.append(layers)
+            high = seconds
     return best_partition(pipeline, np.array(partitions))
 
 
+def _probe(pipeline: PlacedPipeline, intervals: IntervalCosts, seconds: float) -> IntArray | None:
+    """Give each stage in turn all the layers that its memory and `seconds` allow.
+
+    Returns that partition, or `None` if layers are left over or a stage gets none.
+    """
+    total = pipeline.view.layers
+    cuts = [0]
+    for stage, latest_end_by_start in enumerate(intervals.latest_ends(seconds)):
+        start = max(cuts[-1], 0)  # The previous end is negative if that stage is impossible.
+        later_stages = pipeline.stages - 1 - stage  # Each of them needs a layer.
+        cuts.append(min(int(latest_end_by_start[start]), total - later_stages))
+
+    layers: IntArray = np.diff(cuts)
+    if cuts[-1] == total and layers.min() > 0:
+        return layers
+    return None
+
+
 def neighbours(pipeline: PlacedPipeline, layers: IntArray) -> IntArray:
-    """Return a partition and its single-layer moves; of too many, those off the slowest stages."""
+    """Return a partition, and those that move one layer to another stage, as `[plan, stage]`."""
     donors = np.flatnonzero(layers > pipeline.min_layers)
+
     if len(donors) * pipeline.stages > parameters.MAX_LAYER_MOVES:
+        # With too many moves, only the slowest or overflowing stages give up a layer, and the
+        # stage with the most exposed synchronisation. The costs have a single plan, at index 0.
         costs = pipeline.stage_costs(layers[None])
         penalty = OUT_OF_MEMORY * np.maximum(costs.overflow[:, 0], 0)
         urgency = pipeline.path_bounds(costs)[:, 0] + penalty
         exposed_sync = costs.closing[:, 0] - costs.backward[0, :, 0].cumsum()
+
         max_donors = max(parameters.MAX_LAYER_MOVES // pipeline.stages, 2)
         slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]
         donors = np.append(slowest, donors[exposed_sync[donors].argmax()])
+
+    # One row per donor and receiver, with -1 and +1; it is all zeros if they are the same stage.
     unit = np.eye(pipeline.stages, dtype=np.int64)
     moves = (unit - unit[donors, None]).reshape(-1, pipeline.stages)
     return np.vstack([layers, layers + moves[moves.any(axis=1)]])
 
 
 def descend_by_score(candidate: Candidate, spend: Callable[[int], None]) -> Candidate:
-    """Return the result of steepest descent over single-layer moves."""
+    """Return the result of steepest descent over single-layer moves.
+
+    It makes at most two moves per boundary between stages. `spend` is called with the estimated
+    microseconds of each iteration.
+    """
     pipeline = candidate.pipeline
     for _ in range(2 * pipeline.stages - 2):
         partitions = neighbours(pipeline, candidate.layers)
         spend(300 + partitions.size * (3 + pipeline.chunks) // 12)
+
         best = best_partition(pipeline, partitions)
         if best.time >= candidate.time * (1 - 1e-12):
             break

@@ -1,11 +1,18 @@
 """The state of the layout search, and its best-first construction of plans.
 
-`explore` takes configurations (parallelism degrees) in the order of their lower bounds. Each gets a
-few heuristic stage placements with a balanced layer partition. These candidates are ranked by a
-cheap critical-path estimate; only the best are improved by local search and simulated.
+A plan has three levels: a *configuration* (`Degrees`, the parallelism degrees), a *placement* of
+its pipeline stages on GPUs, and a *partition* of the layers over the stages. A `Candidate` holds
+all three, with a time that is first a cheap critical-path estimate and later a simulated one.
 
-Effort is counted in steps, so that answers do not depend on the machine: the arguments of `spend`
-estimate the microseconds of the work beside them. `method` lists the stages that use this state.
+`explore` takes configurations in the order of their lower bounds. Each gets a few heuristic
+placements with a balanced partition. Only the best of these candidates are improved by local search
+and simulated. `method` lists the search stages, which are functions that share this state.
+
+The strongest proof of a bound, the exhaustion, covers only *contiguous* placements, in which stages
+take consecutive GPUs of one cluster after another. Such a plan is *in scope*, and is preferred.
+
+Times are seconds per iteration. Effort is counted in steps, so that answers do not depend on the
+machine: the arguments of `spend` estimate the microseconds of the work beside them.
 """
 
 import math
@@ -61,13 +68,23 @@ class StepBudget(NamedTuple):
 
 
 class LayoutSearch(PipelineSearch):
-    """The best plan below `cutoff`, its bound, and the configurations that may have a better one.
+    """The best plan so far, its bound, and the configurations that may have a better plan.
 
-    If `is_collecting`, the cutoff never falls, and the plans below it accumulate in `simulated`.
-    If it `may_spread`, stages are spread over their nodes wherever that speeds up their sends.
+    From its base classes, it has the best plan as `solution` and its time as `objective`, the
+    lower `bound`, and the `target`: the time that a plan must beat for the gap to stay open.
+
+    Parameters
+    ----------
+    cutoff
+        Only plans below this time are wanted. It is the initial `objective`.
+    is_collecting
+        If true, the objective stays at the cutoff, and good plans accumulate in `simulated`.
+    may_spread
+        If true, stages are spread over their cluster's nodes wherever that speeds up their sends.
     """
 
     table: FamilyTable
+    """All configurations and their lower bounds; the first search stage sets it."""
     exploration_margin = 0.0
     """Share by which the plans that `explore` considers may be slower than the best."""
 
@@ -81,21 +98,29 @@ class LayoutSearch(PipelineSearch):
         may_spread: bool = False,
     ) -> None:
         super().__init__(instance, run)
-        self.objective, self.is_collecting = cutoff, is_collecting
+        self.objective = cutoff
+        self.is_collecting = is_collecting
         self.may_spread = may_spread
         self.cluster_count = max(len(self.view.alive), 1)
         self.factory = PipelineFactory(self.view)
-        self.best_in_scope = True
         self.budget = StepBudget()
+
+        self.best_in_scope = True
+        """Whether the best plan has a contiguous placement."""
         self.shortlist = Configurations.concatenate([])
+        """The most promising configurations, with their lower bounds."""
         self.unlisted_bound = 0.0
         """Lower bound for all configurations outside the shortlist."""
         self.simulated: dict[Degrees, Candidate] = {}
         """The fastest simulated plan of each configuration."""
         self.measured = list(measured_plans(instance))
+        """The time and plan of each feasible run that the user has measured."""
+
         self._period_certificate: PeriodCertificate | None = None
+        """The last certificate that is valid for every placement."""
         self._explored: set[Degrees] = set()
         self._pending: list[Candidate] = []
+        """Candidates that fit into memory, and are waiting to be improved and simulated."""
         self._steps = 0
 
     def run_stages(self, stages: Iterable[Stage], budget: StepBudget = StepBudget()) -> None:
@@ -120,31 +145,40 @@ class LayoutSearch(PipelineSearch):
         return self.objective < math.inf
 
     def spend(self, steps: int) -> None:
-        """Count effort."""
+        """Count effort, and raise `StoppedError` if the search must stop."""
         self._steps += steps
         self.tick()
 
     def submit(self, solution: PipelinePlan, objective: float, *, in_scope: bool = True) -> bool:
-        """Keep and report a plan if it is the best; `in_scope` if its placement is contiguous."""
-        objective, to_beat = self.corrected(solution, objective), self.objective
+        """Keep and report a plan if it is the best so far; return whether it is."""
+        objective = self.corrected(solution, objective)
+
+        to_beat = self.objective
         if self.solution is not None and in_scope != self.best_in_scope:
             # Outside the exhaustion's scope the bound is weaker, so a plan must be clearly faster.
             margin = 1 + parameters.OUT_OF_SCOPE_MARGIN
             to_beat = to_beat * margin if in_scope else to_beat / margin
         if objective >= to_beat * (1 - self.tolerance / 2):
             return False
-        self.solution, self.objective, self.best_in_scope = solution, objective, in_scope
+
+        self.solution = solution
+        self.objective = objective
+        self.best_in_scope = in_scope
         if not in_scope and self._period_certificate:
             self.certify(self._period_certificate)  # The exhaustion does not cover this plan.
         self.report("search")
         return True
 
     def corrected(self, plan: PipelinePlan, seconds: float) -> float:
-        """Return a plan's time, given that of the vectorised costs, which take it as untried."""
+        """Return the time that counts for a plan whose candidate took `seconds`.
+
+        Candidates do not know whether their very plan was measured, so with measurements the
+        evaluator times the plan again.
+        """
         return Iteration(self.view, plan).time if self.view.corrections.ran else seconds
 
     def submit_measured(self) -> None:
-        """Submit the plans that ran, which the bounds do not cover."""
+        """Submit the plans that the user has measured."""
         for seconds, plan in self.measured:
             in_scope = is_contiguous_placement(self.view, self.view.places(plan))
             self.submit(plan, seconds, in_scope=in_scope)
@@ -154,15 +188,22 @@ class LayoutSearch(PipelineSearch):
         self.certificate = certificate
         if isinstance(certificate, PeriodCertificate):
             self._period_certificate = certificate
-        untried = math.inf if certificate.value is None else certificate.value
-        self.bound = min([untried, *(seconds for seconds, _ in self.measured)])
+
+        # A certificate covers predicted times only, and a measured plan may be faster.
+        predicted_bound = math.inf if certificate.value is None else certificate.value
+        self.bound = min([predicted_bound, *(seconds for seconds, _ in self.measured)])
 
     def by_bound(self, configs: Configurations) -> Iterator[tuple[Degrees, float]]:
-        """Yield configurations by ascending bound, alternating between plain and interleaved."""
+        """Yield configurations with their bounds, the lowest first.
+
+        Interleaved configurations have weaker bounds, so they alternate with the plain ones.
+        """
         configs = configs.by_bound()
         is_interleaved = configs.interleave > 1
-        turn = np.where(is_interleaved, is_interleaved.cumsum(), (~is_interleaved).cumsum())
-        configs = configs.take(np.argsort(turn, kind="stable"))
+        rank_in_group = np.where(
+            is_interleaved, is_interleaved.cumsum(), (~is_interleaved).cumsum()
+        )
+        configs = configs.take(np.argsort(rank_in_group, kind="stable"))
         return zip(self.table.degrees(configs), configs.bound.tolist(), strict=True)
 
     def explore(self, configs: Configurations, effort: float, *, may_overrun: bool = True) -> None:
@@ -170,22 +211,41 @@ class LayoutSearch(PipelineSearch):
 
         If `may_overrun`, building continues beyond that until some candidate fits into memory.
         """
-        begin, margin = self.steps, self.exploration_margin
+        steps_before = self.steps
+        self._build_candidates(configs, steps_before + effort / 2, may_overrun)
+        self._improve_pending(steps_before + effort)
+
+    def _build_candidates(
+        self, configs: Configurations, step_limit: float, may_overrun: bool
+    ) -> None:
+        """Queue the best candidate of each new configuration that may beat the target."""
+        margin = self.exploration_margin
         for degrees, bound in self.by_bound(configs):
             may_stop = self._pending or self.has_cutoff or not may_overrun
-            if self.steps > begin + effort / 2 and may_stop:
+            if self.steps > step_limit and may_stop:
                 break
-            if bound < self.target * (1 + margin) and degrees not in self._explored:
-                self._explored.add(degrees)
-                candidate = min(self.candidates(degrees, bound), key=by_time, default=None)
-                if candidate and candidate.fits:
-                    is_urgent = candidate.time * parameters.URGENT_SPEEDUP < self.objective
-                    if self.solution and is_urgent:
-                        self.improve_and_submit(candidate, margin)
-                    else:
-                        self._pending.append(candidate)
-        self._pending.sort(key=by_time, reverse=True)
-        while self._pending and not (self.has_cutoff and self.steps > begin + effort):
+            if bound >= self.target * (1 + margin) or degrees in self._explored:
+                continue
+
+            self._explored.add(degrees)
+            candidate = min(self.candidates(degrees, bound), key=by_time, default=None)
+            if candidate is None or not candidate.fits:
+                continue
+
+            # A clear improvement is simulated at once, or a time limit might lose it.
+            is_urgent = candidate.time * parameters.URGENT_SPEEDUP < self.objective
+            if self.solution and is_urgent:
+                self.improve_and_submit(candidate, margin)
+            else:
+                self._pending.append(candidate)
+
+    def _improve_pending(self, step_limit: float) -> None:
+        """Improve and submit the queued candidates, the best first, while they are promising."""
+        margin = self.exploration_margin
+        self._pending.sort(key=by_time, reverse=True)  # The best is last, and is popped first.
+        while self._pending:
+            if self.has_cutoff and self.steps > step_limit:
+                break
             if self._pending[-1].time > self.objective * (parameters.PROMISING_RATIO + margin):
                 break
             self.improve_and_submit(self._pending.pop(), margin)
@@ -198,45 +258,64 @@ class LayoutSearch(PipelineSearch):
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
         arranger = self.arranger(degrees)
+        # The arranger works with predicted costs, so the correction from measurements is removed.
         predicted = seconds / self.view.corrections.factor_bound(degrees)
         for arrangement in arranger.initial_arrangements(predicted):
             if candidate := self.candidate_on(arranger, arrangement):
                 yield candidate
 
     def candidate_on(self, arranger: Arranger, arrangement: Arrangement) -> Candidate | None:
-        """Return the best candidate on a placement, over the allowed warm-up depths."""
+        """Return the best candidate on an arrangement, or `None` if that cannot run.
+
+        An arrangement gives the clusters of each stage. Each allowed number of extra warm-up
+        passes is tried, on all stages but the last. The candidate need not fit into memory.
+        """
         self.spend(30 + 5 * len(arrangement))
-        degrees, places = arranger.degrees, arranger.places(arrangement)
+        places = arranger.places(arrangement)
         if places is None:
             return None
+
+        degrees = arranger.degrees
         max_extra_warmup = self.view.search.extra_warmup if degrees.interleave == 1 else 0
         candidates = []
         for extra in range(max_extra_warmup + 1):
             pipeline = self.factory.build(degrees, places, [extra] * (len(places) - 1) + [0])
             self.spend(500 + 25 * len(places))
-            placement = tuple(places), extra
-            if pipeline is None or (candidate := self._partition(pipeline, placement)) is None:
+            if pipeline is None:
                 continue
-            # The estimate misses stalls behind slow links and between unequal chunks.
+
+            candidate = self._partition(pipeline, placement=(tuple(places), extra))
+            if candidate is None:
+                continue
+
+            # The estimate misses stalls behind slow links, which extra warm-up is meant to avoid,
+            # and stalls between unequal chunks. Only a simulation shows these.
             steps = pipeline.simulation_steps(1)
-            is_cheap = pipeline.chunks > 1 and steps < parameters.CHEAP_SIMULATION_STEPS
+            is_cheap_interleaved = pipeline.chunks > 1 and steps < parameters.CHEAP_SIMULATION_STEPS
             is_promising = candidate.time < parameters.PROMISING_RATIO * self.objective
-            if candidate.fits and (max_extra_warmup or (is_cheap and is_promising)):
+            needs_simulation = max_extra_warmup > 0 or (is_cheap_interleaved and is_promising)
+            if candidate.fits and needs_simulation:
                 self.spend(steps)
                 candidate = self.simulate(candidate)
             candidates.append(candidate)
+
         return min(candidates, key=by_time, default=None)
 
     def _partition(self, pipeline: PlacedPipeline, placement: Hashable) -> Candidate | None:
         """Return a balanced partition, improved by local search if the model's layers differ."""
         candidate = self._memoised(partial(balanced_partition, pipeline), pipeline, placement)
+
+        # Effort is counted only for the bisection. It grows with the size of `handoff`, which
+        # has one entry per recomputation, cluster and stage.
         has_equal_layers = not self.view.prices.kinds.any()
         was_bisected = not has_equal_layers and pipeline.chunks == 1
-        self.spend(400 + 60 * pipeline.handoff.size if was_bisected else 0)
+        bisection_steps = 400 + 60 * pipeline.handoff.size
+        self.spend(bisection_steps if was_bisected else 0)
+
         if candidate is None or has_equal_layers:
             return candidate
         if candidate.fits and candidate.time > parameters.DESCENT_RATIO * self.objective:
-            return candidate
+            return candidate  # It is too slow for local search to make it competitive.
         return self._memoised(partial(descend_by_score, candidate, self.spend), pipeline, placement)
 
     def _memoised(
@@ -246,17 +325,18 @@ class LayoutSearch(PipelineSearch):
 
         A repetition counts the same effort, so that no answer depends on earlier searches.
         """
-        known = self.table.partitions
+        cache = self.table.partitions
         key = heuristic.func, pipeline.degrees, placement
-        if key in known:
-            time, layers, steps = known[key]
+        if key in cache:
+            time, layers, steps = cache[key]
             self.spend(steps)
             return Candidate(time, pipeline, layers)
-        begin = self.steps
+
+        steps_before = self.steps
         candidate: Candidate | None = heuristic()
-        if candidate and len(known) < parameters.KEPT_PARTITIONS:
+        if candidate and len(cache) < parameters.KEPT_PARTITIONS:
             # A copy, or the row would keep all partitions of its batch in memory.
-            known[key] = candidate.time, candidate.layers.copy(), self.steps - begin
+            cache[key] = candidate.time, candidate.layers.copy(), self.steps - steps_before
         return candidate
 
     def improve_and_submit(self, candidate: Candidate, margin: float = 0.0) -> None:
@@ -264,26 +344,32 @@ class LayoutSearch(PipelineSearch):
 
         Plans that trail the best by less than the share `margin` are simulated and recorded too.
         """
-        pipeline, time = candidate.pipeline, math.inf
-        partitions = np.array([candidate.layers, descend_by_score(candidate, self.spend).layers])
+        pipeline = candidate.pipeline
+        descended = descend_by_score(candidate, self.spend)
+        partitions = np.array([candidate.layers, descended.layers])
+
+        best_time = math.inf  # The best simulated time on this placement.
         while True:
+            # Simulate only the partitions that fit, and whose estimates promise an improvement.
             costs = pipeline.stage_costs(partitions)
-            estimates = scores(pipeline, costs)
-            to_beat = min(time, self.objective * (1 + margin), OUT_OF_MEMORY)
-            promising = np.flatnonzero(estimates < to_beat)
+            to_beat = min(best_time, self.objective * (1 + margin), OUT_OF_MEMORY)
+            promising = np.flatnonzero(scores(pipeline, costs) < to_beat)
             self.spend(400 + partitions.size)
             if not len(promising):
                 break
+
             self.spend(pipeline.simulation_steps(len(promising)))
             times = pipeline.simulate(costs.take(promising), self.tick)
-            if times.min() >= time * (1 - TIE):
+            if times.min() >= best_time * (1 - TIE):
                 break
-            time = float(times.min())
-            candidate = Candidate(time, pipeline, partitions[promising[times.argmin()]])
-            self.record(candidate)
-            if time > parameters.PROMISING_RATIO * self.objective * (1 + margin):
+
+            best_time = float(times.min())
+            best_layers = partitions[promising[times.argmin()]]
+            self.record(Candidate(best_time, pipeline, best_layers))
+            if best_time > parameters.PROMISING_RATIO * self.objective * (1 + margin):
                 break
-            partitions = neighbours(pipeline, candidate.layers)
+
+            partitions = neighbours(pipeline, best_layers)
 
     def simulate(self, candidate: Candidate) -> Candidate:
         """Return a candidate with its simulated time in place of the estimate."""
@@ -295,7 +381,7 @@ class LayoutSearch(PipelineSearch):
         time, pipeline, _ = candidate
         if pipeline.degrees not in self.simulated or time < self.simulated[pipeline.degrees].time:
             self.simulated[pipeline.degrees] = candidate
+
         if time < self.cutoff and not self.is_collecting:
-            self.submit(
-                candidate.plan(), time, in_scope=is_contiguous_placement(self.view, pipeline.places)
-            )
+            in_scope = is_contiguous_placement(self.view, pipeline.places)
+            self.submit(candidate.plan(), time, in_scope=in_scope)

@@ -1,7 +1,14 @@
-"""Shorter pipelines: by doubling the replicas, by backward elimination of clusters, and in ties.
+"""Three stages of the layout search that look for shorter pipelines, or for fewer GPUs.
 
 Where slow links set the pace, further clusters add no speed. The lower bounds still favour long
-pipelines, so that the shortlist may hold no configuration with few stages.
+pipelines, so the main search may never build a plan with few stages. Therefore:
+
+- `double_replicas` trades pipeline stages for data-parallel replicas.
+- `eliminate_clusters` removes one cluster at a time, by backward elimination.
+- `prefer_fewer_gpus` chooses the cheapest of the plans that are nearly as fast as the best.
+
+A `Candidate` is a plan with an estimated or a simulated time. `search.simulated` holds the best
+simulated one for each configuration (choice of parallelism degrees).
 """
 
 from collections.abc import Iterator, Sequence
@@ -30,7 +37,8 @@ def double_replicas(search: LayoutSearch) -> None:
         return
 
     best = min(search.simulated.values(), key=by_time)
-    start = min(_with_twice_the_replicas(search, best.pipeline.degrees), key=by_time, default=None)
+    candidates = _with_twice_the_replicas(search, best.pipeline.degrees)
+    start = min(candidates, key=by_time, default=None)
     if start is None or start.time > parameters.PROMISING_RATIO * search.objective:
         return
 
@@ -40,6 +48,7 @@ def double_replicas(search: LayoutSearch) -> None:
 
 
 def _with_twice_the_replicas(search: LayoutSearch, degrees: Degrees) -> Iterator[Candidate]:
+    """Yield the candidates with twice the DP degree, if the search space allows that degree."""
     view = search.view
     doubled = degrees._replace(data=2 * degrees.data)
     if doubled.data not in view.datas or any(not_offered(view, doubled)):
@@ -52,7 +61,7 @@ def _with_twice_the_replicas(search: LayoutSearch, degrees: Degrees) -> Iterator
 
 
 def eliminate_clusters(search: LayoutSearch) -> None:
-    """Drop the least useful cluster from the best plan, for as long as it stays promising."""
+    """Drop the least useful cluster from a plan on many clusters, while it stays promising."""
     if search.is_closed or not search.simulated:
         return
 
@@ -75,26 +84,32 @@ def _without_one_cluster(search: LayoutSearch, start: Candidate) -> Iterator[Can
 
     for micro_batch in micro_batches:
         arranger = search.arranger(degrees._replace(micro_batch=micro_batch))
-        for dropped in sorted(clusters, reverse=True):  # Of equal ones, the last goes.
-            kept = tuple(stage for stage in stages if dropped not in dict(stage.parts))
-            if not allows_stage_count(search.view, arranger.degrees, len(kept)):
+        for dropped in sorted(clusters, reverse=True):  # In a tie, the last cluster is dropped.
+            # The parts of a stage pair each of its clusters with a number of replicas.
+            remaining = tuple(stage for stage in stages if dropped not in dict(stage.parts))
+            if not allows_stage_count(search.view, arranger.degrees, len(remaining)):
                 continue
-            if candidate := search.candidate_on(arranger, kept):
+            if candidate := search.candidate_on(arranger, remaining):
                 yield candidate
 
 
 def prefer_fewer_gpus(search: LayoutSearch) -> None:
     """Take the plan with the fewest GPU seconds among those that are nearly as fast as the best.
 
-    A plan that is proved optimal stays, and so does one that was chosen by measurements.
+    The plan is not replaced if it is proved optimal, or if the user has measured any plan.
     """
     if search.is_closed or search.measured or search.solution is None:
         return
 
     cutoff = search.objective * (1 + parameters.FEWER_GPUS_MARGIN)
     close = [candidate for candidate in search.simulated.values() if candidate.time <= cutoff]
-    if search.best_in_scope:  # The bound may hold only for contiguous placements.
-        close = [x for x in close if is_contiguous_placement(search.view, x.pipeline.places)]
+    if search.best_in_scope:
+        # The best plan has its stages on contiguous GPUs, and the bound may hold only for those.
+        close = [
+            candidate
+            for candidate in close
+            if is_contiguous_placement(search.view, candidate.pipeline.places)
+        ]
     if not close:
         return
 
@@ -109,6 +124,6 @@ def prefer_fewer_gpus(search: LayoutSearch) -> None:
 
 
 def _reserved_gpus(view: View, places: Sequence[Place]) -> int:
-    """Return all GPUs of the nodes that some stages use: an idle one there saves nothing."""
+    """Count all GPUs of the nodes in use, since an idle GPU in such a node saves nothing."""
     used = used_nodes(view, places).items()
     return sum(view.clusters[cluster].gpus_per_node * len(nodes) for cluster, nodes in used)

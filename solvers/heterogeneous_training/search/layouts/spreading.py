@@ -1,8 +1,12 @@
-"""The search stages for plans whose pipeline stages are spread over the nodes of their clusters.
+"""The search stage for plans whose pipeline stages are spread over the nodes of their clusters.
 
-Spreading relieves the NICs between clusters, and so favours other configurations than consecutive
-GPUs do. These are ranked again, by the period bound that covers spread stages, and get their plans
-from the usual heuristics.
+A stage normally takes consecutive GPUs, and so sends to another cluster through the NICs of only a
+few nodes. A *spread* stage has its replicas on the nodes in turn, and sends through more NICs.
+
+That favours other parallelism degrees, so `try_spread_stages` runs a second heuristic search in
+which stages may be spread. Its best plan must beat that of the main search by a margin, since the
+strongest proof (the exhaustion) covers only contiguous placements, which are *in scope*. A spread
+plan gets the weaker period bound, a relaxation that holds for all placements.
 """
 
 from planner.models.base.errors import StoppedError
@@ -40,14 +44,16 @@ def try_spread_stages(search: LayoutSearch) -> None:
         return
 
     cutoff = search.objective
-    if not (search.solution and search.solution.spread):
+    is_already_spread = search.solution and search.solution.spread
+    if not is_already_spread:
         cutoff /= 1 + parameters.OUT_OF_SCOPE_MARGIN
+
     spread = LayoutSearch(search.instance, search.soft_deadline.part(), cutoff, may_spread=True)
     try:
         spread.run_stages(_STAGES, search.budget)
         _submit_best(search, spread, cutoff)
         _certify_for_all_placements(search, spread)
-    except StoppedError:
+    except StoppedError:  # Keep the best plan so far.
         search.stopped_by = spread.stopped_by or search.stopped_by
         if spread.solution:
             search.submit(spread.solution, spread.objective, in_scope=spread.best_in_scope)
@@ -55,18 +61,20 @@ def try_spread_stages(search: LayoutSearch) -> None:
 
 
 def _submit_best(search: LayoutSearch, spread: LayoutSearch, cutoff: float) -> None:
+    """Pass the best plan of the `spread` search to the main `search`, if it beats the cutoff."""
     best = min(spread.simulated.values(), key=by_time, default=None)
     if best and best.time < cutoff:
         search.record(_spread_only_where_needed(spread, best, cutoff))
 
 
 def _certify_for_all_placements(search: LayoutSearch, spread: LayoutSearch) -> None:
-    """Raise the bound of a search whose plan the exhaustion does not cover."""
+    """Raise the main search's period bound, by the shortlist of the `spread` search."""
     wants_bound = search.budget.exhaustion > 0
     if not wants_bound or not isinstance(search.certificate, PeriodCertificate):
         return
 
-    spread.objective = search.objective  # The bound may reach it, whatever the margin.
+    # A bound rises only up to the objective, which so far was lowered by the margin.
+    spread.objective = search.objective
     certify_period_bound(spread)
     if isinstance(spread.certificate, PeriodCertificate) and spread.bound > search.bound:
         search.certify(spread.certificate)
@@ -82,7 +90,7 @@ def _has_enough_nics(search: LayoutSearch, plan: PipelinePlan) -> bool:
 
 
 def _spread_only_where_needed(search: LayoutSearch, best: Candidate, cutoff: float) -> Candidate:
-    """Return a plan with consecutive stages in each cluster where spreading gains too little."""
+    """Undo the spreading in each cluster where it gains too little, and return that plan."""
     cutoff = min(cutoff, best.time * (1 + parameters.OUT_OF_SCOPE_MARGIN))
     for cluster in sorted(best.pipeline.spread_clusters):
         places = [

@@ -1,12 +1,23 @@
 """Beam search for fast plans in a stage graph, from the last pipeline stage to the first.
 
-A pipeline suffix is ranked by an estimate of the iteration time: the round trip of one micro-batch,
-a period for each further one, and the exposed gradient sync and update (the tail). The period of
-1F1B is the largest mean time of any run of consecutive stages, with its boundaries counted both
-ways. The estimate is no bound, so several suffixes are kept per node.
+A `StageGraph` lists the *candidates* of each stage (GPUs and a range of layers) and the boundaries
+that can join them. The search repeatedly prepends a candidate to each pipeline *suffix*, and ranks
+the longer suffixes by an estimate of the iteration time for m micro-batches and v chunks per stage:
+
+    round trip of one micro-batch  +  (m - 1 / v) period  +  tail
+
+The *period* is the time per micro-batch in the steady state. Under 1F1B it is the largest mean time
+of any run of consecutive stages, with its boundaries counted both ways. The *tail* is the gradient
+synchronisation and update that remain after the last backward pass. For the stages before the
+suffix, the estimate uses the least round trip that the graph allows.
+
+The estimate is not a bound, so several suffixes are kept per *node*: the GPUs, first layer and
+extra warm-up of the front stage. Extra warm-up is the number of forward passes, beyond those of
+standard 1F1B, that a stage makes before its first backward pass.
 """
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 import numpy as np
 
@@ -17,66 +28,165 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_grap
     label,
 )
 
-_PER_STATE, _WIDTH, _PLANS = 6, 1_500, 256
-"""Suffixes kept per node and per stage, and plans returned."""
+# All of these are tuning values.
+_SUFFIXES_PER_NODE = 6
+_BEAM_WIDTH = 1_500
+_MAX_PLANS = 256
+_MAX_PLANS_WITH_EXTRA_WARMUP = 16
+
+
+class _SuffixTimes(NamedTuple):
+    """The terms of the estimate, with one entry per suffix. Times are in seconds."""
+
+    round_trip: FloatArray
+    period: FloatArray
+    tail: FloatArray
+    run_time: FloatArray
+    """The round trip through the slowest run of stages that begins at the front stage."""
+    run_in_flight: FloatArray
+    """The micro-batches that can be in that run at once."""
+    front_work: FloatArray
+    """The time for which one micro-batch occupies the front stage."""
+    front_extra_warmup: FloatArray
 
 
 def beam_search(
     graph: StageGraph, tick: Callable[[], None], *, is_closed_form: bool = False
 ) -> tuple[IntArray, FloatArray]:
-    """Return complete plans as a trail of the graph, and their estimated times, the best first.
+    """Return complete plans and their estimated times, the best first.
 
-    A trail has the shape (2, stages, plans): the row of each stage among its candidates, and the
-    arc to the next stage. `extra` counts a stage's additional warm-up micro-batches.
-    The closed form knows only the slowest stage and the longest synchronisation.
+    Parameters
+    ----------
+    tick
+        Called once per stage; it may raise an exception to stop the search.
+    is_closed_form
+        Whether to use the usual closed form instead, whose period is the slowest stage and whose
+        tail is the longest synchronisation.
+
+    Returns
+    -------
+    trail
+        The plans as `[2, stage, plan]`: the index of each stage's candidate, and of the boundary
+        that follows it.
+    estimates
+        The seconds of each plan.
     """
-    tables, chunks = graph.tables, graph.config.interleave
-    trail, labels = np.zeros((2, 0, 1), np.int64), np.zeros((7, 1))
+    tables = graph.tables
+    periods = tables.batches - 1 / graph.config.interleave
+
+    # Begin with a single empty suffix. `beam` has one row per field of `_SuffixTimes`.
+    trail = np.zeros((2, 0, 1), np.int64)
+    beam = np.zeros((len(_SuffixTimes._fields), 1))
     for stage in reversed(range(graph.config.stages)):
         tick()
-        parent, head = graph.extensions(trail)
-        candidates, boundaries = graph.stages[stage], graph.crossings[stage]
-        rows, arcs = head
-        work, busy, delay = candidates.work[rows], boundaries.busy[arcs], boundaries.delay[arcs]
-        trip, period, tail, run_time, run_length, next_work, next_extra = labels[:, parent]
-        transfer, extra = busy + delay, candidates.extra[rows]
-        if tables.view.sailor_fits:
-            work, transfer = work + busy, delay / 2
-            period = np.maximum(period, next_work + delay)
-        elif not is_closed_form and tables.view.blocks_sends(chunks):
-            # Each of the two stages waits for the exchange.
-            tail = tail - (candidates.lead[rows] - candidates.lead_forward[rows] + transfer)
-            period = np.maximum(period, next_work + transfer)
-            work, transfer = work + transfer, transfer / 2
-        elif not is_closed_form:
-            tail = tail - (candidates.lead[rows] - candidates.lead_forward[rows] + transfer)
+        parents, fronts = graph.extensions(trail)
+        rows, arcs = fronts
+        later = _SuffixTimes._make(beam[:, parents])
+        times = _prepend_stage(graph, stage, rows, arcs, later, is_closed_form)
+
+        earlier_round_trip = graph.prefix[stage][ROUND_TRIP, rows]
+        estimates = earlier_round_trip + times.round_trip + periods * times.period + times.tail
+
+        if stage > 0:
+            keep = _best_per_node(graph, stage, rows, estimates)
+        else:
+            max_plans = _MAX_PLANS_WITH_EXTRA_WARMUP if tables.extra else _MAX_PLANS
+            keep = np.argsort(estimates, kind="stable")[:max_plans]
+
+        beam = np.array(times)[:, keep]
+        trail = np.concatenate([fronts[:, None, keep], trail[:, :, parents[keep]]], axis=1)
+    return trail, estimates[keep]
+
+
+def _prepend_stage(
+    graph: StageGraph,
+    stage: int,
+    rows: IntArray,
+    arcs: IntArray,
+    later: _SuffixTimes,
+    is_closed_form: bool,
+) -> _SuffixTimes:
+    """Return the times of the suffixes: candidate `rows[i]`, boundary `arcs[i]`, `later[i]`."""
+    view = graph.tables.view
+    chunks = graph.config.interleave
+    candidates = graph.stages[stage]
+    work = candidates.work[rows]
+    extra_warmup = candidates.extra[rows].astype(float)
+
+    # A transfer occupies its link for `busy`, and arrives after a further `delay`.
+    busy = graph.crossings[stage].busy[arcs]
+    delay = graph.crossings[stage].delay[arcs]
+    transfer = busy + delay
+
+    period, tail = later.period, later.tail
+    run_time, run_in_flight = later.run_time, later.run_in_flight
+    if view.sailor_fits:
+        # Sailor's network model charges `busy` to this stage, and `delay` to the next one.
+        work = work + busy
+        transfer = delay / 2
+        period = np.maximum(period, later.front_work + delay)
+    elif not is_closed_form:
+        # The later stages synchronise while this one makes its last backward pass.
+        last_backward = candidates.lead[rows] - candidates.lead_forward[rows]
+        tail = tail - (last_backward + transfer)
+
+        if view.blocks_sends(chunks):
+            # Both stages wait for the transfer, so one direction counts as this stage's work.
+            period = np.maximum(period, later.front_work + transfer)
+            work = work + transfer
+            transfer = transfer / 2
+        else:
             period = np.maximum(period, busy * chunks)
             if chunks == 1:
-                # The slowest run from this stage is taken to go on with the next one's, or to end.
-                slack = 1 + extra - next_extra
-                extended_mean = (run_time + work + 2 * transfer) / (run_length + slack)
-                extends_run = extended_mean > (next_work + work + 2 * transfer) / (1 + slack)
-                run_time = np.where(extends_run, run_time, next_work) + work + 2 * transfer
-                run_length = np.where(extends_run, run_length, 1) + slack
-                period = np.maximum(period, run_time / run_length)
-        trip, period = trip + work / chunks + 2 * transfer, np.maximum(period, work)
-        tail = np.maximum(tail, candidates.sync[rows] + candidates.update[rows])
-        estimate = (
-            graph.prefix[stage][ROUND_TRIP, rows]
-            + trip
-            + (tables.batches - 1 / chunks) * period
-            + tail
-        )
-        if stage:
-            state = (
-                label(candidates.state[rows], candidates.start[rows]) * (tables.extra + 1) + extra
-            )
-            order = np.lexsort((estimate, state))
-            rank = np.arange(len(order)) - state[order].searchsorted(state[order])
-            order, rank = order[rank < _PER_STATE], rank[rank < _PER_STATE]
-            keep = order[np.lexsort((estimate[order], rank))[:_WIDTH]]
-        else:
-            keep = np.argsort(estimate, kind="stable")[: _PLANS // (16 if tables.extra else 1)]
-        labels = np.array([trip, period, tail, run_time, run_length, work, extra])[:, keep]
-        trail = np.concatenate([head[:, None, keep], trail[:, :, parent[keep]]], axis=1)
-    return trail, estimate[keep]
+                run_time, run_in_flight = _slowest_run(work, transfer, extra_warmup, later)
+                period = np.maximum(period, run_time / run_in_flight)
+
+    return _SuffixTimes(
+        round_trip=later.round_trip + work / chunks + 2 * transfer,
+        period=np.maximum(period, work),
+        tail=np.maximum(tail, candidates.sync[rows] + candidates.update[rows]),
+        run_time=run_time,
+        run_in_flight=run_in_flight,
+        front_work=work,
+        front_extra_warmup=extra_warmup,
+    )
+
+
+def _slowest_run(
+    work: FloatArray, transfer: FloatArray, extra_warmup: FloatArray, later: _SuffixTimes
+) -> tuple[FloatArray, FloatArray]:
+    """Return the round trip and the micro-batches in flight of the slowest run from a new stage.
+
+    Only two runs are compared: the new stage with the next stage's slowest run, and the new stage
+    with the next stage alone.
+    """
+    more_in_flight = 1 + extra_warmup - later.front_extra_warmup
+    long_mean = (later.run_time + work + 2 * transfer) / (later.run_in_flight + more_in_flight)
+    short_mean = (later.front_work + work + 2 * transfer) / (1 + more_in_flight)
+
+    is_long = long_mean > short_mean
+    run_time = np.where(is_long, later.run_time, later.front_work) + work + 2 * transfer
+    run_in_flight = np.where(is_long, later.run_in_flight, 1) + more_in_flight
+    return run_time, run_in_flight
+
+
+def _best_per_node(
+    graph: StageGraph, stage: int, rows: IntArray, estimates: FloatArray
+) -> IntArray:
+    """Return the suffixes that stay in the beam: the best of each node, then each second best, ...
+
+    `rows` holds the candidate at the front of each suffix.
+    """
+    # One integer per node, from its GPUs, its first layer and its extra warm-up.
+    candidates = graph.stages[stage]
+    start_labels = label(candidates.state[rows], candidates.start[rows])
+    nodes = start_labels * (graph.tables.extra + 1) + candidates.extra[rows]
+
+    # Sorted by node and then by estimate, a suffix's rank is its distance from its node's first.
+    order = np.lexsort((estimates, nodes))
+    ranks = np.arange(len(order)) - nodes[order].searchsorted(nodes[order])
+    is_kept = ranks < _SUFFIXES_PER_NODE
+    order, ranks = order[is_kept], ranks[is_kept]
+
+    by_rank = np.lexsort((estimates[order], ranks))
+    return np.asarray(order[by_rank[:_BEAM_WIDTH]])

@@ -1,8 +1,15 @@
 """Search stages over contiguous placements: beam search, then branch and bound.
 
-Each configuration has a graph of candidate pipeline stages, pruned by the time of the best plan.
-The beam searches lower that time, which keeps the graphs small enough for the exact search. With
-many clusters, a graph over all their orders is too large, so single orders are searched too.
+In a *contiguous* placement, the pipeline visits each cluster at most once and takes consecutive
+GPUs. Each *configuration* (parallelism degrees and number of stages) has a *stage graph*, whose
+paths are its contiguous plans that may beat a cutoff time.
+
+The beam searches find good plans and so lower the cutoff, which keeps the graphs small enough for
+the exact search. With many clusters, a graph over all their orders is *oversized*: too large to
+build. Single orders of the clusters are therefore searched too.
+
+The functions that take only a `ProfileSearch` are search stages, which `method` runs in sequence.
+Effort is counted in steps of a few nanoseconds, and all constants here are tuning values.
 """
 
 import math
@@ -30,15 +37,22 @@ PROOF_STEPS = 8 * STEPS_PER_SECOND
 """Effort of the beam search and of branch and bound, without a time limit."""
 MANY_CLUSTERS = 4
 """Clusters from which a few fixed orders are searched before all orders."""
-_SORTED_DEADLINE, _BEAM_DEADLINE, _PROOF_DEADLINE = 0.25, 0.45, 0.65
-"""Shares of the available time at which the stages end; verification needs the rest."""
 _PENALTY_PER_STAGE = 1.03
-_FIRST_BACKOFF, _BACKOFF_GROWTH, _BACKOFF_PER_OVERSIZED_GRAPH = 0.002, 1.6, 0.03
-"""Relative amounts by which the bound to prove is lowered when its proof is too long."""
+"""Factor per pipeline stage on the estimate by which configurations are ordered."""
+
+# Shares of the available time at which the search stages end; verification needs the rest.
+_SORTED_DEADLINE = 0.25
+_BEAM_DEADLINE = 0.45
+_PROOF_DEADLINE = 0.65
+
+# The backoff is the share by which the bound to prove is lowered when its proof is too long.
+_FIRST_BACKOFF = 0.002
+_BACKOFF_GROWTH = 1.6
+_BACKOFF_PER_OVERSIZED_GRAPH = 0.03
 
 
 def sorted_orders(view: View) -> list[Order]:
-    """Return the clusters sorted by GPU speed and by NIC bandwidth, the best first."""
+    """Return up to two orders of the clusters: by GPU speed and by NIC bandwidth, best first."""
 
     def slowness(index: int) -> float:
         cluster = view.clusters[index]
@@ -56,34 +70,45 @@ def sorted_orders(view: View) -> list[Order]:
 
 
 def affordable_orders(view: View) -> list[Order]:
-    """Return all orders of a few clusters, or the sorted orders of many."""
+    """Return the sorted orders of many clusters; for a few, `[None]`, which allows every order."""
     return sorted_orders(view) if len(view.alive) >= MANY_CLUSTERS else [None]
 
 
 def search_configs(search: ProfileSearch, orders: Sequence[Order], effort: float) -> None:
-    """Look for plans in these orders of clusters, in the most promising configurations first."""
-    max_steps, max_oversized = search.steps + effort, search.oversized_graphs + 1
+    """Look for plans in these orders of clusters, in the most promising configurations first.
+
+    Once there is a plan, it stops after `effort` steps, or after the second oversized graph.
+    """
+    max_steps = search.steps + effort
+    max_oversized = search.oversized_graphs + 1
 
     def estimate(entry: tuple[float, Configuration]) -> float:
         # The bounds understate bubbles and transfers, which grow with the number of stages.
         bound, config = entry
-        batches = search.view.batches(config.data, config.micro_batch) * config.interleave
-        return bound * (1 + config.stages / batches) * _PENALTY_PER_STAGE**config.stages
+        passes = search.view.batches(config.data, config.micro_batch) * config.interleave
+        return bound * (1 + config.stages / passes) * _PENALTY_PER_STAGE**config.stages
 
     for bound, config in sorted(search.configs, key=estimate):
         is_spent = search.steps > max_steps or search.oversized_graphs > max_oversized
         if search.solution and is_spent:
             break
+
         if bound < search.cutoff:
             for order in orders:
                 search.search_config(config, search.cutoff, order)
 
 
 def list_open_configs(search: ProfileSearch) -> None:
-    """List the configurations for the later stages, unless the pooled search has to suffice."""
+    """List the configurations for the later search stages, which do nothing without them.
+
+    None are listed if the preceding search on the pooled relaxation has closed the gap, or if it
+    has found a plan for an instance that is too large for the contiguous search.
+    """
     has_pooled_plan = search.pooled_bounds and search.solution
     if search.is_closed or (has_pooled_plan and not suits_contiguous_search(search.view)):
         return
+
+    # The later stages get their own deadlines, even if the pooled search ran out of time.
     search.stopped_by = None
     search.restart_clock()
     search.list_configs()
@@ -99,20 +124,32 @@ def search_sorted_orders(search: ProfileSearch) -> None:
 def search_all_orders(search: ProfileSearch) -> None:
     """Run the beam search over all orders of clusters, or if that fails over the sorted ones."""
     search.set_deadline(_BEAM_DEADLINE)
-    search_configs(search, [None], FIND_STEPS if search.available_seconds is None else math.inf)
+    effort = FIND_STEPS if search.available_seconds is None else math.inf
+    search_configs(search, [None], effort)
+
     if search.solution is None:
         search_configs(search, sorted_orders(search.view), FIND_STEPS)
 
 
 def perturb_cluster_order(search: ProfileSearch) -> None:
-    """If all orders were too many, move random clusters in the order of the best plan."""
+    """If some graph was oversized, search random variations of the best plan's cluster order."""
     if not search.oversized_graphs or not search.is_contiguous:
         return
-    view, rng, max_steps = search.view, search.run.rng("orders"), search.steps + FIND_STEPS / 8
-    while (plan := search.solution) and search.steps < max_steps:
+
+    view = search.view
+    rng = search.run.rng("orders")
+    max_steps = search.steps + FIND_STEPS / 8
+    while search.solution is not None and search.steps < max_steps:
+        plan = search.solution
+
+        # Take the plan's clusters and then the unused ones, and move one to a random position.
         used = [view.index[host.cluster] for stage in plan.stages for host in stage.hosts]
         order = list(dict.fromkeys([*used, *view.alive]))
-        order.insert(rng.integers(len(order)), order.pop(rng.integers(len(order))))
+        target = rng.integers(len(order))
+        source = rng.integers(len(order))
+        order.insert(target, order.pop(source))
+
+        # Search the configurations with the plan's degrees, and up to one stage more or fewer.
         degrees = plan.data, plan.micro_batch, plan.interleave
         for _, config in search.configs:
             if (
@@ -127,26 +164,38 @@ def branch_and_bound(search: ProfileSearch) -> None:
     """Search every configuration exactly; under a time limit, repeat with more effort."""
     search.set_deadline(_PROOF_DEADLINE)
     seconds = search.available_seconds
+
+    # Under a time limit the first pass gets a small share of the time, and later passes grow.
     effort = PROOF_STEPS
     if seconds is not None:
         effort = min(effort, 0.03 * seconds * STEPS_PER_SECOND + 1)
-    if search.stopped_by:
+    if search.stopped_by:  # An earlier search stage has already run out of time.
         effort /= 8
-    while exhaust_configs(search, effort) < search.cutoff and seconds and effort < 8 * MAX_STEPS:
+
+    while True:
+        bound = exhaust_configs(search, effort)
+        if bound >= search.cutoff or not seconds or effort >= 8 * MAX_STEPS:
+            break
         effort *= 4
 
 
 def exhaust_configs(search: ProfileSearch, effort: float) -> float:
-    """Exhaust every configuration below the best time; return the bound that is reached.
+    """Run branch and bound on every configuration; return the bound for contiguous plans.
 
-    The bound to prove is lowered where a configuration has too many plans left, and steadily once
-    the effort is spent: the lower it is, the more it prunes in all later configurations.
+    The `goal` is the bound to prove, at first the time of the best plan. It is lowered where a
+    configuration has too many plans below it, and steadily once the effort is spent: a lower goal
+    prunes more, in all later configurations too.
     """
-    max_steps, goal = search.steps + effort, math.inf
+    max_steps = search.steps + effort
+    goal = math.inf
     for bound, config in search.configs:
         backoff = _FIRST_BACKOFF
-        while search.proved.get(config, bound) < (goal := min(goal, search.cutoff)):
-            steps_before, oversized_before = search.steps, search.oversized_graphs
+        goal = min(goal, search.cutoff)
+        while search.proved.get(config, bound) < goal:
+            steps_before = search.steps
+            oversized_before = search.oversized_graphs
+
+            # An attempt gets an eighth of the remaining steps, within a lower and an upper limit.
             allowance = min(max((max_steps - steps_before) / 8, effort / 200), MAX_STEPS / 2)
             try:
                 _exhaust_config(search, config, goal, allowance)
@@ -155,18 +204,29 @@ def exhaust_configs(search: ProfileSearch, effort: float) -> float:
                     backoff = max(backoff, _BACKOFF_PER_OVERSIZED_GRAPH * search.oversized_graphs)
                 goal = max(bound, goal / (1 + backoff)) if search.solution else bound
                 backoff *= _BACKOFF_GROWTH
+
             if steps_before > max_steps:
+                # Beyond the effort, an attempt lowers the goal in proportion to its steps.
                 goal /= 1 + min(0.1 * (search.steps - steps_before) / effort, 0.05)
+            goal = min(goal, search.cutoff)
+
     return search.contiguous_bound()
 
 
 def _exhaust_config(
     search: ProfileSearch, config: Configuration, goal: float, allowance: float
 ) -> None:
+    """Submit a configuration's best plan below `goal`, and store the bound that this proves.
+
+    Raises `SpentError` if the graph is oversized, or the search exceeds `allowance` steps.
+    """
     graph = search.stage_graph(config, goal)
-    search.steps += allowance / 2  # About the cost of an attempt that is abandoned.
+
+    # An attempt that is abandoned reports no steps, so an estimate is charged and then corrected.
+    search.steps += allowance / 2
     best = exhaust(graph, allowance, search.tick)
     search.steps += best.steps - allowance / 2
+
     if best.plan is not None:
         search.submit(best.plan, best.time)
-    search.proved[config] = min(goal, best.time / (1 + TIE / 4))
+    search.proved[config] = min(goal, best.time / (1 + TIE / 4))  # Rounded down.

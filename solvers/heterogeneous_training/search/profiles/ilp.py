@@ -1,4 +1,8 @@
-"""The method `ilp` for per-layer costs: one integer program for each configuration."""
+"""The method `ilp` for per-layer costs: one integer program for each configuration.
+
+A configuration fixes the parallelism degrees and the number of stages. Its stage graph lists the
+possible GPUs and layers of each stage, and the program chooses one path through that graph.
+"""
 
 import contextlib
 import math
@@ -27,18 +31,22 @@ class _IlpSearch(ProfileSearch):
     """A search that solves each stage graph with HiGHS instead of a beam search."""
 
     version: str | None = None
+    """The version of HiGHS, once it has been called."""
 
     def search_graph(self, graph: StageGraph) -> None:
         """Solve one program for each extra warm-up that all stages but the last can have."""
         earlier_stages = graph.config.stages - 1
-        for extra in range(graph.tables.extra + 1 if earlier_stages else 1):
+        max_extra_warmup = graph.tables.extra if earlier_stages else 0
+        for extra in range(max_extra_warmup + 1):
             program = stage_assignment_ilp(graph, [extra] * earlier_stages + [0], QUICK)
             program.schedule.limit(self.objective)
             if not all(program.picks):
-                continue
+                continue  # Some stage has no candidate with this warm-up.
+
             outcome = solve_pulp(program.problem, run=self.run.part())
             self.version = outcome.version
             if outcome.has_solution:
+                # The program's objective may be approximate, so its plan is simulated.
                 trail = chosen_trail(program)
                 time = graph.paths.times(graph.suffixes(trail), lambda: None)[0]
                 self.submit(graph.plan(trail, 0), float(time))
@@ -50,6 +58,6 @@ def solve(instance: HeterogeneousTraining, run: Run) -> tuple[Answer, str | None
     with contextlib.suppress(StoppedError):
         search.list_configs()
         search_configs(search, [None], math.inf)
-        if search.solution is None:
+        if search.solution is None:  # Branch and bound may still find a plan, or rule one out.
             exhaust_configs(search, PROOF_STEPS)
     return search.certified_answer(), search.version

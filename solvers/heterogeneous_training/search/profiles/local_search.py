@@ -1,7 +1,11 @@
 """First-improvement local search on a pipeline plan.
 
 A move shifts one layer to a neighbouring stage, exchanges two clusters with the same GPU, or
-reorders the stages. The evaluator times every neighbour, so placements need not be contiguous.
+reorders the stages. The evaluator times every neighbour, so placements need not be contiguous: a
+pipeline may leave a cluster and enter it again.
+
+The search is applied twice to the best plan of a `ProfileSearch`: after the pooled relaxation,
+which treats similar clusters as equal, and after the search over contiguous placements.
 """
 
 from collections.abc import Iterator
@@ -17,40 +21,46 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
 
 Stages = tuple[Stage, ...]
 _MIN_GAIN = 1e-9
+"""Relative gain below which a neighbour is taken to differ only by rounding."""
 _STEPS = 1_000_000
+"""Effort of one local search, in steps of about a microsecond; a tuning value."""
 _DEADLINE = 0.7
 """Share of the available time at which the last local search ends."""
 
 
-def _renamed(stages: Stages, names: dict[str, str]) -> Stages:
-    return tuple(
-        stage.model_copy(
-            update={
-                "hosts": tuple(
-                    host.model_copy(update={"cluster": names.get(host.cluster, host.cluster)})
-                    for host in stage.hosts
-                )
-            }
+def _with_clusters_replaced(stages: Stages, replacements: dict[str, str]) -> Stages:
+    """Return the stages with the cluster of each host replaced, if `replacements` names it."""
+    moved = []
+    for stage in stages:
+        hosts = tuple(
+            host.model_copy(update={"cluster": replacements.get(host.cluster, host.cluster)})
+            for host in stage.hosts
         )
-        for stage in stages
-    )
+        moved.append(stage.model_copy(update={"hosts": hosts}))
+    return tuple(moved)
 
 
 def _cluster_swaps(instance: HeterogeneousTraining, stages: Stages) -> Iterator[Stages]:
     """Yield the stages with two clusters of the same GPU exchanged."""
     for one, other in combinations(instance.clusters, 2):
         if one.gpu == other.gpu:
-            yield _renamed(stages, {one.name: other.name, other.name: one.name})
+            yield _with_clusters_replaced(stages, {one.name: other.name, other.name: one.name})
 
 
 def _stage_reorderings(stages: Stages) -> Iterator[Stages]:
     """Yield the stages with one of them moved, or with the GPUs of two exchanged."""
+    # A move past stages with the same layer count, TP degree and clusters is skipped.
+    signatures = [
+        (stage.layers, stage.tensor, *(host.cluster for host in stage.hosts)) for stage in stages
+    ]
     for source, stage in enumerate(stages):
-        rest = stages[:source] + stages[source + 1 :]
+        others = stages[:source] + stages[source + 1 :]
         for target in range(len(stages)):
-            passed = stages[min(source, target) : max(source, target) + 1]
-            if len({(x.layers, x.tensor, *(host.cluster for host in x.hosts)) for x in passed}) > 1:
-                yield (*rest[:target], stage, *rest[target:])
+            affected = signatures[min(source, target) : max(source, target) + 1]
+            if len(set(affected)) > 1:
+                yield (*others[:target], stage, *others[target:])
+
+    # Two stages exchange everything but their layer counts.
     for a, b in combinations(range(len(stages)), 2):
         if stages[a].layers != stages[b].layers:
             swapped = list(stages)
@@ -76,23 +86,31 @@ def _descend(search: ProfileSearch) -> None:
 
     Stages keep their GPUs when they move, if their hosts have a `first_gpu`.
     """
-    instance, plan = search.instance, search.solution
+    plan = search.solution
     if plan is None or search.is_closed:
         return
-    evaluations_left, is_improved = _STEPS // evaluation_steps(search.view, plan), True
+
+    evaluations_left = _STEPS // evaluation_steps(search.view, plan)
+    is_improved = True
     while is_improved:
         is_improved = False
-        current = plan.stages
-        for stages in chain(
-            _layer_shifts(current), _cluster_swaps(instance, current), _stage_reorderings(current)
-        ):
-            if (evaluations_left := evaluations_left - 1) < 0:
+        neighbourhood = chain(
+            _layer_shifts(plan.stages),
+            _cluster_swaps(search.instance, plan.stages),
+            _stage_reorderings(plan.stages),
+        )
+        for stages in neighbourhood:
+            if evaluations_left == 0:
                 return
+            evaluations_left -= 1
             search.tick()
+
             neighbour = plan.model_copy(update={"stages": stages})
-            if (time := iteration_time(instance, neighbour)) < search.objective * (1 - _MIN_GAIN):
+            time = iteration_time(search.instance, neighbour)
+            if time < search.objective * (1 - _MIN_GAIN):
                 search.submit(neighbour, time)
-                plan, is_improved = neighbour, True
+                plan = neighbour
+                is_improved = True
                 break
 
 
@@ -106,5 +124,6 @@ def improve_contiguous_plan(search: ProfileSearch) -> None:
     """Improve the best contiguous plan by moves that may enter a cluster twice."""
     search.set_deadline(_DEADLINE)
     view = search.view
-    if search.configs and search.is_contiguous and view.profiles and len(view.alive) > 1:
+    has_contiguous_result = search.configs and search.is_contiguous
+    if has_contiguous_result and view.profiles and len(view.alive) > 1:
         _descend(search)

@@ -1,8 +1,12 @@
 """The method `chain` for per-layer costs: a relaxation, heuristics, then branch and bound.
 
-The pooled relaxation gives plans and a bound for every placement. If a gap remains, the contiguous
-placements are searched, first by beam search and then exactly. Each stage is a function that reads
-the `ProfileSearch` and submits plans or bounds; it returns at once where it does not apply.
+The *pooled relaxation* merges similar clusters, and gives plans and a bound for every placement of
+the stages. If a gap remains, the *contiguous* placements are searched, in which the pipeline visits
+each cluster at most once and takes consecutive GPUs: first by beam search, and then exactly.
+
+Each entry of `STAGES` is a function that reads the `ProfileSearch` and submits plans or bounds. It
+returns at once where it does not apply. A *configuration* fixes the parallelism degrees and the
+number of pipeline stages.
 """
 
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -33,7 +37,8 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
 
 def warm_start(search: ProfileSearch) -> None:
     """Submit the plan of an earlier run, if it is still feasible."""
-    if isinstance(plan := search.run.previous, PipelinePlan):
+    plan = search.run.previous
+    if isinstance(plan, PipelinePlan):
         search.submit(plan, iteration_time(search.instance, plan))
 
 
@@ -54,6 +59,7 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found and its bound; a time limit is used to close the gap."""
     search = ProfileSearch(instance, run)
     search.run_stages(*STAGES)
+
     is_exhausted = search.configs and search.contiguous_bound() >= search.cutoff
     if is_exhausted and search.stopped_by == "time":
         search.stopped_by = None  # Only a heuristic was cut short.
@@ -62,12 +68,15 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
 
 def runners_up(instance: HeterogeneousTraining, cutoff: float) -> dict[Configuration, float]:
     """Return the best time found for each configuration that has one below `cutoff`."""
-    search, times = ProfileSearch(instance, Run()), {}
+    search = ProfileSearch(instance, Run())
     search.list_configs()
+
+    times = {}
     for bound, config in search.configs:
         if bound >= cutoff or search.steps > FIND_STEPS:
             break
-        search.objective = cutoff
+
+        search.objective = cutoff  # Forget the plans of the other configurations.
         for order in affordable_orders(search.view):
             search.search_config(config, cutoff, order)
         if search.objective < cutoff:

@@ -1,8 +1,17 @@
 """Beam search on the pooled relaxation, with greedy placement of its pipelines on real GPUs.
 
-The relaxation merges similar clusters into pools, so its optimum bounds every placement. Each
-family of parallelism degrees is searched with growing beam widths. The replicas of its best
-pipelines are assigned to clusters first-fit, and the evaluator times the resulting plans.
+The relaxation merges clusters into *pools*, by their *tier* (of GPU speed and memory, 0 being the
+fastest) and their *region* (clusters joined by fast links). It prices each stage optimistically
+within its pool, so its optimum is a lower bound for every placement on real GPUs.
+
+A *family* is a choice of parallelism degrees without the number of stages. The search
+
+1. *opens* each family, that is, builds its tables of bounds (`PrefixBounds`);
+2. runs a beam search on each family with growing widths, which raises the family's bound and
+   returns its best pooled pipelines;
+3. assigns the replicas of these pipelines to clusters first-fit, and evaluates the resulting plans.
+
+Effort is counted in steps of about a microsecond, and all constants here are tuning values.
 """
 
 import contextlib
@@ -38,33 +47,174 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
     iteration_time,
 )
 
+# The limits of `suits_contiguous_search`.
 _FEW_CLUSTERS = 4
 _FEW_GPUS = 64
-_SHARED_DEADLINE, _SOLE_DEADLINE = 0.4, 0.65
-"""Shares of a time limit, with and without a search of contiguous placements to follow."""
+
+# Shares of a time limit, with and without a search of contiguous placements to follow.
+_SHARED_DEADLINE = 0.4
+_SOLE_DEADLINE = 0.65
+
+# A first round on a sample of the families.
+_SAMPLED_FAMILIES = 12
+_FIRST_WIDTH = 20
+_FIRST_CUTOFF_RATIO = 2.5  # To the lowest bound of the sample.
+
 _WIDTHS = (200, 3_000, 30_000)
-"""Labels per stage in each round over the families that are still open."""
-_SAMPLED, _FIRST_WIDTH, _FIRST_CUTOFF = 12, 20, 2.5
-"""The first round: its families, its beam width, and its cutoff as a multiple of their bound."""
+"""The beam width of each later round: the partial pipelines that are kept per stage."""
 
 
 @dataclass
 class _FamilyProgress:
-    """What is known of a family: a bound in seconds, and the steps that it takes to check."""
+    """The state of the search in one opened family."""
 
     prefixes: PrefixBounds
     bound: float
+    """Lower bound on the family's iteration time, in seconds."""
     table_steps: int
+    """The effort of opening the family, which verification must repeat."""
     label_steps: int = 0
+    """The effort of the last beam search."""
     width: float = 0
     """The largest beam width so far; infinite if the search was exact."""
 
 
-def _estimate(family: _FamilyProgress) -> float:
-    """Return a guess of the best time: layers divide less evenly among more GPUs."""
+def suits_contiguous_search(view: View) -> bool:
+    """Return whether the exact search over contiguous placements should follow the pooled one.
+
+    Pools blur the differences between clusters and the details of 1F1B. The exact search does not,
+    but it only finishes with few clusters, and under Sailor's network model with few GPUs.
+    """
+    if len(view.alive) > _FEW_CLUSTERS:
+        return False
+    return not view.sailor_fits or view.gpus <= _FEW_GPUS
+
+
+def solve_pooled_relaxation(search: ProfileSearch) -> None:
+    """Find plans and a bound for every placement, by beam searches of growing width."""
+    view = search.view
+    if not view.profiles:
+        return
+    pools = Pools(view)
+    if not pools.is_tractable:
+        return
+
+    search.set_deadline(_SHARED_DEADLINE if suits_contiguous_search(view) else _SOLE_DEADLINE)
+    effort = Effort(MAX_STEPS / 2, search.tick)
+    make_prefixes = bounds_factory(pools)
+    unopened = list(family_groups(view))
+    opened: list[_FamilyProgress] = []
+
+    def open_families(stride: int) -> None:
+        """Open every `stride`-th of the unopened families."""
+        for family, data_degrees in unopened[::stride]:
+            steps_before = effort.steps
+            prefixes = make_prefixes(family, data_degrees, effort)
+            table_steps = effort.steps - steps_before
+            opened.append(_FamilyProgress(prefixes, prefixes.root_bound, table_steps))
+            unopened.remove((family, data_degrees))
+
+    with contextlib.suppress(StoppedError, SpentError):
+        # A sample of families gives a plan at once, and with it a cutoff for the others.
+        open_families(stride=max(1, len(unopened) // _SAMPLED_FAMILIES))
+        sample_bound = min((family.bound for family in opened), default=0)
+        _beam_round(search, opened, _FIRST_WIDTH, _FIRST_CUTOFF_RATIO * sample_bound)
+
+        open_families(stride=1)
+        allowance = CHECK_STEPS / 2 if search.available_seconds is None else MAX_STEPS / 2
+        effort.most = min(effort.most, effort.steps + allowance)
+        for width in _WIDTHS:
+            search.bound = _lowest_bound(search, opened)
+            _beam_round(search, opened, width)
+
+    _store_bounds(search, opened, are_all_opened=not unopened)
+
+
+def _lowest_bound(search: ProfileSearch, opened: list[_FamilyProgress]) -> float:
+    """Return the lowest bound of the opened families, but at most the search's target."""
+    return min([search.target, *(family.bound for family in opened)])
+
+
+def _store_bounds(
+    search: ProfileSearch, opened: list[_FamilyProgress], *, are_all_opened: bool
+) -> None:
+    """Store each family's bound in the search, and certify a bound for all plans."""
+    search.pooled_bounds = {
+        group_of(search.view, family.prefixes.family): family.bound for family in opened
+    }
+
+    if not are_all_opened:  # Only the weaker bound from total work covers the other families.
+        search.bound = work_bound(search.instance)
+        search.certificate = WorkCertificate(
+            value=search.bound if search.bound < math.inf else None
+        )
+        return
+
+    # Verification opens every family, and searches those that their tables do not rule out.
+    search.bound = _lowest_bound(search, opened)
+    steps = 0
+    for family in opened:
+        steps += family.table_steps
+        if family.prefixes.root_bound < search.bound:
+            steps += family.label_steps
+    value = search.bound if search.bound < math.inf else None
+    search.certificate = PooledCertificate(value=value, steps=steps)
+
+
+def _estimated_time(family: _FamilyProgress) -> float:
+    """Guess a family's best time from its bound: layers divide less evenly among more stages."""
     prefixes = family.prefixes
-    imbalance = float(prefixes.supply.max()) / (3 * prefixes.pools.view.layers)
+    gpus_per_pipeline = float(prefixes.supply.max())
+    imbalance = gpus_per_pipeline / (3 * prefixes.pools.view.layers)
     return prefixes.root_bound * (1 + imbalance)
+
+
+def _beam_round(
+    search: ProfileSearch, opened: list[_FamilyProgress], width: int, limit: float = math.inf
+) -> None:
+    """Search every family with one beam width, for plans below the target and `limit` seconds."""
+    for family in sorted(opened, key=_estimated_time):
+        cutoff = min(search.target, limit)
+        if family.width >= width or family.bound >= cutoff:
+            continue
+
+        # The search narrows the tables to its cutoff, so it gets a copy.
+        effort = family.prefixes.effort
+        steps_before = effort.steps
+        outcome = search_labels(copy.copy(family.prefixes), cutoff, width)
+        family.label_steps = effort.steps - steps_before
+
+        was_exact = outcome.is_complete and cutoff == search.target
+        family.width = math.inf if was_exact else width
+        family.bound = max(family.bound, outcome.bound / (1 + TIE / 4))  # Rounded down.
+
+        for pipeline in outcome.pipelines:
+            if pipeline.seconds < search.target:
+                _place_and_submit(search, family.prefixes, pipeline)
+
+
+def _place_and_submit(
+    search: ProfileSearch, prefixes: PrefixBounds, pipeline: PooledPipeline
+) -> None:
+    """Place a pooled pipeline on GPUs in up to four ways, and submit the plans that are faster."""
+    view = search.view
+    pools = prefixes.pools
+    kinds = [kind for kind, _ in pipeline.stages]
+    by_region = sorted(
+        pools.tier, key=lambda cluster: (pools.region[cluster], -view.clusters[cluster].gpus)
+    )
+
+    plans = []
+    for is_striped, order in product((False, True), (by_region, by_region[::-1])):
+        replicas = _assign_replicas(pools, prefixes.family, kinds, order, is_striped)
+        if replicas:
+            plans.append(_number_gpus(view, prefixes.family, pipeline, replicas))
+
+    for plan in dict.fromkeys(plans):
+        prefixes.effort.spend(evaluation_steps(view, plan))
+        # The simulation alone is cheaper than the evaluation, which also checks feasibility.
+        if Iteration(view, plan).time < search.objective:
+            search.submit(plan, iteration_time(search.instance, plan))
 
 
 def _assign_replicas(
@@ -76,142 +226,79 @@ def _assign_replicas(
 ) -> list[Counter[int]] | None:
     """Return the replicas of each stage by cluster; `None` if the GPUs do not suffice.
 
-    Stages use up the clusters in `order`, or if striped take about the same share of each.
+    `kinds` has each stage's pool and TP degree. A stage fills the slowest clusters of its pool
+    first, and those of one tier in the given `order`. If `is_striped`, it first takes only its
+    share of each cluster, so that all stages of the pool get about the same mix.
     """
-    view, replicas = pools.view, [Counter[int]() for _ in kinds]
-    free = [cluster.gpus for cluster in view.clusters]
-    # Stages with the least choice come first, and leave faster GPUs to the others.
+    view = pools.view
+    free_gpus = [cluster.gpus for cluster in view.clusters]
+    replicas = [Counter[int]() for _ in kinds]
+    slowest_first = sorted(order, key=lambda cluster: -pools.tier[cluster])
+
+    # The stages with the least choice come first: those of inner pools, and of large TP degrees.
     sequence = sorted(
         range(len(kinds)), key=lambda stage: (*kinds[stage].pool.rank, -kinds[stage].tensor)
     )
-    for done, stage in enumerate(sequence):
+    for position, stage in enumerate(sequence):
         pool, tensor, _ = kinds[stage]
-        members = [
-            x
-            for x in sorted(order, key=lambda x: -pools.tier[x])
-            if x in pool.members and not view.cannot_run(x, tensor, family.micro_batch)
+        clusters = [
+            cluster
+            for cluster in slowest_first
+            if cluster in pool.members and not view.cannot_run(cluster, tensor, family.micro_batch)
         ]
-        stripe = sum(kinds[x].tensor for x in sequence[done:] if kinds[x].pool == pool)
-        for gpus, cluster in product([stripe, tensor] if is_striped else [tensor], members):
-            count = min(family.data - replicas[stage].total(), free[cluster] // gpus)
-            if count == family.data or (count and view.may_mix):
+
+        # The free GPUs that a replica requires, in each pass over the clusters. A stripe is one
+        # replica of each stage of this pool that is still to be placed.
+        requirements = [tensor]
+        if is_striped:
+            unplaced = (kinds[other] for other in sequence[position:])
+            stripe_gpus = sum(kind.tensor for kind in unplaced if kind.pool == pool)
+            requirements = [stripe_gpus, tensor]
+
+        for required_gpus, cluster in product(requirements, clusters):
+            missing = family.data - replicas[stage].total()
+            count = min(missing, free_gpus[cluster] // required_gpus)
+            # A stage may span several clusters only if the search space allows that.
+            if count == family.data or (count > 0 and view.may_mix):
                 replicas[stage][cluster] += count
-                free[cluster] -= count * tensor
+                free_gpus[cluster] -= count * tensor
+
         if replicas[stage].total() < family.data:
             return None
-    return [Counter({x: counts[x] for x in order if counts[x]}) for counts in replicas]
+
+    # List the clusters of every stage in the same order.
+    return [
+        Counter({cluster: counts[cluster] for cluster in order if counts[cluster]})
+        for counts in replicas
+    ]
 
 
 def _number_gpus(
     view: View, family: Configuration, pipeline: PooledPipeline, replicas: list[Counter[int]]
 ) -> PipelinePlan:
-    """Return the plan with the numbers of its GPUs."""
-    kinds = [kind for kind, _ in pipeline.stages]
-    # In the order of the pipeline, unless gaps before tensor groups then make a cluster overflow.
-    for sequence in (
-        range(len(kinds)),
-        sorted(range(len(kinds)), key=lambda stage: -kinds[stage].tensor),
-    ):
-        used, hosts = [0] * len(view.clusters), [list[Host]() for _ in kinds]
+    """Return the plan in which each stage has specific GPUs for its `replicas` in each cluster."""
+    tensors = [kind.tensor for kind, _ in pipeline.stages]
+
+    # A TP group starts at a multiple of its size, which may leave gaps. If those make a cluster
+    # overflow in the order of the pipeline, the largest groups are numbered first instead.
+    pipeline_order = list(range(len(tensors)))
+    largest_first = sorted(pipeline_order, key=lambda stage: -tensors[stage])
+    for sequence in (pipeline_order, largest_first):
+        next_gpu = [0] * len(view.clusters)
+        hosts = [list[Host]() for _ in tensors]
         for stage in sequence:
             for cluster, count in replicas[stage].items():
-                first = used[cluster] + -used[cluster] % kinds[stage].tensor
-                used[cluster] = first + count * kinds[stage].tensor
+                gap = -next_gpu[cluster] % tensors[stage]
+                first = next_gpu[cluster] + gap
+                next_gpu[cluster] = first + count * tensors[stage]
                 name = view.clusters[cluster].name
                 hosts[stage].append(Host(cluster=name, replicas=count, first_gpu=first))
-        if all(x <= cluster.gpus for x, cluster in zip(used, view.clusters, strict=True)):
+
+        if all(next_gpu[index] <= cluster.gpus for index, cluster in enumerate(view.clusters)):
             break
+
     stages = tuple(
         Stage(hosts=tuple(stage_hosts), layers=layers, tensor=kind.tensor, recompute=kind.recompute)
         for stage_hosts, (kind, layers) in zip(hosts, pipeline.stages, strict=True)
     )
     return family.plan(stages)
-
-
-def _place_and_submit(
-    search: ProfileSearch, prefixes: PrefixBounds, pipeline: PooledPipeline
-) -> None:
-    """Place a pooled pipeline on GPUs in a few ways, with clusters by region and size."""
-    pools, family, view = prefixes.pools, prefixes.family, search.view
-    by_region = sorted(pools.tier, key=lambda x: (pools.region[x], -view.clusters[x].gpus))
-    kinds, plans = [kind for kind, _ in pipeline.stages], []
-    for is_striped, order in product((False, True), (by_region, by_region[::-1])):
-        if replicas := _assign_replicas(pools, family, kinds, order, is_striped):
-            plans.append(_number_gpus(view, family, pipeline, replicas))
-    for plan in dict.fromkeys(plans):
-        prefixes.effort.spend(evaluation_steps(view, plan))
-        if Iteration(view, plan).time < search.objective:
-            search.submit(plan, iteration_time(search.instance, plan))
-
-
-def _beam_round(
-    search: ProfileSearch, opened: list[_FamilyProgress], width: int, limit: float = math.inf
-) -> None:
-    """Search every family with one beam width, for plans below the target and `limit` seconds."""
-    for family in sorted(opened, key=_estimate):
-        cutoff, effort = min(search.target, limit), family.prefixes.effort
-        if family.width >= width or family.bound >= cutoff:
-            continue
-        before = effort.steps
-        outcome = search_labels(copy.copy(family.prefixes), cutoff, width)
-        family.label_steps = effort.steps - before
-        is_settled = outcome.is_complete and cutoff == search.target
-        family.width = math.inf if is_settled else width
-        family.bound = max(family.bound, outcome.bound / (1 + TIE / 4))
-        for pipeline in outcome.pipelines:
-            if pipeline.seconds < search.target:
-                _place_and_submit(search, family.prefixes, pipeline)
-
-
-def suits_contiguous_search(view: View) -> bool:
-    """Return whether the exact search over contiguous placements should follow the pooled one.
-
-    Pools blur the differences between clusters and the details of 1F1B. The exact search does not,
-    but it only finishes with few clusters, and under Sailor's formula with few GPUs.
-    """
-    return len(view.alive) <= _FEW_CLUSTERS and (not view.sailor_fits or view.gpus <= _FEW_GPUS)
-
-
-def solve_pooled_relaxation(search: ProfileSearch) -> None:
-    """Find plans and a bound for every placement, by beam searches of growing width."""
-    view = search.view
-    if not view.profiles or not (pools := Pools(view)).is_tractable:
-        return
-    search.set_deadline(_SHARED_DEADLINE if suits_contiguous_search(view) else _SOLE_DEADLINE)
-    effort, make_prefixes = Effort(MAX_STEPS / 2, search.tick), bounds_factory(pools)
-    pending, opened = list(family_groups(view)), list[_FamilyProgress]()
-
-    def open_families(stride: int) -> None:
-        for entry in pending[::stride]:
-            before = effort.steps
-            prefixes = make_prefixes(*entry, effort)
-            opened.append(_FamilyProgress(prefixes, prefixes.root_bound, effort.steps - before))
-            pending.remove(entry)
-
-    def least_bound() -> float:
-        return min([search.target, *(family.bound for family in opened)])
-
-    with contextlib.suppress(StoppedError, SpentError):
-        # A sample of families gives a plan at once, and with it a cutoff for the others.
-        open_families(stride=max(1, len(pending) // _SAMPLED))
-        least = min((family.bound for family in opened), default=0)
-        _beam_round(search, opened, _FIRST_WIDTH, _FIRST_CUTOFF * least)
-        open_families(stride=1)
-        allowance = CHECK_STEPS / 2 if search.available_seconds is None else MAX_STEPS / 2
-        effort.most = min(effort.most, effort.steps + allowance)
-        for width in _WIDTHS:
-            search.bound = least_bound()
-            _beam_round(search, opened, width)
-
-    search.pooled_bounds = {
-        group_of(view, family.prefixes.family): family.bound for family in opened
-    }
-    search.bound = work_bound(search.instance) if pending else least_bound()
-    value = search.bound if search.bound < math.inf else None
-    steps = sum(family.table_steps for family in opened)
-    steps += sum(
-        family.label_steps for family in opened if family.prefixes.root_bound < search.bound
-    )
-    search.certificate = (
-        WorkCertificate(value=value) if pending else PooledCertificate(value=value, steps=steps)
-    )

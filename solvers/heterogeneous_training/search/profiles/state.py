@@ -1,8 +1,15 @@
 """The state that the stages of the profile search share: incumbent, bounds and effort.
 
-A configuration (`Configuration`) fixes the parallelism degrees and the number of pipeline stages.
-The search keeps two lower bounds: `bound` is valid for every placement and has a certificate, and
-`contiguous_bound` is the least bound of any configuration, for contiguous placements only.
+This search serves tables of per-layer costs, such as measured profiles. A *configuration* fixes the
+parallelism degrees and the number of pipeline stages. A placement of the stages is *contiguous* if
+the pipeline visits each cluster at most once and takes consecutive GPUs. The *stage graph* of a
+configuration has a path for each of its contiguous plans that may beat a cutoff time.
+
+The search keeps two lower bounds on the seconds of an iteration:
+
+- `bound` is valid for every placement, and has a certificate. It comes from total work over
+  capacity (the *work bound*), or from the *pooled relaxation*, which merges similar clusters.
+- `contiguous_bound` is the lowest bound of any configuration, for contiguous placements only.
 """
 
 import contextlib
@@ -50,20 +57,27 @@ def evaluation_steps(view: View, plan: PipelinePlan) -> int:
 
 
 class ProfileSearch(PipelineSearch):
-    """The best plan so far, and the lower bound of each configuration."""
+    """The best plan so far, and the lower bound of each configuration.
+
+    From its base classes, it has the best plan as `solution` and its time as `objective`, and the
+    `target`: the time that a plan must beat for the gap to stay open.
+    """
 
     def __init__(self, instance: HeterogeneousTraining, run: Run) -> None:
         super().__init__(instance, run)
         self.is_contiguous = True
         """Whether the best plan has a contiguous placement."""
         self.pooled_bounds: dict[Configuration, float] = {}
-        """Bounds of the pooled relaxation, by `group_of`."""
+        """Bounds of the pooled relaxation, for the groups of configurations from `group_of`."""
         self.configs: list[tuple[float, Configuration]] = []
-        """The configurations to search, sorted by their initial bounds."""
+        """Pairs of an initial lower bound and a configuration to search, the lowest first."""
         self.proved: dict[Configuration, float] = {}
         """Stronger bounds of some configurations, for contiguous placements."""
+
         self.steps = 0.0
+        """The effort so far, in steps of a few nanoseconds."""
         self.oversized_graphs = 0
+        """How many stage graphs were too large to build."""
         self._graphs = StageGraphBuilder(self.view, self.tick)
         self.restart_clock()
 
@@ -75,8 +89,9 @@ class ProfileSearch(PipelineSearch):
 
     def restart_clock(self) -> None:
         """Lift the deadline, and let later ones refer to the time that is left now."""
-        self.soft_deadline, self._began = self.run, self.run.elapsed()
-        self.available_seconds = self.run.remaining()
+        self.soft_deadline = self.run
+        self._began = self.run.elapsed()
+        self.available_seconds = self.run.remaining()  # `None` without a time limit.
 
     def set_deadline(self, share: float) -> None:
         """Make `tick` stop the stages when a share of `available_seconds` has passed."""
@@ -98,35 +113,42 @@ class ProfileSearch(PipelineSearch):
         """Keep and report a plan if it is the best so far; return whether it is."""
         if objective >= self.objective * (1 + 2 * TIE):
             return False
+
+        # The plan is now at least tied with the best. A contiguous plan wins a tie against any
+        # other, since branch and bound can prove it optimal; clearing the objective ensures that.
         is_contiguous = is_contiguous_placement(self.view, self.view.places(solution))
         if is_contiguous and not self.is_contiguous:
-            self.objective = math.inf  # It wins a tie, as an exhaustion can prove it optimal.
-        if is_best := super().submit(solution, objective):
+            self.objective = math.inf
+
+        is_best = super().submit(solution, objective)
+        if is_best:
             self.is_contiguous = is_contiguous
         return is_best
 
     def list_configs(self) -> None:
         """List the configurations, each with the stronger of its work bound and pooled bound."""
         configs = bounded_configurations(self.view, self.tick)
-        least = min((bound for bound, _ in configs), default=math.inf)
-        if least >= self.bound:
-            self.bound = least
-            self.certificate = WorkCertificate(value=least if configs else None)
+        work_bound = min((bound for bound, _ in configs), default=math.inf)
+        if work_bound >= self.bound:
+            self.bound = work_bound
+            self.certificate = WorkCertificate(value=work_bound if configs else None)
+
         self.configs = sorted(
             (max(bound, self.pooled_bounds.get(group_of(self.view, config), 0.0)), config)
             for bound, config in configs
         )
 
     def stage_graph(self, config: Configuration, cutoff: float, order: Order = None) -> StageGraph:
-        """Return the candidate stages of plans below `cutoff`; raises `SpentError` if too many."""
+        """Return the stage graph of the plans below `cutoff`; raises `SpentError` if too large."""
         try:
             graph = self._graphs.below(config, cutoff, order)
         except SpentError:
-            self.steps += 2 * STEPS_PER_SECOND
+            self.steps += 2 * STEPS_PER_SECOND  # A flat charge for the failed attempt.
             self.oversized_graphs += 1
             raise
+
         self.steps += graph.steps
-        if order is None and not graph.has_plans:
+        if order is None and not graph.has_plans:  # No order of the clusters beats the cutoff.
             self.proved[config] = cutoff
         return graph
 
@@ -139,8 +161,9 @@ class ProfileSearch(PipelineSearch):
 
     def search_graph(self, graph: StageGraph) -> None:
         """Simulate the plans that a beam search finds in a stage graph, and submit the best."""
-        trail, estimates = beam_search(graph, self.tick)
-        self.steps += 2e5 * graph.config.stages + 200 * graph.size
+        trail, estimates = beam_search(graph, self.tick)  # The trail holds all plans as indices.
+        self.steps += 2e5 * graph.config.stages + 200 * graph.size  # Its estimated effort.
+
         if len(estimates):
             times = graph.paths.times(graph.suffixes(trail), self.tick)
             self.steps += graph.paths.steps(len(times), 1)
@@ -154,7 +177,7 @@ class ProfileSearch(PipelineSearch):
     def certified_answer(self) -> Answer:
         """Return the best plan, with the strongest certificate that can be verified in time."""
         if not self.configs or not self.is_contiguous:
-            return self.answer()
+            return self.answer()  # There is no contiguous bound that covers the plan.
         return certify_bound(
             self.instance, self.answer(), self.bound, self.contiguous_bound(), self.run
         )
