@@ -120,8 +120,8 @@ def batch_advice(
         if gain >= MIN_GAIN:
             return f"{idle_sentence or ''} `{field}{batch}` {faster}".lstrip()
 
-    if not idle_sentence:
-        return idle_sentence
+    if idle_sentence is None:
+        return None
     return f"{idle_sentence} No faster plan was found with them, at this batch or a nearby one."
 
 

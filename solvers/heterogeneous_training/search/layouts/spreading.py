@@ -40,12 +40,13 @@ def try_spread_stages(search: LayoutSearch) -> None:
     """Submit a spread plan that clearly beats the best, and certify a bound that covers it."""
     if not search.view.search.spread_stages or not search.has_cutoff:
         return
-    if search.solution and search.best_in_scope and _has_enough_nics(search, search.solution):
+
+    plan = search.solution  # `None` if the caller has only set a time to beat.
+    if plan is not None and search.best_in_scope and _has_enough_nics(search, plan):
         return
 
     cutoff = search.objective
-    is_already_spread = search.solution and search.solution.spread
-    if not is_already_spread:
+    if plan is None or not plan.spread:  # No margin applies between two spread plans.
         cutoff /= 1 + parameters.OUT_OF_SCOPE_MARGIN
 
     spread = LayoutSearch(search.instance, search.soft_deadline.part(), cutoff, may_spread=True)
