@@ -146,6 +146,21 @@ def test_weights_of_a_group_equal_brute_force():
     assert (found / found.sum(1, keepdims=True) / share).max(1) == pytest.approx(best)
 
 
+def test_a_table_that_cannot_reach_every_leaf_is_refused():
+    """leaf2 reaches leaf0 only over spine1, and leaf1 only over spine0."""
+    failed = [["leaf0", "spine0"], ["leaf1", "spine1"]]
+    topology = {"kind": "leaf_spine", "leaves": 3, "spines": 2, "link_rate": "1 GB/s"}
+    demands = [{"from": "leaf2", "to": leaf, "size": "1 GB"} for leaf in ("leaf0", "leaf1")]
+    data = {
+        "problem": "flow_splitting",
+        "topology": topology | {"failed_links": failed},
+        "workload": {"splitting": "free", "demands": demands},
+    }
+
+    with pytest.raises(pl.InputError, match="no weights were found that reach every leaf"):
+        pl.solve(data, "wcmp", options={"table": 1})
+
+
 @pytest.mark.parametrize("table", [3, 7, 64])
 def test_weights_read_back_keep_the_table_and_the_time(table, tmp_path):
     result = solve(TWO | DOWN, "wcmp", {"table": table}, demands={"uniform": "1 MB"})
