@@ -101,7 +101,7 @@ class View(BaseView):
         ]
         """The bytes that a plan may allocate on a GPU of each cluster."""
 
-        self.sailor_fits: dict[tuple[int, int, int, int], Sequence[float]] = {}
+        self.sailor_fits: dict[tuple[int, int, int, int], tuple[float, ...]] = {}
         """Sailor's bandwidth curves; if there are any, its formula replaces the simulation."""
         for fit in given.sailor_network:
             key = self.index[fit.sender], fit.senders, self.index[fit.receiver], fit.receivers

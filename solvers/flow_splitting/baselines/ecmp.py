@@ -252,9 +252,9 @@ def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) ->
         down = rng.multinomial(down.sum(axis=3), lane_probability)
 
     size = (equal_size(hashed.step.traffic) or 0.0) / hashed.subflows
-    return np.maximum(
-        _max_link_time(up * size, fabric.up), _max_link_time(down * size, fabric.down)
-    )
+    up_time = _max_link_time(np.asarray(up * size, dtype=np.float64), fabric.up)
+    down_time = _max_link_time(np.asarray(down * size, dtype=np.float64), fabric.down)
+    return np.maximum(up_time, down_time)
 
 
 def _draw_subflows(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:

@@ -334,4 +334,4 @@ class AdmissionSearch:
 
 def _mean_use(option: Option, pools: int) -> FloatArray:
     """Return the mean number of qubits that all lanes of an option hold of each pool."""
-    return option.shape.busy(pools) * (option.lanes / option.period)
+    return np.asarray(option.shape.busy(pools) * (option.lanes / option.period), dtype=np.float64)

@@ -74,7 +74,7 @@ def lagrangian_search(
         Called with each better schedule. Without it, or under a jitter limit, none is sought.
     """
     # The search gets only a trial share of the time, until it improves the bound or the schedule.
-    clock = run.part(TRIAL_SHARE)
+    clock: Run = run.part(TRIAL_SHARE)
     begun = clock.elapsed()
     windows = WindowModel(view)
     groups = pool_groups(windows, clock)
