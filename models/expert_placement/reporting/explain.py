@@ -1,4 +1,14 @@
-"""The binding constraint of a placement: its least balanced layer, and the field to change."""
+"""Explains what limits a placement: its least balanced layer, and the input field to change.
+
+A layer's imbalance is its max / mean ratio: the load of the busiest GPU over the mean load, where a
+GPU's load is its tokens divided by its speed. The explanation names the layer with the highest
+ratio, its busiest GPU and expert, and the setting that most likely keeps the peak high.
+
+If every layer is balanced on the *profile* (the routing that the plan was made for), it looks for
+imbalance in single steps (batches) and in the held-out steps instead.
+
+Shapes use L layers, G working GPUs and c slots per GPU.
+"""
 
 from dataclasses import replace
 
@@ -32,52 +42,68 @@ BALANCED_RATIO = 1.005
 def explain(
     instance: ExpertPlacement, plan: Placement, certificate: Certificate | None
 ) -> list[Reason]:
-    """Return the least balanced layer with the field that would relieve it."""
+    """Return one reason, which names the least balanced layer and the field to change."""
     view = instance.view
-    placed = plan.by_gpu(view)
-    load = gpu_loads(view, view.profile, placed, plan.shares)
+    placed = plan.by_gpu(view)  # [L, G, c]
+    gpu_tokens = gpu_loads(view, view.profile, placed, plan.shares)  # [L, G]
     shares = shares_of(view, placed, plan.shares)
-    peak = step_loads(view, view.profile, placed, shares) if view.sums_steps else None
-    ratios = peak_to_average(view, load, peak)
+
+    # With `step_load`, a layer's peak is the sum of the peaks of its steps.
+    step_peaks = None
+    if view.sums_steps:
+        step_peaks = step_loads(view, view.profile, placed, shares)
+    ratios = peak_to_average(view, gpu_tokens, step_peaks)
     layer = int(ratios.argmax())
     if instance.balances and ratios[layer] < BALANCED_RATIO:
-        return [_balanced(view, plan)]
+        return [_explain_balanced_plan(view, plan)]
 
-    gpu = int((load[layer] / view.speed).argmax())
-    slots = slot_loads(view.profile.loads, placed, shares)[layer, gpu]
-    fair = "its share by speed" if view.speed.min() < view.speed.max() else "the mean load"
+    # Describe the peak: the busiest GPU, and the expert that contributes most to it.
+    gpu = int((gpu_tokens[layer] / view.speed).argmax())
+    slot_tokens = slot_loads(view.profile.loads, placed, shares)[layer, gpu]
+    fair_load = "its share by speed" if view.speed.min() < view.speed.max() else "the mean load"
     busiest = "the busiest GPU of a step" if view.sums_steps else f"GPU {view.working[gpu]}"
     sentences = [
         f"This layer is the least balanced on the planned loads: {busiest} has "
-        f"{ratios[layer]:.4g} times {fair}."
+        f"{ratios[layer]:.4g} times {fair_load}."
     ]
-    if not view.sums_steps and slots.any():
-        expert = placed[layer, gpu, slots.argmax()]
-        share = 100 * slots.max() / slots.sum()
-        sentences.append(f"Expert {expert} receives {share:.0f} % of its tokens.")
+    if not view.sums_steps and slot_tokens.any():
+        expert = placed[layer, gpu, slot_tokens.argmax()]
+        percent = 100 * slot_tokens.max() / slot_tokens.sum()
+        sentences.append(f"Expert {expert} receives {percent:.0f} % of its tokens.")
 
-    node_load = load[layer, view.node == view.node[gpu]].mean()
-    are_groups_binding = bool(view.groups and node_load > slots.max())
-    field, change = _limit(view, placed, layer, gpu, are_groups_binding=are_groups_binding)
-    saving = 100 * (1 - 1 / ratios[layer])
-    sentences.append(f"{change} could lower that peak by at most {saving:.2g} %.")
+    # Keeping groups on nodes is blamed if the node's mean load exceeds the GPU's heaviest replica.
+    node_mean = gpu_tokens[layer, view.node == view.node[gpu]].mean()
+    are_groups_binding = bool(view.groups and node_mean > slot_tokens.max())
+    field, change = _limiting_field(view, placed, layer, gpu, are_groups_binding=are_groups_binding)
+
+    # No change can bring the peak below the mean load.
+    max_saving = 100 * (1 - 1 / ratios[layer])
+    sentences.append(f"{change} could lower that peak by at most {max_saving:.2g} %.")
     return [_reason(field, f"MoE layer {layer}", " ".join(sentences))]
 
 
-def _limit(
+def _limiting_field(
     view: View, placed: IntArray, layer: int, gpu: int, *, are_groups_binding: bool
 ) -> tuple[str, str]:
-    """Return the field that keeps a GPU of a layer busy, and its change as a subject."""
+    """Return the path of the field that keeps this GPU's load high, and how to change it.
+
+    The change is worded as the subject of a sentence. The first cause that applies is reported.
+    """
     limits = view.fields.limits
     if view.fields.balances and _pins_are_binding(view, layer, placed[layer, gpu]):
         return "pin", "Releasing the pinned experts"
     if limits.peak_to_average is not None:
         return "limits.peak_to_average", "A tighter cap on the load"
+
     if view.counts_moves:
-        field = "limits.moves_per_gpu" if limits.moves is None else "limits.moves"
-        if view.price and limits.moves is None:
+        if limits.moves is not None:
+            field = "limits.moves"
+        elif view.price:
             field = "migration.price"
+        else:
+            field = "limits.moves_per_gpu"
         return field, "More moves"
+
     if are_groups_binding:
         return "limits.groups_on_nodes", "Letting groups of experts span nodes"
     if view.fields.balances:
@@ -85,8 +111,8 @@ def _limit(
     return "objective", "Planning for load instead of traffic"
 
 
-def _balanced(view: View, plan: Placement) -> Reason:
-    """Return what limits a plan that balances the loads on which it was planned."""
+def _explain_balanced_plan(view: View, plan: Placement) -> Reason:
+    """Return what still limits a plan whose layers are all balanced on the profile."""
     if not _are_steps_balanced(view, view.profile, plan):
         message = (
             "The summed load is balanced, but single steps are not. "
@@ -94,8 +120,10 @@ def _balanced(view: View, plan: Placement) -> Reason:
         )
         return _reason("objective", "all layers", message)
 
-    earlier, scored = scored_pair(view, plan) or (view, plan)
-    if earlier.evaluation and not _are_steps_balanced(view, earlier.evaluation, scored):
+    # Held-out steps can test only a plan that was made without them.
+    test_view, test_plan = scored_pair(view, plan) or (view, plan)
+    held_out = test_view.evaluation
+    if held_out and not _are_steps_balanced(view, held_out, test_plan):
         message = (
             "The planned steps are balanced, but the loads of the held-out steps differ. "
             "A longer recording lets the plan anticipate more such changes."
@@ -107,6 +135,7 @@ def _balanced(view: View, plan: Placement) -> Reason:
 
 
 def _are_steps_balanced(view: View, routing: Routing, plan: Placement) -> bool:
+    """Return whether max / mean, each summed over steps and layers, is within `BALANCED_RATIO`."""
     placed = plan.by_gpu(view)
     peaks = step_loads(view, routing, placed, shares_of(view, placed, plan.shares))
     return bool(peaks.sum() <= BALANCED_RATIO * routing.loads.sum() / view.speed.sum())
@@ -117,7 +146,10 @@ def _reason(field: str, where: str, message: str) -> Reason:
 
 
 def _pins_are_binding(view: View, layer: int, experts: IntArray) -> bool:
-    """Return whether pinned experts are among these, and pins raise the layer's lower bound."""
+    """Return whether one of `experts` is pinned, and pins raise the lower bound on the peak."""
     if view.allowed is None or view.allowed[layer][:, experts].all():
         return False
-    return bool(peak_bounds(view)[layer] > peak_bounds(replace(view, allowed=None))[layer])
+
+    bound_with_pins = peak_bounds(view)[layer]
+    bound_without_pins = peak_bounds(replace(view, allowed=None))[layer]
+    return bool(bound_with_pins > bound_without_pins)

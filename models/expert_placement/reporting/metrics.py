@@ -1,4 +1,10 @@
-"""The meaning, label and unit of each metric; `evaluation/metric_values.py` computes them."""
+"""The meaning, label and unit of each metric; `evaluation/metric_values.py` computes them.
+
+The *profile* is the recorded routing that the plan was made for, and a *step* is one batch or time
+window of it. Metrics named `evaluation_...` are measured on the held-out end of the recording. The
+*contiguous* placement is the engines' default, with the experts in index order. A *transition* is a
+token's passage from an expert of one layer to an expert of the next.
+"""
 
 from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Measure
@@ -7,6 +13,7 @@ from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
 
 METRICS = {
     **OBJECTIVES,
+    # The objective, in comparison and on held-out tokens.
     "profile_to_contiguous": Measure(
         meaning="Objective, without moves, relative to the contiguous placement.",
         label="relative to contiguous",
@@ -17,6 +24,7 @@ METRICS = {
         label="relative to contiguous, held out",
     ),
     "evaluation_objective": Measure(meaning="Objective, without moves, on held-out tokens."),
+    # Load balance.
     "peak_load": Measure(
         meaning="Load (tokens / speed) of the busiest GPU, per layer.", unit="tokens"
     ),
@@ -54,6 +62,7 @@ METRICS = {
         label="max / mean of summed loads in SGLang with DeepEP",
         is_main=True,
     ),
+    # Load balance as the serving engines report it.
     "balancedness_vllm": Measure(
         meaning="Sum of mean / sum of max over layers (vLLM).", sense="max"
     ),
@@ -61,6 +70,7 @@ METRICS = {
     "imbalance_ratio_trtllm": Measure(
         meaning="(Max - mean) / mean, mean over layers (TensorRT-LLM)."
     ),
+    # Traffic between GPUs.
     "hops_per_token": Measure(meaning="`affinity` per token, as reported by ExFlow.", is_main=True),
     "evaluation_hops_per_token": Measure(
         meaning="`affinity` per token on held-out tokens.",
@@ -75,6 +85,7 @@ METRICS = {
     "inter_node_traffic": Measure(meaning="Traffic between nodes.", unit="tokens"),
     "busiest_link": Measure(meaning="The GPU pair with the most traffic over all layers."),
     "busiest_link_traffic": Measure(meaning="Traffic of that pair.", unit="tokens"),
+    # Estimated times.
     "layer_time": Measure(
         meaning="Mean time of an MoE layer in a pass of `workload.tokens_per_pass` tokens: the "
         "slowest GPU's weight reads and FLOPs, plus dispatch and combine.",
@@ -98,6 +109,7 @@ METRICS = {
     "time_proxy_worst": Measure(
         meaning="Compute plus communication time of the slowest layer.", unit=DURATION
     ),
+    # Replicas and memory.
     "redundant_experts": Measure(meaning="Extra replicas per layer."),
     "experts_per_gpu": Measure(
         meaning="Slots of the fullest GPU over all layers.",
@@ -115,6 +127,7 @@ METRICS = {
         unit=SIZE,
         is_main=True,
     ),
+    # Migration from the current placement.
     "moves": Measure(
         meaning="Replicas that must be copied to a GPU.",
         label="replicas moved",

@@ -1,4 +1,9 @@
-"""The rows that restate an instance in its answer."""
+"""Restates an instance at the top of its answer, so that users can check what was solved.
+
+Each row is a label and a text: the model, the GPUs, the recorded routing, the batch size, the
+objective, the cost of moves (copying an expert to another GPU), and the assumptions. A text that is
+wrapped in `Aside` is left out of short answers.
+"""
 
 from collections.abc import Iterator
 
@@ -9,6 +14,7 @@ from planner.models.expert_placement.input.fields import MOVE_PRICE, Fields
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.view import View
 
+# The wording for each value of the fields `split`, `objective` and `runtime_model`.
 _SPLITS = {
     "even": "replicas share tokens evenly (vLLM; SGLang without DeepEP)",
     "nearest": "tokens go to the nearest replica (SGLang with DeepEP)",
@@ -32,26 +38,18 @@ _RUNTIMES = {
 
 
 def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
-    """Yield the model, the GPUs, the routing, the objective and the assumptions."""
+    """Yield the (label, text) rows that describe the instance."""
     view = instance.view
-    shape = f"{counted(view.layers, 'MoE layer')} of {counted(view.experts, 'expert')}"
-    yield "model", f"{view.model.name}, {shape}" if view.model.name else shape
+    yield "model", _describe_model(view)
+    yield "system", _describe_system(instance, view)
 
-    system = f"{counted(view.gpus, 'GPU')} on {counted(view.nodes, 'node')}"
-    system += f", each with {counted(view.slots, 'slot')} per layer"
-    if instance.limits.memory:
-        system += f" and {readable(instance.limits.memory, SIZE)} for experts"
-    elif instance.topology.gpu_memory:
-        system += f" and {readable(instance.topology.gpu_memory, SIZE)}"
-    if view.speed.min() < view.speed.max():
-        system += f"; their speeds range from {view.speed.min():g} to {view.speed.max():g}"
-    yield "system", system
-
-    yield "routing", _routing(instance, view)
+    yield "routing", _describe_routing(instance, view)
     if view.evaluation is not None:
         yield "", Aside("`workload.held_back: 0` plans on the whole recording.")
-    if instance.workload.tokens_per_pass or (instance.balances and instance.has_all_to_all):
-        yield "batch", _forward_pass(instance, view)
+
+    could_be_timed = instance.balances and instance.has_all_to_all
+    if instance.workload.tokens_per_pass or could_be_timed:
+        yield "batch", _describe_forward_pass(instance, view)
     yield "objective", f"{_OBJECTIVES[instance.objective]} (`{instance.objective}`)"
 
     if view.price:
@@ -59,55 +57,108 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
         saving = f"each must lower the peak by {view.price:,g} {unit}"
         yield "moves", f"{saving}; `migration.price: 0` makes them free"
     elif instance.limits_moves:
-        fewer = f"for fewer, set `migration.relative_price: {MOVE_PRICE}`"
-        yield "moves", f"cost nothing within the limit; {fewer}"
-    if assumed := list(_assumptions(instance, view)):
-        yield "assumed", "; ".join(assumed)
+        advice = f"for fewer, set `migration.relative_price: {MOVE_PRICE}`"
+        yield "moves", f"cost nothing within the limit; {advice}"
+
+    assumptions = list(_assumptions(instance, view))
+    if assumptions:
+        yield "assumed", "; ".join(assumptions)
 
 
-def _routing(fields: Fields, view: View) -> str:
-    """Return the size of the recording, and the part that the plan has not seen."""
-    parts = [part for part in (view.profile, view.evaluation) if part]
+def _describe_model(view: View) -> str:
+    """Return the model's name, if it has one, and its numbers of layers and experts."""
+    shape = f"{counted(view.layers, 'MoE layer')} of {counted(view.experts, 'expert')}"
+    if view.model.name:
+        return f"{view.model.name}, {shape}"
+    return shape
+
+
+def _describe_system(fields: Fields, view: View) -> str:
+    """Return the numbers of GPUs, nodes and slots, with the GPUs' memory and speeds."""
+    text = f"{counted(view.gpus, 'GPU')} on {counted(view.nodes, 'node')}"
+    text += f", each with {counted(view.slots, 'slot')} per layer"
+
+    if fields.limits.memory:
+        text += f" and {readable(fields.limits.memory, SIZE)} for experts"
+    elif fields.topology.gpu_memory:
+        text += f" and {readable(fields.topology.gpu_memory, SIZE)}"
+
+    if view.speed.min() < view.speed.max():
+        text += f"; their speeds range from {view.speed.min():g} to {view.speed.max():g}"
+    return text
+
+
+def _describe_routing(fields: Fields, view: View) -> str:
+    """Return the length of the recording, and how much of it was held out from planning."""
+    # A record is one token of a trace, or else the loads of one step.
     unit = "step" if view.profile.trace is None else "token"
-    count = sum(len(part.records) for part in parts)
-
-    routing = counted(count, f"recorded {unit}")
-    if fields.workload.is_synthetic and (spread := fields.workload.synthetic):
-        routing = f"{count} synthetic steps, skew {spread.skew:g}, drift {spread.drift:g}"
+    count = len(view.profile.records)
     if view.evaluation is not None:
-        routing += f"; planned without the last {len(view.evaluation.records):,}"
-    return routing
+        count += len(view.evaluation.records)
+
+    synthetic = fields.workload.synthetic
+    if fields.workload.is_synthetic and synthetic:
+        text = f"{count} synthetic steps, skew {synthetic.skew:g}, drift {synthetic.drift:g}"
+    else:
+        text = counted(count, f"recorded {unit}")
+
+    if view.evaluation is not None:
+        text += f"; planned without the last {len(view.evaluation.records):,}"
+    return text
 
 
 def _assumptions(fields: Fields, view: View) -> Iterator[str]:
+    """Yield a phrase for each setting that shapes the result and is easily overlooked."""
     if view.has_replicas:
         yield _SPLITS[fields.split]
     if view.expert_bytes:
         yield f"weights of {8 * view.model.bytes_per_weight:g} bits"
     if not (fields.limits.memory or fields.topology.gpu_memory):
         yield "no memory limit"
-    if fields.balances and view.profile.trace is not None:
-        yield f"{counted(fields.workload.batch_tokens, 'token')} per step"
+
     if fields.balances:
+        if view.profile.trace is not None:
+            yield f"{counted(fields.workload.batch_tokens, 'token')} per step"
         yield "the search ignores traffic"
         return
 
+    # Traffic objectives depend on the path of a token, and on the cost of each hop.
     yield _RUNTIMES[fields.runtime_model]
     topology = fields.topology
     counts_distance = fields.objective != "fan_out" or fields.runtime_model == "hierarchical"
     if counts_distance and topology.distance is None:
-        cost = f"a hop costs {topology.intra_node_cost:g}"
-        yield f"{cost}, or {topology.inter_node_cost:g} between nodes" if view.nodes > 1 else cost
+        hop_cost = f"a hop costs {topology.intra_node_cost:g}"
+        if view.nodes > 1:
+            hop_cost += f", or {topology.inter_node_cost:g} between nodes"
+        yield hop_cost
 
 
-def _forward_pass(fields: Fields, view: View) -> str:
-    """Return the size of a pass, or what an estimate of its time lacks."""
-    if (tokens := fields.workload.tokens_per_pass) is None:
+def _describe_forward_pass(fields: Fields, view: View) -> str:
+    """Return the tokens per forward pass, and why a layer's time cannot be estimated, if so."""
+    tokens = fields.workload.tokens_per_pass
+    if tokens is None:
         return "for a time per layer, give `workload.tokens_per_pass`"
+
     size = f"{counted(tokens, 'token')} per forward pass, over all GPUs"
-    if missing := missing_fields(view):
-        rates = "a `cluster` in place of the GPUs of `topology`"
-        needs = dict.fromkeys(rates if "topology" in path else "`model.name`" for path in missing)
-        lacking = f"`{missing[0]}`" if len(missing) == 1 else " and ".join(needs)
-        return f"{size}; not timed without {lacking}"
-    return size if fields.has_all_to_all else f"{size}; only dispatch and combine are timed"
+    missing_paths = missing_fields(view)
+    if missing_paths:
+        return f"{size}; not timed without {_inputs_to_add(missing_paths)}"
+    if not fields.has_all_to_all:
+        return f"{size}; only dispatch and combine are timed"
+    return size
+
+
+def _inputs_to_add(missing_paths: list[str]) -> str:
+    """Name a single missing field, or else the catalog entries that would supply all of them."""
+    if len(missing_paths) == 1:
+        return f"`{missing_paths[0]}`"
+
+    sources = []
+    for path in missing_paths:
+        if "topology" in path:
+            source = "a `cluster` in place of the GPUs of `topology`"
+        else:
+            source = "`model.name`"
+        if source not in sources:
+            sources.append(source)
+    return " and ".join(sources)

@@ -1,1 +1,1 @@
-"""What `instance` reports about its fields: the errors of `checks`, and `unused` fields."""
+"""Validation of an instance: `checks` finds errors, and `unused` fields without effect."""

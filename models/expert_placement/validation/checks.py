@@ -1,4 +1,12 @@
-"""Cross-field validation of an instance: sizes, missing inputs and conflicting options."""
+"""Cross-field validation of an instance: sizes, missing inputs and conflicting options.
+
+Validation has two stages. `find_issues` looks only at the fields as written. If it finds nothing,
+the instance's arrays are read into a `View`, and `find_size_issues` checks what depends on their
+sizes. Each error names the field's path, the problem and a suggested fix.
+
+A *slot* holds one expert on one GPU in one layer. *Redundant experts* are the slots of a layer
+beyond one per expert, and hold replicas.
+"""
 
 from collections.abc import Iterator
 
@@ -23,148 +31,232 @@ INPUT_ERRORS = {
         "Remove one of them.",
     ),
 }
+"""For each error code: its meaning, an example and the usual fix."""
 
 
 def find_issues(fields: Fields) -> Iterator[Issue]:
     """Yield the validation errors that can be found without reading an array."""
     yield from _topology_issues(fields)
     yield from _missing_inputs(fields)
-    yield from _conflicts(fields)
+    yield from _unsupported_by_objective(fields)
+    yield from _mutually_exclusive_fields(fields)
+
+
+def find_size_issues(view: View) -> Iterator[Issue]:
+    """Yield the validation errors that depend on the sizes of the arrays."""
+    yield from _unevenly_filled_gpus(view)
+    if view.rule is not None:
+        yield from _replica_rule_conflicts(view.fields)
+    yield from _expert_count_issues(view)
+    yield from _layer_count_issues(view)
+    yield from _oversized_arrays(view)
+    yield from _too_few_steps(view)
+
+
+def _topology_issues(fields: Fields) -> Iterator[Issue]:
+    """Yield the fields of `topology` that do not agree with its number of GPUs."""
+    topology = fields.topology
+    gpus = topology.gpus
+    if gpus % topology.nodes:
+        message = f"{gpus} GPUs cannot be divided evenly among {topology.nodes} nodes"
+        fix = "Count all GPUs; list failed ones in `failed_gpus`."
+        yield _size_issue("topology.nodes", message, fix)
+
+    if gpus % topology.tensor_parallel:
+        message = f"{gpus} GPUs do not form groups of {topology.tensor_parallel}"
+        yield _size_issue("topology.tensor_parallel", message, "Give a divisor of `topology.gpus`.")
+
+    if topology.speeds is not None and len(topology.speeds) != gpus:
+        message = f"there are {len(topology.speeds)} speeds for {gpus} GPUs"
+        yield _size_issue("topology.speeds", message, "Give one for each GPU.")
+
+    working = set(range(gpus)) - set(topology.failed_gpus)
+    if not working or max(topology.failed_gpus, default=0) >= gpus:
+        message = f"there is no GPU {max(topology.failed_gpus)}" if working else "no GPU is left"
+        fix = f"Name some of the GPUs 0 to {gpus - 1}."
+        yield _size_issue("topology.failed_gpus", message, fix)
+
+    unavailable = set(topology.attention_gpus or ()) - working
+    if unavailable:
+        message = f"there is no working GPU {min(unavailable)}"
+        yield _size_issue("topology.attention_gpus", message, "Name working GPUs, counted from 0.")
+
+
+def _missing_inputs(fields: Fields) -> Iterator[Issue]:
+    """Yield the fields that are given without another field that they need."""
+    workload = fields.workload
+    limits = fields.limits
+    model = fields.model.completed()
+
+    if workload.is_synthetic and workload.synthetic is None:
+        yield _missing_input("workload", "`trace`, `loads`, `transitions` or `synthetic`")
+    if workload.cumulative and workload.loads is None:
+        yield _missing_input("workload.cumulative", "`workload.loads`")
+
+    has_transitions = workload.trace is not None or workload.transitions is not None
+    if fields.objective in ("affinity", "max_link") and not has_transitions:
+        yield _missing_input("objective", "`workload.trace` or `workload.transitions`")
+    if fields.objective == "fan_out" and workload.trace is None:
+        yield _missing_input("objective", "`workload.trace`")
+
+    # Moves are counted from the current placement, which `migration` holds.
+    if limits.moves is not None and fields.migration is None:
+        yield _missing_input("limits.moves", "`migration`")
+    if limits.moves_per_gpu is not None and fields.migration is None:
+        yield _missing_input("limits.moves_per_gpu", "`migration`")
+
+    if limits.groups_on_nodes and not model.groups:
+        yield _missing_input("limits.groups_on_nodes", "`model.groups`")
+    if limits.memory and not (model.hidden and model.intermediate):
+        yield _missing_input("limits.memory", "`model.hidden`, `model.intermediate`")
+
+
+def _unsupported_by_objective(fields: Fields) -> Iterator[Issue]:
+    """Yield the settings that the instance's objective does not support."""
+    limits = fields.limits
+    # Each entry has a field's path, whether it is set, and the objectives that support it.
+    settings = (
+        ("split", fields.split == "uneven", LOAD_OBJECTIVES),
+        ("workload.risk", fields.workload.risk, ("load", "step_load")),
+        ("migration.price", fields.migration and fields.migration.price, LOAD_OBJECTIVES),
+        ("limits.moves", limits.moves is not None, LOAD_OBJECTIVES),
+        ("limits.moves_per_gpu", limits.moves_per_gpu is not None, LOAD_OBJECTIVES),
+        ("limits.groups_on_nodes", limits.groups_on_nodes, LOAD_OBJECTIVES),
+        ("limits.redundant_experts", limits.redundant_experts, (*LOAD_OBJECTIVES, "affinity")),
+        ("limits.peak_to_average", limits.peak_to_average, ("affinity", "max_link", "fan_out")),
+        ("topology.attention_gpus", fields.topology.attention_gpus, ("distance",)),
+    )
+
+    for path, is_set, objectives in settings:
+        if is_set and fields.objective not in objectives:
+            message = f"this is not supported with `objective: {fields.objective}`"
+            fix = f"Remove it, or use the objective {' or '.join(objectives)}."
+            yield _issue("placement-conflict", path, message, fix)
+
+
+def _mutually_exclusive_fields(fields: Fields) -> Iterator[Issue]:
+    """Yield the fields that are given together with a field that excludes them."""
+    workload = fields.workload
+    if workload.trace and workload.loads:
+        yield _cannot_combine("workload.loads", "trace")
+    if workload.trace and workload.transitions:
+        yield _cannot_combine("workload.transitions", "trace")
+
+    limits = fields.limits
+    if limits.slots_per_gpu and limits.redundant_experts is not None:
+        yield _cannot_combine("limits.slots_per_gpu", "redundant_experts")
+    has_load_cap = limits.peak_to_average and not fields.balances
+    if has_load_cap and limits.redundant_experts:
+        yield _cannot_combine("limits.peak_to_average", "redundant_experts")
+
+
+def _unevenly_filled_gpus(view: View) -> Iterator[Issue]:
+    """Yield an error if the experts and the redundant ones do not divide over the GPUs."""
+    experts = view.experts
+    gpus = view.fields.topology.gpus
+    redundant = view.fields.limits.redundant_experts
+    if not view.fills_slots or redundant is None or (experts + redundant) % gpus == 0:
+        return
+
+    # Suggest the number that fills the slots, and the one for a slot less on each GPU.
+    larger = view.slots * gpus - experts
+    smaller = larger - gpus
+    message = f"{experts} experts and {redundant} redundant ones do not fill {gpus} GPUs evenly"
+    fix = f"Write {smaller} or {larger}." if smaller >= 0 else f"Write {larger}."
+    yield _size_issue("limits.redundant_experts", message, fix)
+
+
+def _replica_rule_conflicts(fields: Fields) -> Iterator[Issue]:
+    """Yield the settings that are unsupported with replicas and `split: nearest` or `by_rank`."""
+
+    def conflict(given: str, needed: str) -> Issue:
+        message = f"replicas cannot be planned for `split: {fields.split}` with `{given}`"
+        return _issue("placement-conflict", "split", message, f"Set `{needed}` or `split: even`.")
+
+    if fields.objective not in ("load", "step_load"):
+        yield conflict(f"objective: {fields.objective}", "objective: load")
+    if fields.runtime_model == "context_coherent":
+        yield conflict("runtime_model: context_coherent", "runtime_model: dispatch_combine")
+    if fields.split == "by_rank" and not fields.limits.distinct_gpus:
+        yield conflict("limits.distinct_gpus: false", "limits.distinct_gpus: true")
+
+
+def _expert_count_issues(view: View) -> Iterator[Issue]:
+    """Yield an error if the experts do not form equal groups, or are too few to fill a GPU."""
+    experts = view.experts
+    if view.groups and experts % view.groups:
+        message = f"{experts} experts cannot be divided into {view.groups} equal groups"
+        yield _size_issue("model.groups", message, "Give a divisor of the experts.")
+        return
+
+    # If groups are kept on nodes, a GPU can hold only the experts of its own node.
+    eligible = experts // view.nodes if view.groups else experts
+    needs_distinct_experts = view.fields.limits.distinct_gpus or not view.fields.balances
+    if view.slots > eligible and needs_distinct_experts:
+        message = f"a GPU has {view.slots} slots for {eligible} different experts"
+        yield _size_issue("limits", message, "Give fewer slots or redundant experts.")
+
+
+def _layer_count_issues(view: View) -> Iterator[Issue]:
+    """Yield the fields that do not agree with the number of MoE layers."""
+    attention_gpus = view.fields.topology.attention_gpus
+    if attention_gpus is not None and len(attention_gpus) != view.layers + 1:
+        message = f"there are {len(attention_gpus)} GPUs for {view.layers} layers"
+        fix = "Give one more than there are layers."
+        yield _size_issue("topology.attention_gpus", message, fix)
+
+    # A result lists all dense layers of a named model, even if only its first layers were planned.
+    model = view.fields.model
+    is_from_stored_result = model.edition == "none"
+    if is_from_stored_result:
+        return
+
+    dense_layers = set(model.dense_layers or ())
+    decoder_layers = view.layers + len(dense_layers)
+    if dense_layers and max(dense_layers) >= decoder_layers:
+        message = f"there is no layer {max(dense_layers)} among {decoder_layers} decoder layers"
+        yield _size_issue("model.dense_layers", message, "Count decoder layers from 0.")
+
+
+def _oversized_arrays(view: View) -> Iterator[Issue]:
+    """Yield an error if planning would need an array of more than `MAX_ENTRIES` entries."""
+    layer_slots = view.width
+    counts_expert_pairs = view.fields.objective in ("affinity", "max_link", "fan_out")
+    entries_per_slot = layer_slots if counts_expert_pairs else max(view.gpus, view.slots)
+    entries = view.layers * layer_slots * entries_per_slot
+
+    if entries > MAX_ENTRIES:
+        message = f"{view.layers} layers of {layer_slots} slots need {entries:,} array entries"
+        fix = f"Plan fewer layers at a time, or use fewer nodes: the limit is {MAX_ENTRIES:,}."
+        yield _size_issue("workload", message, fix)
+
+
+def _too_few_steps(view: View) -> Iterator[Issue]:
+    """Yield an error if a setting needs the loads of several steps, and there is only one."""
+    if view.profile.trace is not None or len(view.profile.records) >= 2:
+        return
+
+    message = "this needs the loads of several steps"
+    fix = "Give a trace, or loads [steps, layers, experts]."
+    if view.fields.workload.risk:
+        yield _issue("placement-needs", "workload.risk", message, fix)
+    elif view.fields.objective == "activated_experts":
+        yield _issue("placement-needs", "objective", message, fix)
 
 
 def _issue(code: str, path: str, message: str, fix: str) -> Issue:
     return Issue(code=code, loc=tuple(path.split(".")), message=message, fix=fix)
 
 
-def _size(path: str, message: str, fix: str) -> Issue:
+def _size_issue(path: str, message: str, fix: str) -> Issue:
     return _issue("placement-sizes", path, message, fix)
 
 
-def _topology_issues(fields: Fields) -> Iterator[Issue]:
-    topology, gpus = fields.topology, fields.topology.gpus
-    if gpus % topology.nodes:
-        message = f"{gpus} GPUs cannot be divided evenly among {topology.nodes} nodes"
-        yield _size("topology.nodes", message, "Count all GPUs; list failed ones in `failed_gpus`.")
-    if gpus % topology.tensor_parallel:
-        message = f"{gpus} GPUs do not form groups of {topology.tensor_parallel}"
-        yield _size("topology.tensor_parallel", message, "Give a divisor of `topology.gpus`.")
-    if topology.speeds is not None and len(topology.speeds) != gpus:
-        message = f"there are {len(topology.speeds)} speeds for {gpus} GPUs"
-        yield _size("topology.speeds", message, "Give one for each GPU.")
-    working = set(range(gpus)) - set(topology.failed_gpus)
-    if not working or max(topology.failed_gpus, default=0) >= gpus:
-        message = f"there is no GPU {max(topology.failed_gpus)}" if working else "no GPU is left"
-        yield _size("topology.failed_gpus", message, f"Name some of the GPUs 0 to {gpus - 1}.")
-    if lost := set(topology.attention_gpus or ()) - working:
-        message = f"there is no working GPU {min(lost)}"
-        yield _size("topology.attention_gpus", message, "Name working GPUs, counted from 0.")
+def _missing_input(path: str, needed: str) -> Issue:
+    message = "this requires an input that is missing"
+    return _issue("placement-needs", path, message, f"Give {needed}.")
 
 
-def _missing_inputs(fields: Fields) -> Iterator[Issue]:
-    work, limits, model = fields.workload, fields.limits, fields.model.completed()
-    has_pairs = work.trace is not None or work.transitions is not None
-    is_chain = fields.objective in ("affinity", "max_link")
-    lacks_routing = work.is_synthetic and work.synthetic is None
-    no_current = fields.migration is None
-    has_size = model.hidden and model.intermediate
-    for path, is_lacking, what in (
-        ("workload", lacks_routing, "`trace`, `loads`, `transitions` or `synthetic`"),
-        ("workload.cumulative", work.cumulative and work.loads is None, "`workload.loads`"),
-        ("objective", is_chain and not has_pairs, "`workload.trace` or `workload.transitions`"),
-        ("objective", fields.objective == "fan_out" and work.trace is None, "`workload.trace`"),
-        ("limits.moves", limits.moves is not None and no_current, "`migration`"),
-        ("limits.moves_per_gpu", limits.moves_per_gpu is not None and no_current, "`migration`"),
-        ("limits.groups_on_nodes", limits.groups_on_nodes and not model.groups, "`model.groups`"),
-        ("limits.memory", limits.memory and not has_size, "`model.hidden`, `model.intermediate`"),
-    ):
-        if is_lacking:
-            yield _issue(
-                "placement-needs", path, "this requires an input that is missing", f"Give {what}."
-            )
-
-
-def _conflicts(fields: Fields) -> Iterator[Issue]:
-    work, limits, loads = fields.workload, fields.limits, LOAD_OBJECTIVES
-    for path, is_given, objectives in (
-        ("split", fields.split == "uneven", loads),
-        ("workload.risk", work.risk, ("load", "step_load")),
-        ("migration.price", fields.migration and fields.migration.price, loads),
-        ("limits.moves", limits.moves is not None, loads),
-        ("limits.moves_per_gpu", limits.moves_per_gpu is not None, loads),
-        ("limits.groups_on_nodes", limits.groups_on_nodes, loads),
-        ("limits.redundant_experts", limits.redundant_experts, (*loads, "affinity")),
-        ("limits.peak_to_average", limits.peak_to_average, ("affinity", "max_link", "fan_out")),
-        ("topology.attention_gpus", fields.topology.attention_gpus, ("distance",)),
-    ):
-        if is_given and fields.objective not in objectives:
-            message = f"this is not supported with `objective: {fields.objective}`"
-            fix = f"Remove it, or use the objective {' or '.join(objectives)}."
-            yield _issue("placement-conflict", path, message, fix)
-    spare, is_capped = limits.redundant_experts, limits.peak_to_average and not fields.balances
-    for path, are_both, other in (
-        ("workload.loads", work.trace and work.loads, "trace"),
-        ("workload.transitions", work.trace and work.transitions, "trace"),
-        ("limits.slots_per_gpu", limits.slots_per_gpu and spare is not None, "redundant_experts"),
-        ("limits.peak_to_average", is_capped and spare, "redundant_experts"),
-    ):
-        if are_both:
-            message = f"this cannot be combined with `{other}`"
-            yield _issue("placement-conflict", path, message, "Remove one of them.")
-
-
-def _rule_conflicts(fields: Fields) -> Iterator[Issue]:
-    """Yield the settings that replicas cannot be planned with under an engine's rule."""
-    is_chained = fields.runtime_model == "context_coherent"
-    may_repeat = fields.split == "by_rank" and not fields.limits.distinct_gpus
-    counts_tokens = fields.objective in ("load", "step_load")
-    for conflicts, given, needed in (
-        (not counts_tokens, f"objective: {fields.objective}", "objective: load"),
-        (is_chained, "runtime_model: context_coherent", "runtime_model: dispatch_combine"),
-        (may_repeat, "limits.distinct_gpus: false", "limits.distinct_gpus: true"),
-    ):
-        if conflicts:
-            message = f"replicas cannot be planned for `split: {fields.split}` with `{given}`"
-            yield _issue(
-                "placement-conflict", "split", message, f"Set `{needed}` or `split: even`."
-            )
-
-
-def find_size_issues(view: View) -> Iterator[Issue]:
-    """Yield the validation errors that depend on the sizes of the arrays."""
-    fields, experts = view.fields, view.experts
-    gpus, spare = fields.topology.gpus, fields.limits.redundant_experts
-    if view.fills_slots and spare is not None and (experts + spare) % gpus:
-        more = view.slots * gpus - experts
-        message = f"{experts} experts and {spare} redundant ones do not fill {gpus} GPUs evenly"
-        fix = f"Write {more - gpus} or {more}." if more >= gpus else f"Write {more}."
-        yield _size("limits.redundant_experts", message, fix)
-    if view.rule is not None:
-        yield from _rule_conflicts(fields)
-    eligible = experts // view.nodes if view.groups else experts
-    if view.groups and experts % view.groups:
-        message = f"{experts} experts cannot be divided into {view.groups} equal groups"
-        yield _size("model.groups", message, "Give a divisor of the experts.")
-    elif view.slots > eligible and (fields.limits.distinct_gpus or not fields.balances):
-        message = f"a GPU has {view.slots} slots for {eligible} different experts"
-        yield _size("limits", message, "Give fewer slots or redundant experts.")
-    attention = fields.topology.attention_gpus
-    if attention is not None and len(attention) != view.layers + 1:
-        message = f"there are {len(attention)} GPUs for {view.layers} layers"
-        yield _size("topology.attention_gpus", message, "Give one more than there are layers.")
-    # A result lists all dense layers of a named model, even if only its first layers were planned.
-    is_stored = fields.model.edition == "none"
-    dense = set(() if is_stored else fields.model.dense_layers or ())
-    if dense and max(dense) >= view.layers + len(dense):
-        message = f"there is no layer {max(dense)} among {view.layers + len(dense)} decoder layers"
-        yield _size("model.dense_layers", message, "Count decoder layers from 0.")
-    has_pairs = fields.objective in ("affinity", "max_link", "fan_out")
-    entries = view.layers * view.width * (view.width if has_pairs else max(view.gpus, view.slots))
-    if entries > MAX_ENTRIES:
-        message = f"{view.layers} layers of {view.width} slots need {entries:,} array entries"
-        fix = f"Plan fewer layers at a time, or use fewer nodes: the limit is {MAX_ENTRIES:,}."
-        yield _size("workload", message, fix)
-    if view.profile.trace is None and len(view.profile.records) < 2:
-        fix = "Give a trace, or loads [steps, layers, experts]."
-        if fields.workload.risk or fields.objective == "activated_experts":
-            path = "workload.risk" if fields.workload.risk else "objective"
-            yield _issue("placement-needs", path, "this needs the loads of several steps", fix)
+def _cannot_combine(path: str, other_field: str) -> Issue:
+    message = f"this cannot be combined with `{other_field}`"
+    return _issue("placement-conflict", path, message, "Remove one of them.")

@@ -6,17 +6,20 @@ from planner.models.expert_placement.input.fields import Fields
 
 
 def unused(fields: Fields) -> Iterator[tuple[str, str]]:
-    """Yield the fields that others override, or that the objective does not read."""
-    work, limits = fields.workload, fields.limits
-    if not work.is_synthetic:
+    """Yield (path, reason) for each field that is overridden, or that the objective ignores."""
+    workload = fields.workload
+    if not workload.is_synthetic:
         yield "workload.synthetic", "the recording is used instead"
-    if work.trace is None:
+    if workload.trace is None:
         yield "workload.batch_tokens", "only a trace is divided into steps"
         yield "workload.pairs", "only a trace has pairs of experts to count"
+
+    limits = fields.limits
     if limits.slots_per_gpu or limits.redundant_experts is not None:
         yield "limits.extra_slots", "`redundant_experts` or `slots_per_gpu` sets the slots"
     if fields.migration and fields.migration.price:
         yield "migration.relative_price", "`migration.price` is used instead"
+
     if fields.balances:
         for name in ("intra_node_cost", "inter_node_cost", "distance"):
             yield f"topology.{name}", f"`{fields.objective}` counts load, not traffic"

@@ -1,43 +1,65 @@
-"""Random instances: tiny ones for comparisons with enumeration, and traces like real ones."""
+"""Random inputs for tests and benchmarks.
 
+`draw` makes an instance that is small enough to solve by enumeration. `synthetic_trace` makes a
+routing trace of any size, in which some experts are more popular than others, and a token's expert
+in one layer predicts its expert in the next.
+"""
+
+import math
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+OPTION_PROBABILITY = 0.3
+"""Probability that a drawn instance uses each optional feature, such as GPU speeds or pins."""
+SINKHORN_ITERATIONS = 20
+"""Rounds of scaling for each transition matrix; a tuning value."""
+
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:
-    """Return a tiny instance of any objective as a user would write it."""
+    """Return a tiny instance with a random objective, as the data of an input file."""
     objective = str(
         rng.choice(["load", "step_load", "affinity", "max_link", "fan_out", "distance"])
     )
     gpus, experts = [(2, 4), (2, 3), (3, 3)][rng.integers(3)]
     is_load = objective in ("load", "step_load")
     layers = 1 if is_load else 2
-    trace = rng.random((12, layers, experts)) * np.arange(1, experts + 1)
+
+    # Each of 12 tokens goes to its 2 experts of lowest score, which favours the low expert ids.
+    scores = rng.random((12, layers, experts)) * np.arange(1, experts + 1)
+    trace = scores.argsort(axis=2)[:, :, :2]
+
     topology: dict[str, Any] = {"gpus": gpus}
-    limits: dict[str, Any] = {}
-    if rng.random() < 0.3:
+    if rng.random() < OPTION_PROBABILITY:
         topology["speeds"] = rng.choice([0.5, 1.0], gpus).tolist()
-    if rng.random() < 0.3:
-        topology["distance"] = (rng.integers(1, 5, (gpus, gpus)) * (1 - np.eye(gpus))).tolist()
+    if rng.random() < OPTION_PROBABILITY:
+        off_diagonal = 1 - np.eye(gpus)
+        topology["distance"] = (rng.integers(1, 5, (gpus, gpus)) * off_diagonal).tolist()
+
+    limits: dict[str, Any] = {}
     if is_load:
-        limits["slots_per_gpu"] = -(-experts // gpus) + int(rng.integers(2))
+        limits["slots_per_gpu"] = math.ceil(experts / gpus) + int(rng.integers(2))
         limits["distinct_gpus"] = bool(rng.integers(2))
-    elif objective != "distance" and rng.random() < 0.3:
+    elif objective != "distance" and rng.random() < OPTION_PROBABILITY:
         limits["peak_to_average"] = 1.3
-    splits = ["even", "nearest", *(["by_rank"] if limits.get("distinct_gpus") else [])]
+
+    splits = ["even", "nearest"]
+    if limits.get("distinct_gpus"):
+        splits.append("by_rank")
     split = str(rng.choice(splits))
+
     pin = {}
-    if rng.random() < 0.3:
+    if rng.random() < OPTION_PROBABILITY:
         pin = {f"expert_{experts - 1}": "gpu_0", "layer_0_expert_0": f"gpu_{rng.integers(gpus)}"}
+
     return {
         "problem": "expert_placement",
         "schema_version": 1,
         "name": "sample",
         "model": {"experts": experts},
         "topology": topology,
-        "workload": {"trace": trace.argsort(axis=2)[:, :, :2].tolist(), "batch_tokens": 4},
+        "workload": {"trace": trace.tolist(), "batch_tokens": 4},
         "objective": objective,
         "limits": limits,
         "split": split,
@@ -54,31 +76,55 @@ def synthetic_trace(
     affinity: float = 1.5,
     rank: int = 4,
 ) -> NDArray[np.int16]:
-    """Return a trace of the shape [tokens, layers, k].
+    """Return the k experts that each token visits in each layer, as [tokens, layers, k].
 
-    Experts have log-normal popularities (sigma `skew`) and random vectors of length `rank`. Primary
-    experts are a Markov chain with the kernel exp(`affinity` <x, y> / sqrt(`rank`)), scaled to the
-    popularities; the others are drawn by their similarity to the primary one.
+    Each expert has a random popularity and a random vector. A token's first, or primary, experts
+    form a Markov chain over the layers. The probability of going from an expert with vector x to
+    one with vector y is proportional to exp(affinity <x, y> / sqrt(rank)), rescaled to match the
+    popularities. The other k - 1 experts are drawn by popularity and similarity to the primary one.
+
+    Parameters
+    ----------
+    rng
+        The random number generator.
+    shape
+        The numbers of tokens, of layers, and of experts per token (k).
+    experts
+        The number of experts in a layer.
+    skew
+        Sigma of the log-normal popularities; 0 makes all experts equally popular.
+    affinity
+        How strongly a token prefers similar experts; 0 makes the layers independent.
+    rank
+        The length of the experts' vectors.
     """
-    tokens, layers, chosen = shape
+    tokens, layers, top_k = shape
     popularity = rng.lognormal(0.0, skew, (layers, experts))
     popularity /= popularity.sum(axis=1, keepdims=True)
+    # The factor affinity / sqrt(rank) of the inner product is folded into the vectors.
     vectors = rng.normal(size=(layers, experts, rank)) * np.sqrt(affinity / np.sqrt(rank))
+
     trace = np.empty(shape, dtype=np.int16)
     primary = rng.choice(experts, tokens, p=popularity[0])
     for layer in range(layers):
-        if layer:
-            joint = np.exp(vectors[layer - 1] @ vectors[layer].T)
-            # Sinkhorn scaling makes the transitions reproduce the popularities.
-            for _ in range(20):
-                joint *= popularity[layer] / (popularity[layer - 1] @ joint)
-                joint /= joint.sum(axis=1, keepdims=True)
-            primary = (joint.cumsum(axis=1)[primary, :-1] < rng.random((tokens, 1))).sum(axis=1)
+        if layer > 0:
+            # Sinkhorn scaling: columns are scaled to this layer's popularities, and rows to sum 1.
+            transition = np.exp(vectors[layer - 1] @ vectors[layer].T)  # [from expert, to expert]
+            for _ in range(SINKHORN_ITERATIONS):
+                transition *= popularity[layer] / (popularity[layer - 1] @ transition)
+                transition /= transition.sum(axis=1, keepdims=True)
+
+            # Inverse transform sampling: count the cumulative probabilities below a uniform draw.
+            cumulative = transition.cumsum(axis=1)[primary, :-1]  # [tokens, experts - 1]
+            primary = (cumulative < rng.random((tokens, 1))).sum(axis=1)
         trace[:, layer, 0] = primary
-        if chosen > 1:
+
+        if top_k > 1:
             logits = np.log(popularity[layer]) + vectors[layer] @ vectors[layer].T
-            np.fill_diagonal(logits, -np.inf)
-            # Gumbel noise and a sort sample the other experts without replacement.
+            np.fill_diagonal(logits, -np.inf)  # The primary expert is not drawn again.
+
+            # Gumbel top-k: the highest noisy logits are a sample without replacement.
             scores = logits[primary] + rng.gumbel(size=(tokens, experts))
-            trace[:, layer, 1:] = np.argsort(-scores, axis=1)[:, : chosen - 1]
+            trace[:, layer, 1:] = np.argsort(-scores, axis=1)[:, : top_k - 1]
+
     return trace

@@ -1,6 +1,11 @@
-"""Scenario generators for studies: failures of GPUs, nodes and experts, and redundancy sweeps."""
+"""Scenario generators for studies: failures of GPUs, nodes and experts, and redundancy sweeps.
+
+A study solves an instance once for each scenario. A generator yields each scenario as a name and
+the fields to override, such as `("GPU 3", {"topology.failed_gpus": [3]})`.
+"""
 
 import itertools
+import math
 from collections.abc import Iterator
 from typing import Any
 
@@ -15,22 +20,31 @@ Scenarios = Iterator[tuple[str, dict[str, Any]]]
 
 def gpu_losses(instance: ExpertPlacement, *, count: int = 1) -> Scenarios:
     """Every set of `count` GPUs fails."""
-    return _losses(instance, "GPU", 1, count)
+    return _failures(instance, "GPU", gpus_per_unit=1, count=count)
 
 
 def node_losses(instance: ExpertPlacement, *, count: int = 1) -> Scenarios:
     """Every set of `count` nodes fails."""
-    return _losses(instance, "node", instance.topology.gpus // instance.topology.nodes, count)
+    gpus_per_node = instance.topology.gpus // instance.topology.nodes
+    return _failures(instance, "node", gpus_per_unit=gpus_per_node, count=count)
 
 
-def _losses(instance: ExpertPlacement, entity: str, size: int, count: int) -> Scenarios:
-    working = np.unique(instance.view.working // size).tolist()
-    if not 0 < count < len(working):
-        raise CapabilityError(f"`count` must be 1 or more and leave one {entity} of {len(working)}")
-    for lost in itertools.combinations(working, count):
-        gpus = {unit * size + i for unit in lost for i in range(size)}
-        failed = sorted(gpus.union(instance.topology.failed_gpus))
-        yield f"{entity} {' + '.join(map(str, lost))}", {"topology.failed_gpus": failed}
+def _failures(instance: ExpertPlacement, noun: str, gpus_per_unit: int, count: int) -> Scenarios:
+    """Yield a scenario for each set of `count` working units; `noun` is `GPU` or `node`."""
+    working_units = np.unique(instance.view.working // gpus_per_unit).tolist()
+    if not 0 < count < len(working_units):
+        raise CapabilityError(
+            f"`count` must be 1 or more and leave one {noun} of {len(working_units)}"
+        )
+
+    for lost_units in itertools.combinations(working_units, count):
+        failed_gpus = set(instance.topology.failed_gpus)
+        for unit in lost_units:
+            first_gpu = unit * gpus_per_unit
+            failed_gpus.update(range(first_gpu, first_gpu + gpus_per_unit))
+
+        name = f"{noun} {' + '.join(map(str, lost_units))}"
+        yield name, {"topology.failed_gpus": sorted(failed_gpus)}
 
 
 def expert_losses(instance: ExpertPlacement, *, hottest: int = 8) -> Scenarios:
@@ -40,25 +54,30 @@ def expert_losses(instance: ExpertPlacement, *, hottest: int = 8) -> Scenarios:
     """
     view = instance.view
     current = contiguous(view) if view.current is None else view.current
-    for i in np.argsort(-view.profile.loads, axis=None, kind="stable")[: max(hottest, 0)].tolist():
-        layer, expert = divmod(i, view.experts)
-        remaining = np.full((view.layers, instance.topology.gpus, current.shape[2]), -1)
+    slots = current.shape[2]
+
+    # The experts of all layers are ranked together, by their index in the flat [layer, expert].
+    by_falling_load = np.argsort(-view.profile.loads, axis=None, kind="stable")
+    for index in by_falling_load[: max(hottest, 0)].tolist():
+        layer, expert = divmod(index, view.experts)
+
+        # `migration.placement` also has slots for failed GPUs; -1 marks an empty slot.
+        remaining = np.full((view.layers, instance.topology.gpus, slots), -1)
         remaining[:, view.working] = current
         remaining[layer][remaining[layer] == expert] = -1
-        rows = remaining.reshape(view.layers, -1).tolist()
-        yield f"expert {expert} of MoE layer {layer}", {"migration.placement": rows}
+
+        placement = remaining.reshape(view.layers, -1).tolist()
+        yield f"expert {expert} of MoE layer {layer}", {"migration.placement": placement}
 
 
 def redundancy(instance: ExpertPlacement, *, steps: int = 4) -> Scenarios:
     """Vary the redundancy: the minimum number of slots per GPU, and up to `steps` more."""
-    view, gpus = instance.view, instance.topology.gpus
-    min_slots, max_slots = (
-        -(-view.experts // view.gpus),
-        view.experts // (view.nodes if view.groups else 1),
-    )
+    view = instance.view
+    min_slots = math.ceil(view.experts / view.gpus)
+    # A GPU needs at most one slot per expert, or per expert of its node if groups stay on nodes.
+    max_slots = view.experts // view.nodes if view.groups else view.experts
+
     for slots in range(min_slots, min(min_slots + steps, max_slots) + 1):
-        spare = slots * gpus - view.experts
-        yield (
-            f"{spare} redundant",
-            {"limits.slots_per_gpu": None, "limits.redundant_experts": spare},
-        )
+        redundant = slots * instance.topology.gpus - view.experts
+        overrides = {"limits.slots_per_gpu": None, "limits.redundant_experts": redundant}
+        yield f"{redundant} redundant", overrides
