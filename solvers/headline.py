@@ -1,7 +1,19 @@
-"""What a problem's hooks `headline` and `figures` are given, and what they return.
+"""The records through which a problem describes its answer to the code that prints it.
 
-Both take `(instance, plan, outcome)`, and are only called for a plan that satisfies every
-constraint. `figures` is optional, and runs no baseline.
+An answer starts with a sentence of the form `<decision>: <gain over a baseline>`, followed by a
+table that compares the plan with the baselines:
+
+    Place 8 experts and 4 replicas per layer on 4 GPUs: 3.6 % lower peak load than EPLB.
+
+                    max/mean load
+    this plan                1.01   optimal
+    best possible            1.01   verified
+    EPLB                     1.05
+
+A *figure* is a number that such a table compares, here the max/mean load. It may differ from the
+objective. Each problem supplies two functions, or *hooks*: `headline` returns a `Headline` with the
+wording and the baselines, and the optional `figures` returns `Figures` without running a baseline.
+Both take `(instance, plan, outcome)`, and are called only for a plan that meets every constraint.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -12,142 +24,163 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.instance import Instance
 from planner.models.base.performance import Condition, Figure
 
+# Choices for `Headline.comparative`: the words for a better and for a worse value.
 FASTER = ("faster", "slower")
 LESS = ("less", "more")
 HIGHER = ("higher", "lower")
 LOWER = ("lower", "higher")
 
 NAMED = 3
-"""Names that a headline lists."""
+"""The number of names that a headline lists before it only counts the rest."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """What the evaluator found for the plan."""
+    """The evaluation of a plan, which both hooks receive."""
 
     method: str
+    """Name of the method that made the plan."""
     objective: str
     """Name of the first objective."""
     value: float
+    """Value of the first objective."""
     metrics: Mapping[str, Any]
     """The metrics and the values of all objectives, by name."""
     baselines: Mapping[str, float | None] = field(default_factory=dict)
     """The objectives of the result's baselines, by name."""
     bound: float | None = None
+    """The bound on the optimum, if there is one."""
     bound_scope: str | None = None
+    """The class of plans for which the bound holds, if not all plans."""
     options: Mapping[str, Any] = field(default_factory=dict)
-    """Those of the run; `method` is the method or scheme that the user named."""
+    """The options of the run; their entry `method` is the method or scheme that the user named."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Baseline:
-    """A usual way to decide. It must be deterministic, take well under a second, and use no solver.
+    """A common practice that the plan is compared with, such as ECMP routing.
 
-    The hook leaves it out where the instance is too large for that.
+    A baseline must be deterministic, take well under a second, and use no solver. The hook leaves
+    it out if the instance is too large for that.
     """
 
     name: str
-    """As it stands in a sentence and in the table: `tuned ECMP`, `the best pool alone`."""
+    """The name in sentences and in the table: `tuned ECMP`, `the best pool alone`."""
     note: str | Callable[[], str] = ""
-    """How it was set up, at the end of its row: `16 queue pairs`. A function is called once the
-    baseline has run."""
+    """The baseline's settings, shown at the end of its row: `16 queue pairs`. If this is a
+    function, it is called after the baseline has run."""
     short: str = ""
-    """Its name in a column, if that is shorter."""
+    """A shorter name for use in a column, if there is one."""
     method: str | None = None
-    """The method that is run, unless it refuses the instance or has made the result itself."""
+    """The method that makes the baseline's plan. The baseline is skipped if this method refuses
+    the instance, or has made the result itself."""
     options: Mapping[str, Any] = field(default_factory=dict)
+    """The options for `method`."""
     plan: Callable[[], Plan | None] | None = None
-    """Makes the plan in place of the method, which would also spend time on a bound."""
+    """A function to call instead of `method`, which would also spend time on a bound."""
     instance: Instance | None = None
-    """The instance on which it is evaluated, if it makes its own choices, such as periods."""
+    """Another instance to evaluate on, if the baseline makes its own choices, such as periods."""
     value: float | None = None
-    """Its objective, where the hook knows it already."""
+    """The baseline's objective, if the hook already knows it."""
     figure: float | None = None
-    """Its value in the problem's figure, where that does not follow from its objective."""
+    """The baseline's first figure, if that cannot be derived from its objective."""
     second: float | None = None
-    """Its value in `Figures.second`, where neither its objective nor its metrics give that."""
+    """The baseline's second figure, if neither its objective nor its metrics give that."""
     exempt: Sequence[str] = ()
-    """Codes of violations that do not keep people from running it."""
+    """Codes of violations despite which the baseline counts as feasible, since people run it."""
     is_tie: bool = False
-    """Whether its difference from the plan is within sampling noise."""
+    """Whether the difference from the plan is within sampling noise."""
     is_advised: bool = False
-    """Whether the headline advises it instead of the plan."""
+    """Whether the headline advises the baseline instead of the plan."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figures:
-    """What the problem's field compares, and the plan in a few words."""
+    """The numbers by which plans of a problem are compared, such as throughput and memory."""
 
     plan: str
+    """The plan in a few words: `4 replicas, 2 moves`."""
     figures: Sequence[Figure | str] = ()
-    """The first is compared. A name stands for that metric, if known; the objective comes last."""
+    """The figures, of which the first ranks the plans. A string stands for the metric of that
+    name, if the plan has that metric. The objective comes last."""
     convert: Callable[[float], float] | None = None
-    """From the objective of a baseline, or from the bound, to the first figure, if they differ."""
+    """Converts a baseline's objective, or the bound, to the first figure, if the two differ."""
     second: str | None = None
     """The name of the figure that the answer's table shows beside the first."""
     convert_second: Callable[[float], float] | None = None
-    """The same as `convert` for that figure, if it follows from the objective."""
+    """Converts an objective to the second figure, if that is possible."""
     headings: Mapping[str, str] = field(default_factory=dict)
-    """By a figure's name, its heading in the answer's table, if plainer than its label."""
+    """Column headings by figure name, where the table needs plainer words than the label."""
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
     conditions: Sequence[Condition] = ()
+    """Settings that two plans must share to be comparable, such as the number of GPUs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Headline:
-    """A problem's own parts of an answer; its sentence is `<decision>: <gain over a baseline>`."""
+    """The wording and the baselines of an answer; only `decision` is required."""
 
+    # The first sentence.
     decision: str
     """What to do, without a full stop."""
     reason: str = ""
-    """What follows the decision instead of the gain: why the plan is not to be used."""
+    """Why the plan should not be used. If given, this follows the decision instead of the gain."""
     outcome: str = ""
     """The objective in words, for a longer sentence that also has the values and the `remark`.
 
     The first `{}` stands for its value, and `{figure}` for that of the problem's figure."""
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
+
+    # The comparison with baselines.
     baselines: Sequence[Baseline] = ()
-    """The best feasible one is compared with; the first is also named if it is infeasible."""
+    """The plan is compared with the best feasible one. The first is also named if infeasible."""
     against: str | None = None
     """The name of the baseline that the sentence compares with instead, such as the status quo."""
     names_all: bool = False
     baseline_words: str = "{}"
     overhead: float = 0.0
-    """These three are accepted from plug-ins, and have no effect: the table holds such values."""
+    """`names_all`, `baseline_words` and `overhead` have no effect, but plug-ins may pass them."""
     is_too_large: bool = False
     """Whether baselines were left out because of the size of the instance."""
     comparative: tuple[str, str] = FASTER
     """The words for a better and for a worse objective."""
     gain: str = "{difference} than {baseline}"
-    """The gain in words, where the difference is such as `1.4x faster`."""
+    """The template for the gain; `{difference}` becomes a phrase such as `1.4x faster`."""
     compared: float | None = None
-    """The figure of the plan that is comparable with the baseline's, if not its objective."""
+    """The plan's value to compare with the baselines, if not its first figure."""
     failures: Mapping[str, str] = field(default_factory=dict)
-    """What to say of a baseline by the code of its violation: `does not fit in memory`."""
+    """The phrase for an infeasible baseline, by violation code: `does not fit in memory`."""
+
+    # Notes on the table and on the bound.
     remark: str = ""
     """Sentences that qualify the gain. They stand below the table, or after an `outcome`."""
     plan_note: str = ""
-    """What ends the plan's row of the table: `on 4 held-out steps`."""
+    """The note at the end of the plan's row in the table: `on 4 held-out steps`."""
     scope_note: str = ""
-    """The bound's scope, if plainer than `for <scope>`: `keeping every link`."""
+    """Plainer words than `for <scope>` for the scope of the bound: `keeping every link`."""
     bound_note: str = ""
-    """For which plans the bound holds, beyond its scope: `for one path per flow`."""
+    """A further restriction on the plans that the bound covers: `for one path per flow`."""
     bounded: str = ""
-    """The objective in words, for the sentence on a bound that the table's figure lacks."""
+    """The objective in words, for a sentence on the bound if the table cannot show the bound."""
     refined: Callable[[], "Headline"] | None = None
-    """Returns parts that depend on a baseline; it shares the baselines' time limit."""
+    """Returns a replacement headline that needs a baseline's result. The call counts towards
+    the time limit for baselines."""
+
+    # The description of the plan.
     overview: Sequence[tuple[str, str]] = ()
     """Up to about five rows of a label and a text, shown in place of a long plan's table."""
     details: Sequence[tuple[str, str]] = ()
-    """Rows that follow the plan, however long it is; each `Aside` is left to `explain`."""
+    """Rows that follow a plan of any length. Short answers omit texts of the type `Aside`."""
+
+    # The export formats that the answer offers.
     exports: Sequence[str] | None = None
-    """Those of `Problem.main_exports` that carry out this decision, if not all of them."""
+    """The formats in `Problem.main_exports` that carry out this decision; `None` means all."""
     export_options: Mapping[str, str] = field(default_factory=dict)
     """The options that the answer recommends for these exports."""
     needed_exports: Sequence[str] = ()
-    """Those of `Problem.main_exports` that the plan needs, whichever other one is loaded."""
+    """The formats in `Problem.main_exports` that are needed in addition to any other export."""
     can_run: bool = True
     """Whether the plan can and should be carried out; otherwise the answer offers no export."""
 
@@ -155,29 +188,54 @@ class Headline:
 def throughput(
     plan: str, outcome: Outcome, tokens: float | None, gpus: int, memory: str
 ) -> Figures:
-    """Return the figures of a training step: `tokens` per second if known, or else samples."""
-    noun = "tokens" if tokens else "samples"
-    if not (rate := tokens or outcome.metrics.get("samples_per_second")):
+    """Return the figures of a training plan: throughput, in total and per GPU, and memory.
+
+    Parameters
+    ----------
+    plan
+        The plan in a few words.
+    outcome
+        The plan's evaluation, whose objective is the step time in seconds.
+    tokens
+        Tokens per second. If `None`, samples per second are used; if those are unknown too, the
+        step time takes the place of the throughput.
+    gpus
+        The number of GPUs that the plan uses.
+    memory
+        The name of the metric for memory.
+    """
+    rate = tokens or outcome.metrics.get("samples_per_second")
+    if not rate:
         return Figures(plan=plan, figures=[outcome.objective, memory])
-    name, unit = f"{noun}_per_second", f"{noun}/s"
-    total = Figure(name=name, label="throughput", value=rate, unit=unit, sense="max")
-    each = {"name": f"{name}_per_gpu", "label": "throughput per GPU", "value": rate / gpus}
+
+    noun = "tokens" if tokens else "samples"
+    name = f"{noun}_per_second"
+    total = Figure(name=name, label="throughput", value=rate, unit=f"{noun}/s", sense="max")
+    per_gpu = total.model_copy(
+        update={"name": f"{name}_per_gpu", "label": "throughput per GPU", "value": rate / gpus}
+    )
+
     return Figures(
         plan=plan,
-        figures=[total, total.model_copy(update=each), memory],
+        figures=[total, per_gpu, memory],
+        # Throughput is inversely proportional to the step time.
         convert=lambda seconds: rate * outcome.value / seconds,
         second=outcome.objective,
     )
 
 
 def joined(words: Sequence[str]) -> str:
-    """Return `a, b and c`."""
-    return " and ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
+    """Return the words as a list in prose: `a, b and c`."""
+    all_but_last = ", ".join(words[:-1])
+    parts = [all_but_last, *words[-1:]]
+    return " and ".join(part for part in parts if part)
 
 
 def named(names: Sequence[str]) -> str:
-    """Return the first of the user's names in backticks, and the count of the others."""
+    """Return the names in backticks; a long list has the first `NAMED` and a count of the rest."""
+    quoted = [f"`{name}`" for name in names]
+
     # One more name is no longer than "and 1 more".
-    listed = names if len(names) <= NAMED + 1 else names[:NAMED]
-    more = [f"{len(names) - NAMED:,} more"] if len(listed) < len(names) else []
-    return joined([*(f"`{name}`" for name in listed), *more])
+    if len(names) <= NAMED + 1:
+        return joined(quoted)
+    return joined([*quoted[:NAMED], f"{len(names) - NAMED:,} more"])

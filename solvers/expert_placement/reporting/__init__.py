@@ -1,5 +1,6 @@
-"""The answer that a person reads.
+"""The answer that a person reads: a placement, compared with its baselines.
 
-`headline` completes the comparison of `balance` or `traffic`, which share their `wording`.
-`rivals` places and scores the baselines, and `figures` gives the numbers that rank plans.
+`headline` is the entry point. It takes the comparison from `balance` for load objectives, or from
+`traffic` for the others, and both use the phrases in `wording`. `rivals` builds and scores the
+baseline placements, and `figures` gives the numbers by which plans are ranked.
 """

@@ -1,5 +1,16 @@
-"""The headline of a plan for load, against EPLB or the current placement."""
+"""The headline for load objectives: the plan against EPLB and the current placement.
 
+EPLB is DeepSeek's Expert Parallelism Load Balancer, which serving engines run. Each baseline is
+scored on the same routing as the plan, and the headline advises EPLB if it is significantly better.
+
+A *step* is a batch or time window of the recorded routing, and its *peak* is the load of its
+busiest GPU. Where possible, the comparison uses the last steps, which are *held out* from planning.
+A `step_load` plan is made from all steps, so a *trial* plan, made without the last ones, is scored
+in its place. `view` is the instance as arrays. `test_view` is the view on which placements are
+compared: its `profile` has the steps for planning, and its `evaluation` the held-out ones, if any.
+"""
+
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -16,7 +27,7 @@ from planner.models.expert_placement.evaluation.violations import constraint_vio
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.common.greedy import eplb_placement
-from planner.solvers.expert_placement.reporting.figures import figure_names, scores_objective
+from planner.solvers.expert_placement.reporting.figures import figure_names, peaks_sum_to_objective
 from planner.solvers.expert_placement.reporting.rivals import (
     CONTIGUOUS,
     CURRENT,
@@ -32,85 +43,116 @@ from planner.solvers.formulation import EXTENDED
 from planner.solvers.headline import Baseline, Headline, Outcome, joined
 
 NOTABLE_SAVING = 0.02
-"""Share of a layer's time from which the answer says that fewer replicas are faster."""
+"""Share of a layer's time that dropping the spare slots must save to be shown; a tuning value."""
 
 _UNTESTED = "This holds for these loads only; record more steps to test it."
 _NO_TRIAL = "This holds for these loads only; the plan was not tested on held-out steps."
 
 
 def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
-    """Return the parts of a plan for load, compared on held-out steps where there are any."""
-    earlier, _, _ = scored_placement(view, plan)
+    """Return the headline of a load-balancing plan, compared on held-out steps if there are any."""
+    test_view = scored_placement(view, plan).view
     baselines = list(_scored_baselines(view, plan, outcome))
 
-    bounded = "peak of active experts" if outcome.objective == "activated_experts" else "peak load"
-    if outcome.objective == "load" and view.profile.step_count > 1:
-        bounded = "peak of the summed load"
-    if view.price:
-        bounded += " plus the price of moves"
+    # Say on which steps the comparison was made.
+    if test_view.evaluation is not None:
+        plan_note = f"on {counted(test_view.evaluation.step_count, 'held-out step')}"
+        remark = _single_step_remark(view, test_view, outcome)
+    else:
+        plan_note = ""
+        remark = _NO_TRIAL if view.trial else _UNTESTED
 
-    plan_note, remark = "", _NO_TRIAL if view.trial else _UNTESTED
-    if earlier.evaluation is not None:
-        plan_note = f"on {counted(earlier.evaluation.step_count, 'held-out step')}"
-        remark = _single_step_remark(view, earlier, outcome)
-        bounded += " over all recorded steps"
-    parts = Headline(
+    deciding_figure = figure_names(outcome)[0]
+    headline = Headline(
         decision=decision_of(view, outcome),
         baselines=baselines,
         against=CURRENT.name if outcome.metrics.get("moves") else None,
-        comparative=COMPARATIVES[figure_names(outcome)[0]],
+        comparative=COMPARATIVES[deciding_figure],
         remark=remark,
         plan_note=plan_note,
-        bounded=bounded,
-        details=[*_fewer_slots(view, plan, outcome), *_trial(view, earlier)],
+        bounded=_objective_in_words(view, test_view, outcome),
+        details=[*_fewer_slots_row(view, plan, outcome), *_trial_row(view, test_view)],
     )
 
-    best = min(baselines, key=lambda each: each.figure or 0)
+    # EPLB is not advised if the user has extended the model, as it ignores the added constraints.
+    best = min(baselines, key=lambda baseline: baseline.figure or 0)
     if best.is_advised and not outcome.options.get(EXTENDED):
         decision = f"Use {best.name} instead of this plan"
-        return replace(parts, decision=decision, reason="it balances the held-out steps better")
+        return replace(headline, decision=decision, reason="it balances the held-out steps better")
 
-    quoted = next((each for each in baselines if each.name == parts.against), best)
+    # The first sentence quotes the baseline named in `against`, or else the best one.
+    quoted = next((baseline for baseline in baselines if baseline.name == headline.against), best)
     if quoted.exempt:
-        return replace(parts, gain=f"{parts.gain}, which violates your limits")
-    return parts
+        return replace(headline, gain=f"{headline.gain}, which violates your limits")
+    return headline
+
+
+def _objective_in_words(view: View, test_view: View, outcome: Outcome) -> str:
+    """Return the name of the objective, for the sentence that gives its lower bound."""
+    if outcome.objective == "activated_experts":
+        words = "peak of active experts"
+    elif outcome.objective == "load" and view.profile.step_count > 1:
+        words = "peak of the summed load"
+    else:
+        words = "peak load"
+
+    if view.price:
+        words += " plus the price of moves"
+    if test_view.evaluation is not None:
+        words += " over all recorded steps"
+    return words
 
 
 def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator[Baseline]:
-    earlier, own, own_shares = scored_placement(view, plan)
-    routing = earlier.evaluation or view.profile
-    peaks = layer_costs if outcome.objective == "activated_experts" else peaks_by_step
-    own_peaks = peaks(view, routing, own, own_shares)
-    is_held_out = earlier.evaluation is not None
+    """Yield each baseline with its figures, its violations, and whether it ties or wins."""
+    test_view, plan_placed, plan_shares = scored_placement(view, plan)
+    routing = test_view.evaluation or view.profile
+    is_held_out = test_view.evaluation is not None
 
-    for rival in rivals(view, earlier, outcome.method):
+    # Peaks have the shape [layer] for active experts, and otherwise [layer, step].
+    peaks_of = layer_costs if outcome.objective == "activated_experts" else peaks_by_step
+    plan_peaks = peaks_of(view, routing, plan_placed, plan_shares)
+
+    for rival in rivals(view, test_view, outcome.method):
         baseline, placed, shares = rival
-        other = peaks(view, routing, placed, shares)
-        is_tie = is_held_out and is_within_noise(own_peaks, other)
-        is_tested = is_held_out and routing.step_count > 1 and not is_tie
-        is_better = is_tested and bool(other.sum() < own_peaks.sum())
 
-        violations = constraint_violations(view, placed)
-        violated = [each for each in violations if view.fields._is_written(each.constraint)]
+        # A baseline wins only if it is better beyond the noise, on several held-out steps.
+        rival_peaks = peaks_of(view, routing, placed, shares)
+        is_tie = is_held_out and is_within_noise(plan_peaks, rival_peaks)
+        is_significant = is_held_out and routing.step_count > 1 and not is_tie
+        beats_plan = is_significant and bool(rival_peaks.sum() < plan_peaks.sum())
+
+        # Only limits that the user wrote count against a baseline, and default limits do not.
+        violations = [
+            violation
+            for violation in constraint_violations(view, placed)
+            if view.fields._is_written(violation.constraint)
+        ]
         notes = _eplb_notes(view, rival)
-        if violated:
-            notes.append("violates " + joined([f"`{each.constraint}`" for each in violated]))
+        if violations:
+            constraints = [f"`{violation.constraint}`" for violation in violations]
+            notes.append("violates " + joined(constraints))
 
-        scores = [score(name, earlier, placed, shares) for name in figure_names(outcome)]
+        # The peaks leave out the price of moves, so with a price they cannot show that EPLB wins.
+        is_eplb = baseline.method == "eplb"
+        is_advised = beats_plan and is_eplb and not violations and not view.price
+
+        figures = [score(name, test_view, placed, shares) for name in figure_names(outcome)]
         yield replace(
             baseline,
             short=baseline.short or baseline.name,
             note="; ".join(notes),
-            value=float(other.sum()) if scores_objective(view, earlier) else None,
-            figure=scores[0],
-            second=scores[-1],
-            exempt=[each.code for each in violated],
+            value=float(rival_peaks.sum()) if peaks_sum_to_objective(view, test_view) else None,
+            figure=figures[0],
+            second=figures[-1],
+            exempt=[violation.code for violation in violations],
             is_tie=is_tie,
-            is_advised=is_better and baseline.method == "eplb" and not (violated or view.price),
+            is_advised=is_advised,
         )
 
 
 def _eplb_notes(view: View, rival: Rival) -> list[str]:
+    """Return the notes for an EPLB baseline's row of the table; other baselines have none."""
     if rival.baseline.method in (CURRENT.method, CONTIGUOUS.method):
         return []
 
@@ -124,32 +166,37 @@ def _eplb_notes(view: View, rival: Rival) -> list[str]:
     return notes
 
 
-def _single_step_remark(view: View, earlier: View, outcome: Outcome) -> str:
-    """Return the gain on all steps if only one is held out."""
-    if view.trial is None or earlier.evaluation is None or earlier.evaluation.step_count > 1:
+def _single_step_remark(view: View, test_view: View, outcome: Outcome) -> str:
+    """Return the gain over EPLB on all steps if the trial has only one held-out step."""
+    if view.trial is None or test_view.evaluation is None or test_view.evaluation.step_count > 1:
         return ""
-    # The trial lacks what may be a whole kind of traffic, and the plan does not.
-    _, placed, shares = engine_eplb(view)
-    change = versus(outcome.metrics["step_balance"], step_balance(view, placed, shares))
+
+    # That step may hold a kind of traffic that the saved plan has seen, but the trial plan has not.
+    eplb = engine_eplb(view)
+    eplb_balance = step_balance(view, eplb.placed, eplb.shares)
+    change = versus(outcome.metrics["step_balance"], eplb_balance)
     return f"One step is a noisy test. Over all recorded steps, the peak load is {change} EPLB's."
 
 
-def _trial(view: View, earlier: View) -> Iterator[tuple[str, str]]:
-    if view.trial is not None and earlier.evaluation is not None:
+def _trial_row(view: View, test_view: View) -> Iterator[tuple[str, str]]:
+    """Yield a (label, text) row if the table scores the trial plan instead of the saved one."""
+    if view.trial is not None and test_view.evaluation is not None:
         text = "The table scores a trial plan made without these steps. The saved plan uses all."
         yield "held-out steps", Aside(text)
 
 
-def _fewer_slots(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
-    """Yield a layer's time with the fewest slots, if it is shorter."""
-    slots = -(-view.experts // view.gpus)
-    if slots >= view.slots or "layer_time" not in outcome.metrics or outcome.method == "eplb":
+def _fewer_slots_row(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
+    """Yield a (label, text) row if EPLB without spare slots would be faster than the plan."""
+    min_slots = math.ceil(view.experts / view.gpus)
+    if min_slots >= view.slots or "layer_time" not in outcome.metrics or outcome.method == "eplb":
         return
 
-    earlier, own, shares = scored_placement(view, plan)
-    fewest = replace(earlier, slots=slots)
-    placed = eplb_placement(fewest, earlier.profile.loads)
-    seconds = score("layer_time", fewest, placed, shares_of(fewest, placed))
-    if seconds < (1 - NOTABLE_SAVING) * score("layer_time", earlier, own, shares):
-        time = f"Without spare slots a layer would take {readable(seconds, DURATION)}"
-        yield "faster", f"{time}, as each active replica is another read of weights."
+    test_view, plan_placed, plan_shares = scored_placement(view, plan)
+    minimal_view = replace(test_view, slots=min_slots)
+    placed = eplb_placement(minimal_view, test_view.profile.loads)
+    minimal_time = score("layer_time", minimal_view, placed, shares_of(minimal_view, placed))
+    plan_time = score("layer_time", test_view, plan_placed, plan_shares)
+
+    if minimal_time < (1 - NOTABLE_SAVING) * plan_time:
+        text = f"Without spare slots a layer would take {readable(minimal_time, DURATION)}"
+        yield "faster", f"{text}, as each active replica is another read of weights."

@@ -1,4 +1,12 @@
-"""The figures by which placements are compared: a layer's time, or its balance."""
+"""The figures by which placements are compared: a layer's time, or its load balance.
+
+A *figure* is a number that an answer shows and that a study ranks plans by. For load objectives,
+the deciding figure is the estimated time of an MoE layer if the instance has the data for it, and
+otherwise the balance. Both are measured on the steps (batches) that were held out from planning, if
+there are any. For traffic objectives, the figure is the objective itself.
+
+A *condition* is a setting that two plans must share for their figures to be comparable.
+"""
 
 from planner.models.base.performance import Condition, Figure
 from planner.models.base.readable import counted
@@ -8,65 +16,77 @@ from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.reporting.rivals import score, scored_placement
 from planner.solvers.headline import Figures, Outcome
 
-_WIDTH = "GPU counts are not comparable: attention and the KV cache are not modelled."
-_PASS = "A pass of fewer tokens takes less time because it does less work."
-_DEPTH = "The models differ in their number of MoE layers, so one layer's time does not rank them."
+# Why plans that differ in a condition are not comparable.
+_GPUS_DIFFER = "GPU counts are not comparable: attention and the KV cache are not modelled."
+_TOKENS_DIFFER = "A pass of fewer tokens takes less time because it does less work."
+_LAYERS_DIFFER = (
+    "The models differ in their number of MoE layers, so one layer's time does not rank them."
+)
+
 _FIGURES = {
     "layer_time": ("MoE layer time", "s"),
     "max_to_mean": ("max/mean load", "1"),
     "peak_activation": ("peak GPU activation", "1"),
 }
-"""The label and the unit of each figure of a balanced placement."""
+"""The label and the unit of each figure for load objectives; the unit `1` marks a pure number."""
 _HEADINGS = {"layer_time": "time per MoE layer", "peak_activation": "peak active experts"}
 
 
 def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Figures:
-    """Return a layer's time, or else max/mean load, on held-out steps where there are any."""
+    """Return the plan's figures, the deciding one first, and the conditions for comparing them."""
     view = instance.view
-    short = counted(outcome.metrics["redundant_experts"], "replica")
+    summary = counted(outcome.metrics["redundant_experts"], "replica")
     if view.current is not None:
-        short += f", {counted(outcome.metrics['moves'], 'move')}"
-    conditions = [Condition(name="gpus", value=view.gpus, reason=_WIDTH)]
+        summary += f", {counted(outcome.metrics['moves'], 'move')}"
+
+    conditions = [Condition(name="gpus", value=view.gpus, reason=_GPUS_DIFFER)]
     if not instance.balances:
         names = [outcome.objective, "memory_per_gpu"]
-        return Figures(plan=short, figures=names, conditions=conditions)
+        return Figures(plan=summary, figures=names, conditions=conditions)
 
-    earlier, placed, shares = scored_placement(view, plan)
-    found = []
+    test_view, placed, shares = scored_placement(view, plan)
+    measured = []
     for name in figure_names(outcome):
         label, unit = _FIGURES[name]
-        value = score(name, earlier, placed, shares)
+        value = score(name, test_view, placed, shares)
         decimals = 2 if unit == "1" else None
-        found.append(Figure(name=name, label=label, value=value, unit=unit, decimals=decimals))
+        measured.append(Figure(name=name, label=label, value=value, unit=unit, decimals=decimals))
 
     is_timed = "layer_time" in outcome.metrics
     if is_timed:
         tokens = instance.workload.tokens_per_pass or 0
-        conditions.append(Condition(name="tokens_per_pass", value=tokens, reason=_PASS))
-        conditions.append(Condition(name="layers", value=view.layers, reason=_DEPTH))
+        conditions.append(Condition(name="tokens_per_pass", value=tokens, reason=_TOKENS_DIFFER))
+        conditions.append(Condition(name="layers", value=view.layers, reason=_LAYERS_DIFFER))
 
-    def in_figure(objective: float) -> float:
-        return (found[0].value or 0) * objective / outcome.value
+    # If the deciding figure is proportional to the objective, a bound can be shown in its unit.
+    def objective_to_figure(objective: float) -> float:
+        return (measured[0].value or 0) * objective / outcome.value
 
-    is_proportional = not is_timed and outcome.value > 0 and scores_objective(view, earlier)
+    is_proportional = not is_timed and outcome.value > 0 and peaks_sum_to_objective(view, test_view)
     return Figures(
-        plan=short,
-        figures=[*found, "memory_per_gpu"],
-        convert=in_figure if is_proportional else None,
-        second=found[1].name if is_timed else None,
+        plan=summary,
+        figures=[*measured, "memory_per_gpu"],
+        convert=objective_to_figure if is_proportional else None,
+        second=measured[1].name if is_timed else None,
         headings=_HEADINGS,
         conditions=conditions,
     )
 
 
 def figure_names(outcome: Outcome) -> list[str]:
-    """Return the figures of a balanced placement, the deciding one first."""
+    """Return the names of the figures for a load objective, the deciding one first."""
     balance = "peak_activation" if outcome.objective == "activated_experts" else "max_to_mean"
-    return ["layer_time", balance] if "layer_time" in outcome.metrics else [balance]
+    if "layer_time" in outcome.metrics:
+        return ["layer_time", balance]
+    return [balance]
 
 
-def scores_objective(view: View, earlier: View) -> bool:
-    """Return whether the peaks on which placements are compared sum to the objective."""
-    if earlier.evaluation is not None or view.price:
+def peaks_sum_to_objective(view: View, test_view: View) -> bool:
+    """Return whether the per-step peak loads that are compared add up to the objective.
+
+    They do not if they come from the held-out steps of `test_view`, if the objective includes a
+    price on moves, or if the objective does not take a peak in each step.
+    """
+    if test_view.evaluation is not None or view.price:
         return False
     return view.sums_steps or view.profile.step_count == 1

@@ -1,4 +1,10 @@
-"""The headline of a placement: its objective's comparison, with memory, moves and exports."""
+"""The headline of an expert placement: the decision, its gain, and the rows below them.
+
+`balance.py` or `traffic.py` compares the plan with its baselines, depending on the objective. This
+module adds what all objectives share: (label, text) rows on replicas and on the weights to copy, a
+warning if the experts do not fit in memory, and the export formats to offer. A text that is wrapped
+in `Aside` is left out of short answers.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -23,13 +29,18 @@ _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
 
 
 def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Headline:
-    """Return the placement, with its gain on held-out tokens where there are any."""
+    """Return the parts of the answer for a feasible plan."""
     view = instance.view
-    parts = (balance_headline if instance.balances else traffic_headline)(view, plan, outcome)
-    overview = list(_overview(view, plan, outcome))
-    details = [*_moves(view, outcome), *parts.details]
+    if instance.balances:
+        parts = balance_headline(view, plan, outcome)
+    else:
+        parts = traffic_headline(view, plan, outcome)
+
+    overview = list(_overview_rows(view, plan, outcome))
+    details = [*_migration_rows(view, outcome), *parts.details]
     parts = replace(parts, overview=overview, details=details)
 
+    # `topology.gpu_memory` is not a constraint, so a feasible plan may exceed it.
     memory = outcome.metrics.get("memory_per_gpu")
     if missing_memory(view, memory) is not None:
         return replace(
@@ -42,40 +53,55 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
 
     if instance.workload.is_synthetic:
         parts = replace(parts, remark=f"{parts.remark} {_SYNTHETIC}".strip())
+
+    # Offer the exports for the runtime that the plan assumes.
     if instance.runtime_model == "context_coherent" and not view.fills_slots:
         return replace(parts, exports=["exflow"])
-    if refusal := sglang_refusal(view):
+    refusal = sglang_refusal(view)
+    if refusal:
         details.append(("engines", refusal))
     return replace(parts, details=details, exports=["sglang", "eplb"])
 
 
-def _overview(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
-    held = f"up to {counted(outcome.metrics['experts_per_gpu'], 'expert')} over all layers"
-    size = outcome.metrics.get("memory_per_gpu")
-    yield "per GPU", f"{held}, in {readable(size, SIZE)}" if size else held
+def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
+    """Yield the rows that summarise a plan whose table is too long to show."""
+    metrics = outcome.metrics
+    per_gpu = f"up to {counted(metrics['experts_per_gpu'], 'expert')} over all layers"
+    memory = metrics.get("memory_per_gpu")
+    if memory:
+        per_gpu += f", in {readable(memory, SIZE)}"
+    yield "per GPU", per_gpu
 
+    # [layer, expert]: the copies of each expert beyond its first.
     replicas = by_expert(plan.by_gpu(view), view.experts) - 1
-    if replicated := np.count_nonzero(replicas):
+    replicated = np.count_nonzero(replicas)
+    if replicated:
         yield "replicated", f"{replicated:,} of the {replicas.size:,} experts of all layers"
     if replicas.max() > 1:
         layer, expert = divmod(int(replicas.argmax()), view.experts)
-        most = f"Expert {expert} of MoE layer {layer} has the most replicas: {replicas.max()}."
-        yield "", Aside(most)
+        text = f"Expert {expert} of MoE layer {layer} has the most replicas: {replicas.max()}."
+        yield "", Aside(text)
 
+    # With the all-to-all library DeepEP, SGLang sends each token to the nearest replica. Point
+    # this out if it would worsen the balance, unless the model is known not to run that way.
     family = family_of(view.model.name)
     if family and not (family.sglang == "replicas" and family.has_deepep):
         return
-    if outcome.metrics.get("peak_to_average_sglang", 0) > outcome.metrics["peak_to_average"] + TIE:
+    if metrics.get("peak_to_average_sglang", 0) > metrics["peak_to_average"] + TIE:
         yield "with DeepEP", "SGLang uses the nearest replica; `--set split=nearest` plans for that"
 
 
-def _moves(view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:
+def _migration_rows(view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:
+    """Yield the cost of the moves, each of which copies an expert's weights to a GPU."""
     metrics = outcome.metrics
-    if size := metrics.get("migration_size"):
+    size = metrics.get("migration_size")
+    if size:
         text = f"{readable(size, SIZE)} of weights"
-        if pause := metrics.get("migration_pause"):
+        pause = metrics.get("migration_pause")
+        if pause:
             text += f", a pause of {readable(pause, DURATION)}"
         yield "to copy", text
+
     if view.price and metrics["moves"]:
-        price = view.price * metrics["moves"]
-        yield "price", Aside(f"The moves add {price:,.6g} to the objective.")
+        total_price = view.price * metrics["moves"]
+        yield "price", Aside(f"The moves add {total_price:,.6g} to the objective.")

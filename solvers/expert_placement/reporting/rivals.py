@@ -1,4 +1,17 @@
-"""The placements that are used without a planner, and their scores on held-out steps."""
+"""The baseline placements that a plan is compared with, and their scores on held-out steps.
+
+The baselines are the current placement, the *contiguous* one (experts in index order), and EPLB,
+DeepSeek's Expert Parallelism Load Balancer. Hierarchical EPLB keeps each group of experts on one
+node, and global EPLB does not.
+
+A *step* is a batch or time window of the recorded routing. For a fair test, the plan and EPLB are
+both made from the earlier steps, and scored on the last ones, which are *held out*. `test_view` is
+the view of the instance with that division: `profile` has the earlier steps, and `evaluation` the
+held-out ones, or `None` if there are none.
+
+A placement is an array [L, G, c] of expert ids, for L layers, G GPUs and c slots per GPU. Its
+`shares` give each slot's share of its expert's tokens; `None` means that replicas split evenly.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -26,31 +39,44 @@ CURRENT = Baseline(name="the current placement", method="in_force")
 
 
 class Rival(NamedTuple):
-    """A baseline with its placement [L, G, c]; without `shares`, replicas split evenly."""
+    """A baseline with its placement and token shares."""
 
     baseline: Baseline
     placed: IntArray
     shares: FloatArray | None
 
 
-def rivals(view: View, earlier: View, method: str) -> Iterator[Rival]:
-    """Yield the baselines of a balanced plan by `method`; EPLB plans on the view `earlier`."""
-    if (current := view.current) is not None and view.held.any(axis=1).all():
+class ScoredPlacement(NamedTuple):
+    """The placement that stands for a plan in comparisons, with its test view and token shares."""
+
+    view: View
+    placed: IntArray
+    shares: FloatArray | None
+
+
+def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
+    """Yield the baselines for a load objective; `method` is the method that made the plan."""
+    # The current placement is a baseline only if every expert still has a replica in it.
+    current = view.current
+    if current is not None and view.held.any(axis=1).all():
         yield Rival(replace(CURRENT, short="current"), current, shares_of(view, current))
+
+    # EPLB is not compared with itself.
     if method == "eplb":
         placed = contiguous(view)
         yield Rival(CONTIGUOUS, placed, shares_of(view, placed))
         return
 
-    yield engine_eplb(earlier)
+    yield engine_eplb(test_view)
+
+    # If the engine's EPLB keeps groups on nodes but the plan need not, give EPLB that freedom too.
     if view.node_groups and not view.groups and view.fields.split != "by_rank":
-        # The plan spreads groups over nodes, so EPLB is also given that freedom.
-        placed = eplb_placement(earlier, earlier.profile.loads)
+        placed = eplb_placement(test_view, test_view.profile.loads)
         yield Rival(Baseline(name="global EPLB"), placed, None)
 
 
 def engine_eplb(view: View) -> Rival:
-    """Return the EPLB that the engine would run."""
+    """Return the placement that the serving engine's own EPLB would make from `view.profile`."""
     # vLLM-Ascend's EPLB ignores groups, and its maps are dispatched by rank. SGLang and vLLM keep
     # groups on nodes where they can, and split the tokens of their own maps evenly.
     is_ascend = view.fields.split == "by_rank"
@@ -62,55 +88,72 @@ def engine_eplb(view: View) -> Rival:
 
 
 def baseline_placement(
-    view: View, earlier: View, method: str, practice: Practice
+    view: View, test_view: View, method: str, practice: Practice
 ) -> tuple[IntArray, FloatArray | None]:
-    """Return the placement [L, G, c] and the shares behind a baseline of a plan by `method`.
+    """Rebuild the placement and the shares of a baseline, from its record `practice` in a result.
 
-    `earlier` is the view of `scored_placement`.
+    `method` is the method that made the plan.
     """
     if view.fields.balances:
-        found = rivals(view, earlier, method)
-        return next((placed, shares) for x, placed, shares in found if x.method == practice.method)
+        candidates = rivals(view, test_view, method)
+        rival = next(rival for rival in candidates if rival.baseline.method == practice.method)
+        return rival.placed, rival.shares
+
     placed = contiguous(view) if view.current is None else view.current
     return placed, shares_of(view, placed)
 
 
-def scored_placement(view: View, plan: Placement) -> tuple[View, IntArray, FloatArray | None]:
-    """Return the view that holds steps out, with the placement and shares that were made for it."""
-    earlier, scored = scored_pair(view, plan) or (view, plan)
-    placed = scored.by_gpu(view)
-    return earlier, placed, shares_of(view, placed, scored.shares)
+def scored_placement(view: View, plan: Placement) -> ScoredPlacement:
+    """Return the test view, with a placement that was made without its held-out steps.
+
+    A `step_load` plan is made from all steps, so it carries a second, trial placement for this
+    purpose. If no steps are held out, return `view` and the plan's own placement.
+    """
+    test_view, test_plan = scored_pair(view, plan) or (view, plan)
+    placed = test_plan.by_gpu(view)
+    return ScoredPlacement(test_view, placed, shares_of(view, placed, test_plan.shares))
 
 
 def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) -> float:
-    """Return a figure of a placement by its name, on the view's held-out steps if it has any."""
+    """Return a figure of a placement, on the view's held-out steps if it has any.
+
+    `name` is `layer_time` (seconds), `peak_activation` (active experts on the busiest GPU, summed
+    over the layers), or `max_to_mean` (peak over mean load, both summed over layers and steps).
+    """
     routing = view.evaluation or view.profile
     if name == "layer_time":
         return layer_times(view, routing, placed, shares).mean
     if name == "peak_activation":
         return float(layer_costs(view, routing, placed, shares).sum())
-    mean = routing.loads.sum() / view.speed.sum() or 1.0
-    return float(peaks_by_step(view, routing, placed, shares).sum() / mean)
+
+    mean_load = routing.loads.sum() / view.speed.sum()
+    peak_load = peaks_by_step(view, routing, placed, shares).sum()
+    return float(peak_load / (mean_load or 1.0))
 
 
-def is_within_noise(own: FloatArray, other: FloatArray) -> bool:
-    """Return whether the sums of peaks [L, T] or [L] differ by at most `TIE`, or by noise.
+def is_within_noise(plan_peaks: FloatArray, rival_peaks: FloatArray) -> bool:
+    """Return whether two sums of peak loads differ by at most `TIE`, or by sampling noise.
 
-    The noise is the 95 % interval of a paired t-test over the steps.
+    The peaks have the shape [L, steps], or [L], from which no noise can be estimated. The noise is
+    the 95 % interval of a paired t-test over the steps.
     """
-    difference = (own - other).reshape(len(own), -1)
-    steps = difference.shape[1]
+    difference = (plan_peaks - rival_peaks).reshape(len(plan_peaks), -1)
+    layers, steps = difference.shape
+
     noise = 0.0
     if steps > 1:
+        # With independent steps and layers, Var(total) = steps * sum of the layers' variances.
         variance = steps * difference.var(axis=1, ddof=1).sum()
-        noise = _standard_errors(len(difference) * (steps - 1)) * np.sqrt(variance)
-    return bool(abs(difference.sum()) <= max(TIE * other.sum(), noise))
+        noise = _critical_t_value(layers * (steps - 1)) * np.sqrt(variance)
+
+    return bool(abs(difference.sum()) <= max(TIE * rival_peaks.sum(), noise))
 
 
-def _standard_errors(degrees_of_freedom: int) -> float:
-    """Return the half-width of a 95 % interval: 2, or more if few samples estimate the variance."""
+def _critical_t_value(degrees_of_freedom: int) -> float:
+    """Return the half-width of a 95 % interval in standard errors, by Student's t distribution."""
     if degrees_of_freedom >= MANY_SAMPLES:
         return 2.0
+
     from scipy.special import stdtrit
 
     return float(stdtrit(degrees_of_freedom, 0.975))

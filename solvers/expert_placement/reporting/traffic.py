@@ -1,4 +1,12 @@
-"""The headline of a plan for traffic, against the contiguous or the current placement."""
+"""The headline for traffic objectives: the plan against the contiguous or the current placement.
+
+The objectives `affinity`, `max_link`, `fan_out` and `distance` count tokens that travel between
+GPUs. The baseline is the current placement if one is given, and otherwise the *contiguous* one,
+which has the experts in index order. The table compares on the tokens that the plan was made for.
+A remark adds the gain on the tokens that were held out from planning.
+
+A *trace* [tokens, layers, k] lists the k experts that each token visits in each layer.
+"""
 
 from dataclasses import replace
 from itertools import pairwise
@@ -15,51 +23,70 @@ from planner.solvers.expert_placement.reporting.wording import COMPARATIVES, dec
 from planner.solvers.headline import Headline, Outcome
 
 MAX_CELLS = 5_000_000
-"""Entries of the trace, or of the traffic between GPUs, up to which the baseline is evaluated."""
+"""Largest trace or traffic table for which the baseline is evaluated, as that must be quick."""
 
 
 def traffic_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
-    """Return the parts of a plan for traffic, compared on the tokens that it was planned on."""
-    metrics, trace = outcome.metrics, view.profile.trace
+    """Return the headline of a plan that minimises traffic."""
     in_order = Placement(experts=contiguous(view).reshape(view.layers, -1))
     baseline = replace(CONTIGUOUS, plan=lambda: in_order) if view.current is None else CURRENT
-    cells = max(view.layers * view.gpus * view.width, 0 if trace is None else trace.size)
 
-    remark = ""
-    ratio = metrics.get("evaluation_to_contiguous")
-    if ratio is not None and outcome.method != CONTIGUOUS.method:
-        remark = f"On held-out tokens, the cost is {versus(ratio, 1)} that of {CONTIGUOUS.name}."
-    counts_pairs = outcome.objective in ("affinity", "max_link")
-    is_top_k = trace is not None and min(trace.shape[1:]) > 1
-    if counts_pairs and is_top_k and view.fields.workload.pairs != "all":
-        remark = _top_k_remark(view, plan, in_order)
+    trace = view.profile.trace
+    trace_cells = 0 if trace is None else trace.size
+    traffic_cells = view.layers * view.gpus * view.width
+    is_too_large = max(traffic_cells, trace_cells) > MAX_CELLS
 
+    metrics = outcome.metrics
     details = [
         ("balance", f"max/mean load of {metrics['peak_to_average']:.2f}, averaged over the layers")
     ]
-    if (hops := metrics.get("hops_per_token")) is not None:
+    hops = metrics.get("hops_per_token")
+    if hops is not None:
         details.append(("hops", Aside(f"{hops:.3g} per token, weighted by distance as in ExFlow")))
+
+    remark = _remark(view, plan, in_order, outcome)
     return Headline(
         decision=decision_of(view, outcome),
-        baselines=[baseline] if cells <= MAX_CELLS else [],
-        is_too_large=cells > MAX_CELLS,
+        baselines=[] if is_too_large else [baseline],
+        is_too_large=is_too_large,
         comparative=COMPARATIVES[outcome.objective],
         remark=remark,
         details=details,
     )
 
 
+def _remark(view: View, plan: Placement, in_order: Placement, outcome: Outcome) -> str:
+    """Return a sentence on how the gain carries over to traffic that was not planned for."""
+    # Unless `workload.pairs` is `all`, objectives on pairs of experts see one expert of k.
+    trace = view.profile.trace
+    if outcome.objective in ("affinity", "max_link") and trace is not None:
+        _, layers, top_k = trace.shape
+        if layers > 1 and top_k > 1 and view.fields.workload.pairs != "all":
+            return _top_k_remark(view, plan, in_order)
+
+    ratio = outcome.metrics.get("evaluation_to_contiguous")
+    if ratio is not None and outcome.method != CONTIGUOUS.method:
+        return f"On held-out tokens, the cost is {versus(ratio, 1)} that of {CONTIGUOUS.name}."
+    return ""
+
+
 def _top_k_remark(view: View, plan: Placement, in_order: Placement) -> str:
-    """Return the gain in the traffic from a token's first expert to all of the next layer."""
+    """Return the gain over `in_order` if a token goes from its first expert to all k next ones."""
     routing = view.evaluation or view.profile
-    layers = routing.records.swapaxes(0, 1)
-    counts = [pair_counts(one[:, :1], other, view.experts) for one, other in pairwise(layers)]
-    routing = replace(routing, given_transitions=np.array(counts))
-    own, base = (layer_costs(view, routing, p.by_gpu(view)).sum() for p in (plan, in_order))
+    by_layer = routing.records.swapaxes(0, 1)  # [layers, tokens, k]
+    top_k = by_layer.shape[2]
+
+    transitions = [
+        pair_counts(this_layer[:, :1], next_layer, view.experts)
+        for this_layer, next_layer in pairwise(by_layer)
+    ]
+    routing = replace(routing, given_transitions=np.array(transitions))
+    plan_cost = layer_costs(view, routing, plan.by_gpu(view)).sum()
+    contiguous_cost = layer_costs(view, routing, in_order.by_gpu(view)).sum()
 
     token = "each held-out token" if view.evaluation else "each token"
     return (
-        f"The table counts only a token's first expert. For all {layers.shape[2]} experts of "
-        f"{token}, the cost is {versus(own, base)} that of {CONTIGUOUS.name}; "
+        f"The table counts only a token's first expert. For all {top_k} experts of "
+        f"{token}, the cost is {versus(plan_cost, contiguous_cost)} that of {CONTIGUOUS.name}; "
         "`workload.pairs: all` plans for them."
     )

@@ -15,24 +15,37 @@ COMPARATIVES = {
 }
 """The words for a gain and a loss, by the figure that is compared."""
 
+LEVEL_TOLERANCE = 0.001
+"""Relative difference up to which two values are described as level."""
+
 
 def decision_of(view: View, outcome: Outcome) -> str:
-    """Return what to place where, and with how many moves."""
+    """Return the decision, such as `Place 8 experts and 4 replicas per layer on 4 GPUs`."""
     experts = counted(view.experts, "expert")
-    if replicas := outcome.metrics["redundant_experts"]:
+    replicas = outcome.metrics["redundant_experts"]
+    if replicas:
         experts += f" and {counted(replicas, 'replica')}"
     decision = f"Place {experts} per layer on {counted(view.gpus, 'GPU')}"
 
     if view.current is None:
         return decision
-    if moves := outcome.metrics["moves"]:
+
+    # A move copies an expert to a GPU that does not hold it in the current placement.
+    moves = outcome.metrics["moves"]
+    if moves:
         return f"{decision}, with {counted(moves, 'move')}"
     return "Leave every expert where it is"
 
 
-def versus(own: float, other: float) -> str:
-    """Return `12 % lower than`, `0.4 % higher than` or, within 0.1 %, `level with`."""
-    if abs(own - other) <= 0.001 * other:
+def versus(value: float, reference: float) -> str:
+    """Return `12 % lower than`, `0.4 % higher than` or `level with`."""
+    if abs(value - reference) <= LEVEL_TOLERANCE * reference:
         return "level with"
-    percent = f"{float(f'{100 * abs(own / other - 1):.2g}'):g} % " if other else ""
-    return f"{percent}{'lower' if own < other else 'higher'} than"
+
+    direction = "lower" if value < reference else "higher"
+    if not reference:
+        return f"{direction} than"
+
+    # Round to two digits, and format again so that 120 is not printed as 1.2e+02.
+    percent = float(f"{100 * abs(value / reference - 1):.2g}")
+    return f"{percent:g} % {direction} than"
