@@ -107,7 +107,7 @@ def weighted_steps(windows: list[FloatArray]) -> Prediction:
 
 def _window_weights(decay: float, count: int) -> FloatArray:
     """Return the weights 1, decay, decay^2, ... of `count` windows."""
-    return np.cumprod(np.array([1.0] + [decay] * (count - 1), dtype=np.float64))
+    return np.cumprod([1.0] + [decay] * (count - 1), dtype=np.float64)
 
 
 def _backtest_error(mixes: FloatArray, tokens: FloatArray, decay: float) -> float:

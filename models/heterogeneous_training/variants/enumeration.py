@@ -98,7 +98,7 @@ def optimum(instance: HeterogeneousTraining) -> float | None:
     else:
         candidates = _pipeline_plans(instance.view)
 
-    plans = list(islice(candidates, MAX_PLANS + 1))
+    plans: list[PipelinePlan | GridPlan] = list(islice(candidates, MAX_PLANS + 1))
     if len(plans) > MAX_PLANS:
         return None
 
