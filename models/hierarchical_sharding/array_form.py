@@ -1,4 +1,15 @@
-"""Uniform sharding plans as rows of integers, evaluated with the cost tables of `costs/`."""
+"""Uniform sharding plans as rows of integers, evaluated with the cost tables of `costs/`.
+
+A uniform plan shards all layers alike. Its row has two parts:
+
+1. The degrees: for each of `STATES` and each level of the cluster, the number of shards.
+2. The options: `keep` (1 if gathered parameters stay in memory for the backward pass), the index
+   of the schedule, and the bit width of each collective that has a choice.
+
+Below, p, q, g and o are the degrees of the parameters, their secondary copy (hpZ), the gradients
+and the optimizer state. A row is well formed if, at every level, q divides p, p divides g,
+g divides o, and o divides the fanout.
+"""
 
 import numpy as np
 
@@ -17,6 +28,8 @@ from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE
 
 STATES = ("parameters", "secondary", "gradients", "optimizer")
+_KEEP_COLUMN = 0
+"""Position of `keep` among the options."""
 
 
 class ShardingDegrees(ArrayForm):
@@ -25,68 +38,105 @@ class ShardingDegrees(ArrayForm):
     is_integer = True
 
     def __init__(self, instance: HierarchicalSharding) -> None:
-        self._view = view = instance.view
+        view = instance.view
         if not has_uniform_plans(view):
             raise CapabilityError(f"an array gives all layers one sharding, but {NO_UNIFORM}")
-        self._tables, self._families = costs.CostTables(view), plan_families(view)
+        self._view = view
+        self._tables = costs.CostTables(view)
+        self._families = plan_families(view)
+
+        # The allowed values of each option, in the order of their columns.
         self._quantised = [name for name in COLLECTIVES if len(view.bits(name)) > 1]
         self._options = {"keep": (0, 1), "schedule": tuple(range(len(view.schedules)))}
         self._options |= {f"bits.{name}": view.bits(name) for name in self._quantised}
-        degrees = [f"{state}.{level}" for state in STATES for level in view.machine.names]
-        self.axes = {"choice": [*degrees, *self._options]}
-        self.work_size = len(COLLECTIVES) * len(degrees)
-        schedules = "; ".join(f"{index}: {each.name}" for index, each in enumerate(view.schedules))
+
+        degree_names = [f"{state}.{level}" for state in STATES for level in view.machine.names]
+        self.axes = {"choice": [*degree_names, *self._options]}
+        self.work_size = len(COLLECTIVES) * len(degree_names)
+
+        schedules = "; ".join(
+            f"{index}: {schedule.name}" for index, schedule in enumerate(view.schedules)
+        )
         self.quantity = f"shards by state and level, then {', '.join(self._options)}"
         self.quantity += f" (schedule {schedules})"
 
     def score(self, plans: IntArray) -> Scores:
-        """Evaluate the plans in batches that differ only in their degrees."""
-        vectors, (degrees, options) = self._tables.vectors, self._split(plans)
-        p, q, g, o = degrees.swapaxes(0, 1)
-        is_chain = ~np.any([p % q, g % p, o % g, vectors.fanout % o], axis=(0, 2))
-        may_keep = (p > 1).any(axis=1) & (p == q).all(axis=1)
-        valid = np.flatnonzero(is_chain & (may_keep | (options[:, 0] == 0)))
-        value, feasible = np.full(len(plans), np.nan), np.zeros(len(plans), dtype=bool)
-        _, first, group = np.unique(options[valid], axis=0, return_index=True, return_inverse=True)
-        for index, row in enumerate(valid[first]):
-            rows, shared = valid[group == index], self.plan(plans[row])
-            batch = batch_of(vectors, *(vectors.indices(state[rows]) for state in (p, q, g, o)))
-            durations = self._tables.durations(batch, shared.sharding.keep, shared.sharding.bits)
-            schedule = self._view.schedules[shared.schedule]
-            value[rows] = costs.objective_time(self._view, schedule, durations)
-            feasible[rows] = self._is_feasible(batch, degrees[rows], shared)
-        return Scores(value, feasible)
+        """Return each row's objective in seconds and its feasibility; NaN for a malformed row."""
+        vectors = self._tables.vectors
+        degrees, options = self._split(plans)
+        p, q, g, o = degrees.swapaxes(0, 1)  # Each has the shape (plans, levels).
 
-    def _is_feasible(self, batch: PlanBatch, degrees: IntArray, shared: UniformPlan) -> BoolArray:
-        """Return which degrees some framework runs within memory, with the options of `shared`."""
-        view, keep = self._view, shared.sharding.keep
-        activations = view.schedules[shared.schedule].activations
+        remainders = [p % q, g % p, o % g, vectors.fanout % o]
+        is_divisible = ~np.any(remainders, axis=(0, 2))
+        # `keep` needs sharded parameters without a secondary copy.
+        may_keep = (p > 1).any(axis=1) & (p == q).all(axis=1)
+        has_valid_keep = may_keep | (options[:, _KEEP_COLUMN] == 0)
+        well_formed = np.flatnonzero(is_divisible & has_valid_keep)
+
+        # The cost tables take many degrees at once, but only one setting of the options.
+        _, first_of_group, group_of = np.unique(
+            options[well_formed], axis=0, return_index=True, return_inverse=True
+        )
+        seconds = np.full(len(plans), np.nan)
+        feasible = np.zeros(len(plans), dtype=bool)
+        for group, first_row in enumerate(well_formed[first_of_group]):
+            rows = well_formed[group_of == group]
+            example = self.plan(plans[first_row])
+            schedule = self._view.schedules[example.schedule]
+
+            batch = batch_of(vectors, *(vectors.indices(state[rows]) for state in (p, q, g, o)))
+            durations = self._tables.durations(batch, example.sharding.keep, example.sharding.bits)
+            seconds[rows] = costs.objective_time(self._view, schedule, durations)
+            feasible[rows] = self._is_feasible(batch, degrees[rows], example)
+        return Scores(seconds, feasible)
+
+    def _is_feasible(self, batch: PlanBatch, degrees: IntArray, example: UniformPlan) -> BoolArray:
+        """Return which plans some allowed framework runs within the memory limit.
+
+        `batch` and `degrees`, of shape (plans, states, levels), describe the same plans. They all
+        have the options of `example`.
+        """
+        view = self._view
+        keep = example.sharding.keep
+        activations = view.schedules[example.schedule].activations
+
         shards = list(degrees.prod(axis=2).T)
         used = costs.state_bytes(view, shards, keep) + costs.buffer_bytes(view, shards, keep)
         limit = np.inf if view.memory is None else view.memory * (1 + TIE)
-        free = limit - used - activations - view.reserve
-        active = active_collectives(self._tables.vectors, batch, keep)
+        headroom = limit - used - activations - view.reserve
+
+        # A family is the set of plans that one framework runs with one choice of bit widths.
+        is_active = active_collectives(self._tables.vectors, batch, keep)
         feasible = np.zeros(len(batch), dtype=bool)
         for family in self._families:
             rows = family.allowed_rows(batch, keep)
-            rows = rows[~feasible[rows] & ((free[rows] >= 0) | view.counts_frameworks)]
-            for name, bits in shared.sharding.bits:
+            rows = rows[~feasible[rows]]
+
+            # A bit width that the family lacks is harmless only if that collective never runs.
+            for name, bits in example.sharding.bits:
                 if bits not in family.costs.view.bits(name):
-                    rows = rows[~active[name][rows]]
-            if view.counts_frameworks:
+                    rows = rows[~is_active[name][rows]]
+
+            if view.counts_framework_memory:
                 # A framework runs few distinct shardings, however large the batch is.
                 distinct, position = np.unique(degrees[rows], axis=0, return_inverse=True)
-                extra = uniform_overheads(view, family.framework, distinct, keep, activations)
-                rows = rows[extra[position] <= free[rows]]
+                overhead = uniform_overheads(view, family.framework, distinct, keep, activations)
+                rows = rows[overhead[position] <= headroom[rows]]
+            else:
+                rows = rows[headroom[rows] >= 0]
             feasible[rows] = True
-        return np.asarray(feasible & (view.secondary | (batch.secondary == batch.parameters)))
+
+        is_copy_allowed = view.secondary | (batch.secondary == batch.parameters)
+        return np.asarray(feasible & is_copy_allowed)
 
     def plan(self, array: IntArray) -> UniformPlan:
         """Return the uniform plan of one row."""
-        degrees, (keep, schedule, *widths) = (x[0].tolist() for x in self._split(array[None]))
+        (degrees,), (options,) = self._split(array[None])
+        keep, schedule, *widths = options.tolist()
+
         bits = {name: self._view.bits(name)[0] for name in COLLECTIVES}
         bits.update(zip(self._quantised, widths, strict=True))
-        sharding = dict(zip(STATES, degrees, strict=True), keep=bool(keep), bits=bits)
+        sharding = dict(zip(STATES, degrees.tolist(), strict=True), keep=bool(keep), bits=bits)
         return UniformPlan.model_validate({"sharding": sharding, "schedule": schedule})
 
     def array(self, plan: ShardingPlan) -> IntArray:
@@ -94,10 +144,13 @@ class ShardingDegrees(ArrayForm):
         shares = shares_of(self._view, plan)
         if len({share.sharding for share in shares}) != 1:
             raise CapabilityError("an array gives all layers one sharding; use `evaluate`")
+
         sharding = shares[0].sharding
         degrees = [degree for state in STATES for degree in getattr(sharding, state)]
         widths = [getattr(sharding.bits, name) for name in self._quantised]
         row = np.array([*degrees, sharding.keep, plan.schedule, *widths])
+
+        # The plan matches the instance only if the row converts back into the same plan.
         has_length = len(row) == len(self.axes["choice"])
         if not has_length or set(shares_of(self._view, self.plan(row))) != set(shares):
             raise CapabilityError("the plan has other levels, layers or bits than the instance")
@@ -108,8 +161,10 @@ class ShardingDegrees(ArrayForm):
         degrees, options = np.hsplit(plans, [-len(self._options)])
         if not degrees.all():
             raise refuse("array-type", "a sharding degree is 0", "Write 1 to replicate.", "plans")
+
         for (name, allowed), column in zip(self._options.items(), options.T, strict=True):
-            if len(wrong := np.setdiff1d(column, allowed)):
+            wrong = np.setdiff1d(column, allowed)
+            if len(wrong):
                 fix = f"Use one of {list(allowed)}."
                 raise refuse("array-type", f"`{name}` is {wrong[0]}", fix, "plans")
         return degrees.reshape(len(plans), len(STATES), -1), options

@@ -1,7 +1,13 @@
 """Evaluator of one sharding plan: step time, memory per device, and violated constraints.
 
-Collective times come from counting bytes over explicit process groups (`evaluation/`). They are
-combined with the compute times of the plan's schedule according to `training.overlap`.
+Collective times come from counting bytes over explicit process groups (`evaluation/`). Every
+micro-batch all-gathers parameters (`forward`, `backward`) and reduce-scatters `gradients`. Once per
+step, `sync` reduces the gradients between replicas, and `update` all-gathers the new parameters.
+These times are combined with the compute times of the plan's schedule (its micro-batch size and
+recomputation) according to `training.overlap`.
+
+Every plan is evaluated as a list of shares. A `Share` is some layers of one class with their
+sharding.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,9 +31,9 @@ from planner.models.hierarchical_sharding.frameworks.overhead import beyond_rese
 from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
 from planner.models.hierarchical_sharding.hierarchy.divisors import as_batch, vectors_of
-from planner.models.hierarchical_sharding.input.training import Schedule
+from planner.models.hierarchical_sharding.input.training import Batch, Schedule
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
+from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, ShardingPlan, Share
 from planner.models.hierarchical_sharding.view import TIE, View
 
 VIOLATIONS = {
@@ -36,6 +42,10 @@ VIOLATIONS = {
         "120 GB of 80 GB",
     ),
 }
+
+
+_PER_MICROBATCH = ("forward", "backward", "gradients")
+_ONCE_PER_STEP = ("sync", "update")
 
 
 def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
@@ -51,19 +61,25 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
         return Evaluation(
             objectives=_objectives(view, None, None), metrics={}, violations=malformed
         )
+
     accumulator = CostAccumulator(view)
     layers = {layer.name: layer for layer in view.layers}
     for share in shares:
         accumulator.add(layers[share.layer], share.count, share.sharding)
-    schedule, costs = view.schedules[plan.schedule], accumulator.total
+    costs = accumulator.total
+    schedule = view.schedules[plan.schedule]
+
     memory = _memory_terms(view, schedule, costs)
-    if view.counts_frameworks:
-        least = min(overheads(view, shares, memory).values(), default=0.0)
-        memory["framework"] = beyond_reserve(view, least)
+    if view.counts_framework_memory:
+        # The user can choose the allowed framework that adds the least memory.
+        smallest_overhead = min(overheads(view, shares, memory).values(), default=0.0)
+        memory["framework"] = beyond_reserve(view, smallest_overhead)
     used = sum(memory.values())
+
     times = _times(view, schedule, costs, shares[0])
+    time = times[view.objective_name]
     violations = [*policy_violations(view, shares, costs), *_memory_violations(view, used)]
-    time = times["step_time" if view.is_step else "communication_time"]
+
     metrics: dict[str, Metric] = {
         **times,
         "memory": used,
@@ -76,18 +92,10 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
         "padded_parameters": costs.padding,
         **_bytes_per_level(view, schedule, costs),
     }
-    if (batch := instance.training.batch) is not None:
-        if view.is_step and time:
-            metrics["samples_per_second"] = batch.sequences * view.machine.devices / time
-        error = batch.expected_error
-        if batch.fsdp_error is not None and zero_stage(shares[0].sharding) >= 2:
-            error = batch.fsdp_error
-        metrics["expected_error"] = error if view.is_step else None
-        if view.is_step and error is not None:
-            likely = TimeRange.of(error).including(batch.slow_end or SLOWEST_UNTUNED)
-            if time:
-                likely = likely.at_least(_line_rate_seconds(view, schedule, costs) / time)
-            metrics |= likely.metrics()
+    batch = instance.training.batch
+    if batch is not None:
+        metrics |= _batch_metrics(view, batch, schedule, costs, shares[0].sharding, time)
+
     return Evaluation(
         objectives=_objectives(view, time, used),
         metrics=metrics,
@@ -133,39 +141,81 @@ def _memory_terms(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str,
 
 
 def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> dict[str, float]:
-    """Return seconds per optimizer step; `share` is any one of the plan's."""
-    vectors = vectors_of(next(x.fanout for x in view.layers if x.name == share.layer))
+    """Return the time metrics, in seconds per optimizer step.
+
+    Any `share` of the plan will do: the rules that read it apply only to uniform plans.
+    """
+    layer = next(layer for layer in view.layers if layer.name == share.layer)
+    vectors = vectors_of(layer.fanout)
     batch = as_batch(vectors, share.sharding)
     overlaps_update, margin = megatron_terms(view, vectors, batch, share.sharding.keep)
-    seconds, microbatches = costs.seconds, schedule.microbatches
+
+    seconds = costs.seconds
+    microbatches = schedule.microbatches
     compute = microbatches * (schedule.forward + schedule.backward)
-    repeated = {name: microbatches * seconds[name] for name in ("forward", "backward", "gradients")}
-    once = {name: seconds[name] for name in ("sync", "update")}
+    repeated = {name: microbatches * seconds[name] for name in _PER_MICROBATCH}
+    once = {name: seconds[name] for name in _ONCE_PER_STEP}
     communication = sum(repeated.values()) + sum(once.values())
+    during_backward = seconds["backward"] + seconds["gradients"]
+
     step = compute + communication
-    if (exposed := view.exposed) is not None:
-        if view.buckets and (stage := zero_stage(share.sharding)) < view.bucket_stages:
-            exposed = view.buckets.exposed[stage]
-        # Parameters that are gathered layer by layer can always be updated during the next pass.
+    if view.exposed is not None:
+        # `overlap: all`. The first forward pass also hides `update`, if parameters are gathered
+        # layer by layer or the framework overlaps it. The last backward pass also hides `sync`.
         update = seconds["update"] if seconds["forward"] or overlaps_update.item() else 0.0
-        reduction = seconds["backward"] + seconds["gradients"]
-        # The first forward pass also hides `update`, and the last backward pass `sync`.
-        apart = vectors.has_rings_apart(batch)
-        hidden = view.hidden(schedule.forward, microbatches, seconds["forward"], update, apart)
-        hidden += view.hidden(schedule.backward, microbatches, reduction, seconds["sync"], apart)
+        rings_apart = vectors.has_rings_apart(batch)
+        hidden = view.hidden_seconds(
+            schedule.forward, microbatches, seconds["forward"], update, rings_apart
+        )
+        hidden += view.hidden_seconds(
+            schedule.backward, microbatches, during_backward, seconds["sync"], rings_apart
+        )
+
+        # The fraction `exposed` of the hidden time still lengthens the step. The ZeRO stages that
+        # send gradient buckets have fractions of their own.
+        exposed = view.exposed
+        stage = zero_stage(share.sharding)
+        if view.buckets and stage < view.bucket_stages:
+            exposed = view.buckets.exposed[stage]
         step -= (1 - exposed) * hidden.item()
     elif view.overlap:
+        # `overlap: prefetch`. Each pass takes as long as its compute or its collectives.
         forward = max(schedule.forward, seconds["forward"])
-        backward = max(schedule.backward, seconds["backward"] + seconds["gradients"])
+        backward = max(schedule.backward, during_backward)
         step = microbatches * (forward + backward) + sum(once.values())
+
+    times = {"communication_time": communication, "compute_time": compute}
     optimizer = view.optimizer_time * costs.updated
-    return {
-        "communication_time": communication,
-        "compute_time": compute,
-        **({"optimizer_time": optimizer} if optimizer else {}),
-        "step_time": (step + optimizer) * (1 + margin.item()),
-        **{f"{name}_time": value for name, value in (repeated | once).items()},
-    }
+    if optimizer:
+        times["optimizer_time"] = optimizer
+    times["step_time"] = (step + optimizer) * (1 + margin.item())
+    return times | {f"{name}_time": value for name, value in (repeated | once).items()}
+
+
+def _batch_metrics(
+    view: View, batch: Batch, schedule: Schedule, costs: PlanCosts, sharding: Sharding, time: float
+) -> dict[str, Metric]:
+    """Return the throughput and the likely range of a step of `time` seconds."""
+    if not view.minimises_step_time:
+        return {"expected_error": None}
+
+    metrics: dict[str, Metric] = {}
+    if time:
+        metrics["samples_per_second"] = batch.sequences * view.machine.devices / time
+
+    error = batch.expected_error
+    if batch.fsdp_error is not None and zero_stage(sharding) >= 2:
+        error = batch.fsdp_error
+    metrics["expected_error"] = error
+    if error is None:
+        return metrics
+
+    # The range is relative to `time`. No run can be faster than the line rate of its links allows.
+    likely = TimeRange.of(error).including(batch.slow_end or SLOWEST_UNTUNED)
+    if time:
+        likely = likely.at_least(_line_rate_seconds(view, schedule, costs) / time)
+    metrics |= likely.metrics()
+    return metrics
 
 
 def _bytes_per_level(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str, Metric]:
@@ -177,10 +227,11 @@ def _bytes_per_level(view: View, schedule: Schedule, costs: PlanCosts) -> dict[s
     }
 
 
-def _per_step(schedule: Schedule, table: Mapping[str, FloatArray]) -> FloatArray:
-    """Return the bytes per level of all collectives of a step, from those of one call each."""
-    repeats = dict.fromkeys(("forward", "backward", "gradients"), schedule.microbatches)
-    return np.asarray(sum(repeats.get(name, 1) * row for name, row in table.items()), float)
+def _per_step(schedule: Schedule, level_bytes: Mapping[str, FloatArray]) -> FloatArray:
+    """Return the bytes per level of a whole step, given those of one run of each collective."""
+    repeats = dict.fromkeys(_PER_MICROBATCH, schedule.microbatches)
+    total = sum(repeats.get(name, 1) * per_run for name, per_run in level_bytes.items())
+    return np.asarray(total, float)
 
 
 def _line_rate_seconds(view: View, schedule: Schedule, costs: PlanCosts) -> float:

@@ -1,4 +1,8 @@
-"""The instance of hierarchical sharding: its fields, with what is computed from them."""
+"""The instance of hierarchical sharding: the input fields, their validation and their `View`.
+
+The fields themselves are declared in `input/fields.py`. The cost model reads them through `view`,
+in which names are resolved and all quantities are in bytes and seconds.
+"""
 
 import functools
 from collections.abc import Iterator
@@ -30,10 +34,12 @@ class HierarchicalSharding(Fields):
         return former.with_corrections(self)
 
     def _named_figures(self) -> dict[str, Any]:
+        """Return the fields that spell out a named model or cluster in numbers."""
         fields: dict[str, Any] = {}
         if self.model.architecture is not None:
             classes = {"architecture": None, "classes": self.model.layers()}
             fields["model"] = self.model.model_copy(update=classes)
+
         if isinstance(self.topology, NamedCluster):
             fields["topology"] = self.topology.machine()
             if self.limits.memory is None:

@@ -1,4 +1,9 @@
-"""Plan schema: the sharding degree of each training state at each level, uniform or per layer."""
+"""Plan schema: the sharding degree of each training state at each level, uniform or per layer.
+
+The states are the parameters, their optional secondary copy for the backward pass (hpZ of ZeRO++),
+the gradients and the optimizer state. The levels are those of the cluster, such as GPU, node and
+rack. A schedule is a choice of micro-batch size and activation recomputation.
+"""
 
 from collections import Counter
 from typing import Annotated, Literal
@@ -78,18 +83,22 @@ def changes(old: ShardingPlan, new: ShardingPlan) -> int | None:
     sharding of each layer of a mixed plan.
     """
     if isinstance(old, MixedPlan) and isinstance(new, MixedPlan):
-        before, after = _layers(old), _layers(new)
-        return sum((after - before).values()) + (old.schedule != new.schedule)
-    if isinstance(old, UniformPlan) and isinstance(new, UniformPlan):
-        one, other = old.sharding, new.sharding
-        differing = [
-            name for name in _COMPARED_FIELDS if getattr(one, name) != getattr(other, name)
-        ]
-        return len(differing) + (old.schedule != new.schedule)
-    return None
+        resharded_layers = _layer_counts(new) - _layer_counts(old)
+        count = sum(resharded_layers.values())
+    elif isinstance(old, UniformPlan) and isinstance(new, UniformPlan):
+        count = 0
+        for name in _COMPARED_FIELDS:
+            if getattr(old.sharding, name) != getattr(new.sharding, name):
+                count += 1
+    else:
+        return None
+
+    if old.schedule != new.schedule:
+        count += 1
+    return count
 
 
-def _layers(plan: MixedPlan) -> Counter[object]:
+def _layer_counts(plan: MixedPlan) -> Counter[object]:
     """Return how many layers of each class have each sharding."""
     counts: Counter[object] = Counter()
     for share in plan.shares:

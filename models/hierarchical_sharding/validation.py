@@ -1,10 +1,14 @@
-"""Cross-field validation of an instance: the model, the training step, and their compatibility."""
+"""Cross-field validation of an instance: the model, the training step, and their compatibility.
+
+The schemas in `input/` check single fields. `INPUT_ERRORS` documents the error codes for the
+reference, each with its meaning, an example and a fix.
+"""
 
 import itertools
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.hierarchical_sharding.hierarchy.machine import compile_machine
+from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays, compile_machine
 from planner.models.hierarchical_sharding.input.fields import Fields
 from planner.models.hierarchical_sharding.input.model import Model
 from planner.models.hierarchical_sharding.input.training import Training
@@ -69,6 +73,10 @@ INPUT_ERRORS = {
 }
 
 
+MAX_RATE_RATIO = 1e9
+"""Levels whose bandwidths differ by more than this factor suggest a mistake in the units."""
+
+
 def find_issues(instance: Fields) -> Iterator[Issue]:
     """Yield the errors within each section or, if there are none, those between sections."""
     issues = [
@@ -83,18 +91,22 @@ def find_issues(instance: Fields) -> Iterator[Issue]:
 
 def _model_issues(model: Model) -> Iterator[Issue]:
     """Check that the size is given exactly once, and that class names are unique."""
-    given = [model.parameters is not None, bool(model.classes), model.architecture is not None]
-    if sum(given) != 1:
-        message = f"{sum(given) or 'none'} of `parameters`, `classes` and `architecture` given"
+    is_given = [model.parameters is not None, bool(model.classes), model.architecture is not None]
+    forms = is_given.count(True)
+    if forms != 1:
+        message = f"{forms or 'none'} of `parameters`, `classes` and `architecture` given"
         yield _model_issue("model-size", (), message, "Give exactly one of the three.")
+
     if model.parameters is not None and model.unit_parameters is None:
         message = "the size of the all-gather buffers is unknown"
         fix = "Give the parameters of the largest layer, or 0 to leave the buffers out."
         yield _model_issue("unit-missing", ("unit_parameters",), message, fix)
+
     if model.parameters is None and (model.unit_parameters is not None or model.buckets != 1):
         message = "`unit_parameters` and `buckets` cannot be combined with `classes`"
         fix = "Give them in each class, or describe the model by `parameters`."
         yield _model_issue("unit-twice", (), message, fix)
+
     names: set[str] = set()
     for index, layer in enumerate(model.classes):
         if layer.name in names:
@@ -111,11 +123,13 @@ def _model_issue(code: str, path: tuple[str | int, ...], message: str, fix: str)
 def _training_issues(training: Training) -> Iterator[Issue]:
     """Check that the step is described at most once, and that schedule names are unique."""
     single = (training.microbatches, training.activations, training.forward, training.backward)
-    given = [single != (1, 0.0, 0.0, 0.0), bool(training.schedules), training.batch is not None]
-    if sum(given) > 1:
+    defaults = (1, 0.0, 0.0, 0.0)
+    is_given = [single != defaults, bool(training.schedules), training.batch is not None]
+    if is_given.count(True) > 1:
         message = "the optimizer step is described more than once"
         fix = "Give one of: single values, `schedules`, or `batch`."
         yield Issue(code="schedule-twice", loc=("training",), message=message, fix=fix)
+
     names: set[str] = set()
     for index, schedule in enumerate(training.schedules):
         if schedule.name in names:
@@ -133,37 +147,55 @@ def _compatibility_issues(instance: Fields) -> Iterator[Issue]:
         message = "this problem needs times and sizes in physical units"
         fix = "Remove `units: normalised` and give every value its unit."
         yield Issue(code="units-needed", loc=("units",), message=message, fix=fix)
+
+    yield from _expert_issues(instance, machine)
+
+    if instance.policy.mixed and instance.training.overlap == "all":
+        message = "`policy.mixed` cannot be combined with `overlap: all`"
+        fix = "Write `prefetch` or `none`."
+        yield Issue(code="overlap-mixed", loc=("training", "overlap"), message=message, fix=fix)
+
+    yield from _network_issues(instance, machine)
+
+
+def _expert_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]:
+    """Check that expert parallelism fits the levels, and that the policy can shard all classes."""
     for index, layer in enumerate(instance.model.classes):
         if expert_split(machine.fanout, layer.expert_parallel) is None:
             message = f"{layer.expert_parallel} does not divide the levels from the innermost out"
             fix = "Give a product of fanouts from the innermost level, times a divisor of the next."
             loc = ("model", "classes", index, "expert_parallel")
             yield Issue(code="expert-parallel", loc=loc, message=message, fix=fix)
-    if len({layer.expert_parallel for layer in instance.model.layers()}) > 1 and not (
-        instance.policy.mixed
-    ):
+
+    expert_degrees = {layer.expert_parallel for layer in instance.model.layers()}
+    if len(expert_degrees) > 1 and not instance.policy.mixed:
         message = (
             "the layer classes are replicated over different devices, so no single sharding fits "
             "all"
         )
         fix = "Allow per-layer shardings with `mixed: true`."
         yield Issue(code="mixed-needed", loc=("policy", "mixed"), message=message, fix=fix)
-    if instance.policy.mixed and instance.training.overlap == "all":
-        message = "`policy.mixed` cannot be combined with `overlap: all`"
-        fix = "Write `prefetch` or `none`."
-        yield Issue(code="overlap-mixed", loc=("training", "overlap"), message=message, fix=fix)
+
+
+def _network_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]:
+    """Check that the collective algorithm suits the topology, and that bandwidths are plausible."""
     if machine.algorithm == "torus" and instance.training.collectives != "sequential":
         message = "a torus uses the rings of all its axes at once"
         fix = "Leave `training.collectives` out."
         where = ("training", "collectives")
         yield Issue(code="collectives-torus", loc=where, message=message, fix=fix)
-    for at, level in enumerate(getattr(instance.topology, "levels", ())):
-        if level.switches and (machine.algorithm != "flat_ring" or machine.names[at + 1 :]):
+
+    # A torus and a named cluster list no levels.
+    levels = getattr(instance.topology, "levels", ())
+    for index, level in enumerate(levels):
+        may_have_switches = machine.algorithm == "flat_ring" and index == len(levels) - 1
+        if level.switches and not may_have_switches:
             message = "`switches` need the outermost level and `training.collectives: flat_ring`"
             fix = "Otherwise describe leaves and pods as levels."
-            yield Issue(code="one-of", loc=("topology", "levels", at), message=message, fix=fix)
+            yield Issue(code="one-of", loc=("topology", "levels", index), message=message, fix=fix)
+
     rates = [rate for rate in machine.rate.tolist() if rate > 0]
-    if any(high > 1e9 * low for low, high in itertools.permutations(rates, 2)):
+    if any(high > MAX_RATE_RATIO * low for low, high in itertools.permutations(rates, 2)):
         message = "the bandwidths of the levels differ by more than a factor of 1e9"
         fix = "Check the units, or remove the level that is never the bottleneck."
         yield Issue(code="rates-apart", loc=("topology",), message=message, fix=fix)

@@ -1,4 +1,13 @@
-"""The compiled instance: names resolved, defaults applied, and quantities in bytes and seconds."""
+"""The compiled instance: names resolved, defaults applied, and quantities in bytes and seconds.
+
+The evaluator, the bounds and the searches all read a `View` instead of the user's fields. To ask a
+narrower question, such as the cost of one layer or the best plan of one framework, they copy the
+view with `dataclasses.replace`.
+
+A layer class is a set of equally sized layers. A schedule is a choice of micro-batch size and
+activation recomputation. A unit is a set of parameters that is all-gathered at once, usually one
+layer.
+"""
 
 import math
 from dataclasses import dataclass, replace
@@ -8,11 +17,17 @@ import numpy as np
 from planner.models.costs.layout import Values
 from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays, compile_machine
 from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.input.model import LayerClass
 from planner.models.hierarchical_sharding.input.training import Buckets, Precision, Schedule
 from planner.models.topologies.hierarchy import NamedCluster
 
 COLLECTIVES = ("forward", "backward", "gradients", "sync", "update")
-"""The five collectives of an optimizer step, in order."""
+"""The five collectives of an optimizer step, in order.
+
+Every micro-batch all-gathers the parameters for its `forward` and its `backward` pass, and
+reduce-scatters its `gradients`. Once per step, `sync` reduces the gradients between replicas, and
+`update` all-gathers the updated parameters.
+"""
 TIE = 1e-9
 """Relative tolerance within which times or sizes are equal, so that rounding breaks no tie."""
 
@@ -27,6 +42,7 @@ class Layers:
     unit: float
     """Parameters of the largest all-gather unit."""
     buckets: int
+    """Calls into which each collective of one layer is split; every call pays the latency."""
     experts: tuple[int, ...]
     """Expert-parallel children per level."""
     fanout: tuple[int, ...]
@@ -44,38 +60,64 @@ class View:
     parameter_bytes: float
     gradient_bytes: float
     optimizer_bytes: float
+    """Bytes per parameter, like the two fields above."""
+
+    # How communication and compute combine into the objective.
     overlap: bool
+    """Whether any collective overlaps with compute."""
     exposed: float | None
-    """`training.exposed` under `overlap: all`, else `None`."""
+    """Fraction of the overlapped time that still lengthens the step; `None` unless `overlap: all`.
+    """
     covering: float
+    """Fraction of a pass during which compute can hide collectives."""
     coverable: float
+    """Fraction of the collectives' time that compute can hide."""
     buckets: Buckets | None
+    """How the lowest ZeRO stages send gradient buckets; `None` if all stages send per layer."""
     hybrid_rings: bool
+    """Whether collectives use separate rings inside and between shard groups, as in HSDP."""
     calls: int
-    """Calls of a collective over all layers; narrowing the view to one layer keeps it."""
+    """Calls of a collective over the whole model, even in a copy of the view with one layer."""
     optimizer_time: float
     """Seconds to update one parameter."""
     separate_output: bool
-    is_step: bool
-    """Whether the objective is the whole step."""
+    """Whether an untied output layer is gathered separately from the embedding."""
+    minimises_step_time: bool
+    """Whether the objective is the step time; otherwise it is the communication time."""
+
+    # Which plans the policy allows.
     mixed: bool
     """Whether layers may be sharded differently."""
     secondary: bool
     """Whether a secondary parameter copy (hpZ) is allowed."""
     keeps: tuple[bool, ...]
-    """The allowed values of `Sharding.keep`."""
+    """Allowed values of `Sharding.keep`, which holds gathered parameters for the backward pass."""
     frameworks: tuple[str, ...]
+    """One of these frameworks must run the plan; `any` allows every plan."""
     as_exported: bool
-    tries_exports: bool
-    """Whether only exports may replace the `frameworks`; `any` would just leave out buffers."""
+    """Whether plans have the buffers and number formats of the exported framework settings."""
+    suggests_only_exports: bool
+    """Whether a diagnosis of infeasibility suggests the frameworks with an export, not `any`.
+
+    `any` could seem to fit only because it counts no framework's buffers.
+    """
     blames_precision: bool
-    """`policy.precision_causes`."""
+    """Whether a diagnosis of infeasibility may name `precision` as the cause."""
     priced_frameworks: tuple[str, ...]
-    """The policy's frameworks under `policy.by_framework`; narrowing the view keeps them."""
-    margin: float
+    """The policy's frameworks if costs depend on which of them runs a plan; otherwise empty.
+
+    They stay the same in a copy of the view with other `frameworks`.
+    """
+    megatron_margin: float
+    """Fraction added to the step time of ZeRO-2 and ZeRO-3 plans that only Megatron-FSDP runs."""
+
+    # Limits; `None` means unlimited.
     memory: float | None
+    """Bytes per device."""
     reserve: float
+    """Bytes of `memory` that are set aside for whatever is not modelled."""
     communicators: int | None
+    """Number of distinct process groups of more than one device."""
 
     @property
     def exposes_fsdp(self) -> bool:
@@ -88,37 +130,63 @@ class View:
         return sum(layer.count * layer.parameters for layer in self.layers)
 
     @property
-    def counts_frameworks(self) -> bool:
+    def counts_framework_memory(self) -> bool:
         """Whether the buffers and number formats of frameworks restrict the plans."""
         return self.as_exported and "any" not in self.frameworks
 
     @property
     def objective_name(self) -> str:
         """Name of the first objective."""
-        return "step_time" if self.is_step else "communication_time"
+        return "step_time" if self.minimises_step_time else "communication_time"
 
     @property
     def bucket_stages(self) -> int:
         """How many ZeRO stages, counted from 0, communicate in buckets."""
         return len(self.buckets.exposed) if self.buckets else 0
 
-    def hidden(
-        self, compute: float, count: int, each: Values, once: Values, apart: Values
+    def hidden_seconds(
+        self,
+        compute: float,
+        microbatches: int,
+        per_microbatch: Values,
+        once: Values,
+        rings_apart: Values,
     ) -> Values:
-        """Return the seconds of collectives that `count` passes of `compute` seconds hide."""
-        cover = self.covering * compute
-        in_each = np.minimum(cover, self.coverable * each)
-        # Those that run once get the rest of one pass, or all of it if their links are `apart`.
-        free = np.where(self.hybrid_rings & apart, cover, cover - in_each)
-        return count * in_each + np.minimum(free, self.coverable * once)
+        """Return the communication time that all forward, or all backward, passes of a step hide.
+
+        Parameters
+        ----------
+        compute
+            Seconds of compute of one pass.
+        microbatches
+            Number of such passes per step.
+        per_microbatch
+            Seconds of the collectives that accompany every pass.
+        once
+            Seconds of the collective that accompanies only one pass of the step.
+        rings_apart
+            Whether the rings inside and between shard groups use different levels.
+        """
+        window = self.covering * compute
+        hidden_per_pass = np.minimum(window, self.coverable * per_microbatch)
+
+        # The single collective gets the rest of one window, or all of it on links of its own.
+        has_own_links = self.hybrid_rings & rings_apart
+        window_for_once = np.where(has_own_links, window, window - hidden_per_pass)
+        return microbatches * hidden_per_pass + np.minimum(window_for_once, self.coverable * once)
 
     def in_buckets(self) -> "View":
-        """Return the view in which the calls of all layers have the latency of the `buckets`."""
+        """Return the view for the ZeRO stages that send gradient buckets instead of layers.
+
+        The formulas still count `calls` calls, so the latency is scaled to make these take as long
+        as `buckets.count` calls.
+        """
         assert self.buckets is not None
-        step = self.machine.latency
+        latency = self.machine.latency
         if self.buckets.latency is not None:
-            step = np.minimum(step, self.buckets.latency)
-        machine = replace(self.machine, latency=step * self.buckets.count / max(self.calls, 1))
+            latency = np.minimum(latency, self.buckets.latency)
+
+        machine = replace(self.machine, latency=latency * self.buckets.count / max(self.calls, 1))
         return replace(self, machine=machine, buckets=None)
 
     def bits(self, collective: str) -> tuple[int, ...]:
@@ -127,7 +195,7 @@ class View:
         return choice if isinstance(choice, tuple) else (choice,)
 
     def wire_share(self, bits: int) -> float:
-        """Return bytes sent per byte of 16-bit payload, scales included."""
+        """Return the bytes sent per byte of 16-bit payload, including quantisation scales."""
         scale = 0.0 if bits == 16 else self.precision.scale_bytes / (2 * self.precision.block)
         return bits / 16 + scale
 
@@ -135,16 +203,12 @@ class View:
 def compile_view(instance: Fields) -> View:
     """Return the view of a checked instance."""
     machine = compile_machine(instance.topology, instance.training.collectives)
-    model, policy = instance.model, instance.policy
-    layers = []
-    for layer in model.layers():
-        experts = expert_split(machine.fanout, layer.expert_parallel)
-        assert experts is not None
-        share = layer.parameters / layer.expert_parallel
-        unit = share if layer.unit_parameters is None else layer.unit_parameters
-        fanout = tuple(n // e for n, e in zip(machine.fanout, experts, strict=True))
-        layers.append(Layers(layer.name, layer.count, share, unit, layer.buckets, experts, fanout))
-    batch, parameters = instance.training.batch, sum(x.count * x.parameters for x in layers)
+    model = instance.model
+    policy = instance.policy
+    batch = instance.training.batch
+
+    layers = [_compile_layers(layer, machine) for layer in model.layers()]
+    parameters = sum(layer.count * layer.parameters for layer in layers)
     is_restricted = "any" not in policy.frameworks
     return View(
         machine=machine,
@@ -163,23 +227,37 @@ def compile_view(instance: Fields) -> View:
         calls=sum(layer.count * layer.buckets for layer in layers),
         optimizer_time=batch.optimizer / parameters if batch else 0.0,
         separate_output=bool(model.separate_output),
-        is_step=instance.objective == "step_time",
+        minimises_step_time=instance.objective == "step_time",
         mixed=policy.mixed,
         secondary=policy.secondary,
         keeps=tuple(sorted(set(policy.keep))),
         frameworks=policy.frameworks,
         as_exported=policy.as_exported,
-        tries_exports=bool(policy.exported_causes and policy.as_exported and is_restricted),
+        suggests_only_exports=bool(policy.exported_causes and policy.as_exported and is_restricted),
         blames_precision=bool(policy.precision_causes),
         priced_frameworks=policy.frameworks if policy.by_framework and not policy.mixed else (),
-        margin=policy.megatron_fsdp_margin,
-        memory=_memory(instance),
+        megatron_margin=policy.megatron_fsdp_margin,
+        memory=_memory_limit(instance),
         reserve=instance.limits.reserve,
         communicators=instance.limits.communicators,
     )
 
 
-def _memory(instance: Fields) -> float | None:
+def _compile_layers(layer: LayerClass, machine: MachineArrays) -> Layers:
+    """Return a layer class as one expert-parallel device sees it."""
+    experts = expert_split(machine.fanout, layer.expert_parallel)
+    assert experts is not None
+    fanout = tuple(
+        children // degree for children, degree in zip(machine.fanout, experts, strict=True)
+    )
+
+    parameters = layer.parameters / layer.expert_parallel
+    unit = parameters if layer.unit_parameters is None else layer.unit_parameters
+    return Layers(layer.name, layer.count, parameters, unit, layer.buckets, experts, fanout)
+
+
+def _memory_limit(instance: Fields) -> float | None:
+    """Return the bytes per device, by default those of a named cluster; `None` if unlimited."""
     limit = instance.limits.memory
     if limit == "unlimited":
         return None
@@ -193,7 +271,8 @@ def expert_split(fanout: tuple[int, ...], experts: int) -> tuple[int, ...] | Non
 
     `None` where `experts` is not a product of inner fanouts and a divisor of the next one.
     """
-    split, remaining = [], experts
+    split = []
+    remaining = experts
     for children in fanout:
         degree = math.gcd(remaining, children)
         if remaining > 1 and degree != min(remaining, children):

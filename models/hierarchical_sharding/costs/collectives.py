@@ -1,6 +1,7 @@
 """Latency-bandwidth (alpha-beta) model of ring collectives, for all degree vectors at once.
 
-For a buffer of V bytes over a group with s_l members at level l, a device receives at level l
+A degree vector s describes a process group with s_l members at level l of the cluster, innermost
+first. For a buffer of V bytes, a device receives at level l
 
     v_l = V / (s_1 ... s_{l-1}) (1 - 1 / s_l)
 
@@ -8,6 +9,9 @@ bytes in s_l - 1 ring steps of an all-gather or a reduce-scatter; an all-reduce 
 run sequentially or pipelined. A flat ring runs at its slowest link, and a torus on all axes at
 once. For the ring costs, see Thakur, Rabenseifner and Gropp 2005, "Optimization of collective
 communication operations in MPICH".
+
+In the code, s is a row of `vectors.table`, s_1 ... s_{l-1} is `vectors.inner`, and the group size
+is `vectors.product`. A unit of a level is one of its children, such as a node of a rack.
 """
 
 import numpy as np
@@ -27,23 +31,37 @@ def collective_times(
 ) -> FloatArray:
     """Return the seconds of a collective, shape (volumes, vectors).
 
-    `operation` is `all_gather`, `reduce_scatter` or `all_reduce`. Each buffer of `volumes` bytes
-    is sent in `buckets` calls, and every call pays the latency; zero buckets mean no latency.
-    `strides` has for each volume the distance between a group's units of the outermost level.
+    Parameters
+    ----------
+    volumes
+        Bytes of the gathered buffer; the result has one row for each.
+    buckets
+        Calls in which a buffer is sent. Every call pays the latency; 0 means no latency.
+    operation
+        `all_gather`, `reduce_scatter` or `all_reduce`.
+    strides
+        For each volume, the distance in units of the outermost level between the members of a
+        group (1 for neighbours). It matters only below oversubscribed switches.
     """
     latency = buckets * _latency(machine, vectors, operation)
-    sizes, calls = (volumes, max(buckets, 1)) if machine.has_curves else (np.ones(1), 1)
-    seconds = _transfer_time(machine, vectors, sizes, calls, operation, strides)
-    return latency + (seconds if machine.has_curves else volumes[:, None] * seconds)
+    if machine.has_curves:
+        # The efficiency depends on the size of a call, so each volume is priced separately.
+        calls = max(buckets, 1)
+        return latency + _transfer_time(machine, vectors, volumes, calls, operation, strides)
+
+    seconds_per_byte = _transfer_time(machine, vectors, np.ones(1), 1, operation, strides)
+    return latency + volumes[:, None] * seconds_per_byte
 
 
 def _latency(machine: MachineArrays, vectors: DegreeVectors, operation: str) -> FloatArray:
     """Return the latency of one call, by vector."""
     passes = 2 if operation == "all_reduce" else 1
     if machine.algorithm == "flat_ring":
+        # Every ring step waits for the slowest level that the group spans.
         slowest = np.where(vectors.table > 1, machine.latency, 0.0).max(axis=1)
         result: FloatArray = passes * (vectors.product - 1) * slowest
         return result
+
     steps = (vectors.table - 1.0) * passes
     if operation == "all_reduce":
         # Up to the switch and down again, however many members there are.
@@ -69,13 +87,16 @@ def _transfer_time(
     if machine.algorithm == "flat_ring":
         moved = passes * volumes[:, None] * (1 - 1 / vectors.product)
         return moved / _ring_rate(machine, vectors, volumes / calls, operation, strides)
+
     total = np.zeros((len(volumes), len(vectors)))
     for level in range(len(machine.fanout)):
-        degree, inner = vectors.table[:, level], vectors.inner[:, level]
-        buffer = volumes[:, None] / inner
+        degree = vectors.table[:, level]
+        buffer = volumes[:, None] / vectors.inner[:, level]
         moved = passes * buffer * (1 - 1 / degree)
         if operation == "all_reduce" and machine.in_network[level]:
+            # The switch reduces, so a device receives the buffer at most once.
             moved = np.minimum(moved, np.where(degree > 1, buffer, 0.0))
+
         rate = machine.rate[level] * _efficiency(machine, level, operation, buffer / calls, degree)
         seconds = moved / rate
         total = np.maximum(total, seconds) if machine.algorithm == "pipelined" else total + seconds
@@ -85,21 +106,30 @@ def _transfer_time(
 def _efficiency(
     machine: MachineArrays, level: int, operation: str, size: FloatArray, group: IntArray
 ) -> FloatArray:
+    """Return the achieved fraction of a level's bandwidth, shape (volumes, vectors).
+
+    `size` has that shape and holds the bytes of one call. `group` has each vector's group size.
+    """
     efficiency = machine.efficiency[level]
     if efficiency.constant is not None:
         return np.full(size.shape, efficiency.constant)
+
     achieved = np.ones(size.shape)
     for members in np.unique(group).tolist():
-        achieved[:, group == members] = efficiency.at(operation, size[:, group == members], members)
+        columns = group == members
+        achieved[:, columns] = efficiency.at(operation, size[:, columns], members)
     return achieved
 
 
 def _torus_rate(machine: MachineArrays, vectors: DegreeVectors) -> FloatArray:
-    """Return the total rate of the axes in use; a partial axis has no wrap-around link."""
+    """Return for each vector the total B/s of the axes that it spans."""
+    # A part of an axis has no wrap-around link, and so half the rate.
     is_full_axis = vectors.table == np.array(machine.fanout)
-    axis = np.where(is_full_axis, machine.rate, machine.rate / 2)
-    used = np.where(vectors.table > 1, axis, 0.0).sum(axis=1)
-    return np.where(used > 0, used, 1.0)
+    axis_rate = np.where(is_full_axis, machine.rate, machine.rate / 2)
+    total_rate = np.where(vectors.table > 1, axis_rate, 0.0).sum(axis=1)
+
+    # A single device moves no bytes; the placeholder only avoids a division by zero.
+    return np.where(total_rate > 0, total_rate, 1.0)
 
 
 def _ring_rate(
@@ -109,21 +139,31 @@ def _ring_rate(
     operation: str,
     strides: IntArray | int,
 ) -> FloatArray:
-    """Return the bottleneck rate of a flat ring in rank order, shape (sizes, vectors).
+    """Return the bottleneck B/s of a flat ring in rank order, shape (sizes, vectors).
 
-    A ring leaves each unit once, so all groups with a member in a unit share its links.
+    `sizes` are the bytes of one call, on which the efficiency may depend.
     """
     slowest = np.full((len(sizes), len(vectors)), np.inf)
+    call_size = np.broadcast_to(sizes[:, None], slowest.shape)
+    group_size = vectors.product.astype(np.int64)
+
     for level in range(len(machine.fanout)):
-        rings = machine.unit_devices[level] / vectors.inner[:, level]
+        # A ring leaves each unit once, so all groups with a member in a unit share its links.
+        devices = machine.unit_devices[level]
+        degree = vectors.table[:, level]
+        rings = devices / vectors.inner[:, level]
         rate = np.minimum(machine.unit_bandwidth[level] / rings, machine.device_bandwidth[level])
+
         if machine.uplinks and level == len(machine.fanout) - 1:
-            devices = machine.unit_devices[level]
-            stride = np.reshape(strides, (-1, 1)) * devices
-            if_all_send = machine.uplinks.filled(0, "ring", vectors.table[:, level], stride)
-            rate = rate / np.maximum(rate * if_all_send * rings / devices, 1.0)
-        group = vectors.product.astype(np.int64)
-        size = np.broadcast_to(sizes[:, None], slowest.shape)
-        rate = rate * _efficiency(machine, level, operation, size, group)
-        slowest = np.where(vectors.table[:, level] > 1, np.minimum(slowest, rate), slowest)
+            # `filled` gives the uplinks' seconds per byte if every device sends to another unit.
+            # Only `rings` of the `devices` do, and the rate drops if the uplinks are still slower.
+            rank_stride = np.reshape(strides, (-1, 1)) * devices
+            seconds_if_all_send = machine.uplinks.filled(0, "ring", degree, rank_stride)
+            slowdown = rate * seconds_if_all_send * rings / devices
+            rate = rate / np.maximum(slowdown, 1.0)
+
+        rate = rate * _efficiency(machine, level, operation, call_size, group_size)
+        slowest = np.where(degree > 1, np.minimum(slowest, rate), slowest)
+
+    # A single device moves no bytes, so any finite rate will do.
     return np.where(np.isinf(slowest), 1.0, slowest)

@@ -1,7 +1,13 @@
 """Policy filter: which enumerated shardings are allowed, and at which bit widths.
 
-A family holds the plans that one framework runs under one precision preset, so it has one set of
-cost tables. Without a restriction on frameworks, there is a single family.
+A family holds the plans that one framework runs under one precision preset (a bit width for each
+collective), so it has one set of cost tables. Without a restriction on frameworks, there is a
+single family.
+
+A degree vector gives a state's number of shards at each level. A sharding, also called a chain,
+has one for the parameters (p), their secondary copy (q), the gradients (g) and the optimizer state
+(o). A `PlanBatch` holds them as indices, where 0 means replicated and the last index fully sharded.
+`keep` means that gathered parameters stay in memory for the backward pass.
 """
 
 import functools
@@ -44,46 +50,67 @@ class PlanFamily:
     def costs(self) -> CostTables:
         """The cost tables at the bit widths of this family."""
         bits = {} if self.preset is None else self.preset.bits
-        return CostTables(replace(self.view, precision=self.view.precision.model_copy(update=bits)))
+        precision = self.view.precision.model_copy(update=bits)
+        return CostTables(replace(self.view, precision=precision))
 
     def allowed_rows(self, plans: PlanBatch, keep: bool) -> IntArray:
         """Return the rows of the plans that belong to the family and satisfy the policy."""
-        view, vectors = self.view, self.costs.vectors
+        view = self.view
+        vectors = self.costs.vectors
+
         # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
         allowed = np.where(plans.parameters > 0, keep in view.keeps, not keep)
         if keep:
             allowed &= plans.secondary == plans.parameters
+
         if self.preset is not None:
             allowed &= expressible(self.framework, vectors, plans, keep)
             allowed &= supports_preset(self.preset, vectors, plans)
+            # A bit width that the user forbids is harmless only if that collective never runs.
             for name, is_active in active_collectives(vectors, plans, keep).items():
                 if self.preset.bits[name] not in view.bits(name):
                     allowed &= ~is_active
+
         rows = np.flatnonzero(allowed)
         if view.communicators is None:
             return rows
-        counts = _group_counts(vectors, self.spans(plans.take(rows), keep))
-        return rows[counts <= view.communicators]
+        group_counts = _group_counts(vectors, self.spans(plans.take(rows), keep))
+        return rows[group_counts <= view.communicators]
 
     def spans(self, plans: PlanBatch, keep: bool) -> list[tuple[IntArray, IntArray]]:
-        """Return the vectors (a, b) of each collective; its groups span the quotient b / a."""
+        """Return the pair of vectors (inner, outer) between which each collective moves data.
+
+        At each level, the collective's process groups have outer / inner members.
+        """
         p, q, g, o = plans.states
-        ones, fanouts = np.zeros_like(p), np.full_like(p, len(self.costs.vectors) - 1)
-        backward = [] if keep else [(ones, q)]
-        through = np.where(self.view.hybrid_rings & (p == 0), g, p)
-        return [(ones, p), *backward, (ones, g), (g, o), (o, fanouts), (through, o)]
+        unsharded = np.zeros_like(p)
+        all_ranks = np.full_like(p, len(self.costs.vectors) - 1)
+        # With hybrid rings, replicated weights are first gathered down to the gradients' sharding.
+        # The second step reuses the groups of the gradients' reduce-scatter.
+        update_target = np.where(self.view.hybrid_rings & (p == 0), g, p)
+
+        all_gathers = [(unsharded, p)]
+        if not keep:
+            all_gathers.append((unsharded, q))
+        reductions = [(unsharded, g), (g, o), (o, all_ranks)]
+        return [*all_gathers, *reductions, (update_target, o)]
 
     def sharding(self, plans: PlanBatch, row: int, keep: bool) -> Sharding:
         """Return one plan with its fastest bit widths; ties go to the width listed first."""
-        plan, vectors = plans.take(slice(row, row + 1)), self.costs.vectors
-        bits = {
-            name: self.costs.view.bits(name)[int(np.argmin(seconds))]
-            for name, seconds in self.costs.by_bit_width(plan).items()
-        }
+        plan = plans.take(slice(row, row + 1))
+        vectors = self.costs.vectors
+
+        bits = {}
+        for name, seconds_by_width in self.costs.by_bit_width(plan).items():
+            fastest = int(np.argmin(seconds_by_width))
+            bits[name] = self.costs.view.bits(name)[fastest]
+
         if self.preset is not None:
             # Even a collective that never runs must state a width that the policy allows.
-            active = active_collectives(vectors, plan, keep)
-            bits |= {name: self.view.bits(name)[0] for name in bits if not active[name].item()}
+            for name, is_active in active_collectives(vectors, plan, keep).items():
+                if not is_active.item():
+                    bits[name] = self.view.bits(name)[0]
+
         p, q, g, o = (vectors.vector(state.item()) for state in plan.states)
         widths = Precisions.model_validate(bits)
         return Sharding(parameters=p, secondary=q, gradients=g, optimizer=o, keep=keep, bits=widths)
@@ -93,14 +120,15 @@ def plan_families(view: View) -> tuple[PlanFamily, ...]:
     """Return families that together cover every plan of `policy.frameworks`."""
     if "any" in view.frameworks:
         return (PlanFamily(view),)
-    return tuple(
-        PlanFamily(view, framework, preset)
-        for framework in view.frameworks
-        for preset in presets_of(view, framework)
-        # ZeRO stage 3 always runs these two collectives, so their widths must be allowed.
-        if not preset.needs_stage_3
-        or all(preset.bits[name] in view.bits(name) for name in ("forward", "gradients"))
-    )
+
+    families = []
+    for framework in view.frameworks:
+        for preset in presets_of(view, framework):
+            # ZeRO stage 3 always runs these two collectives, so their widths must be allowed.
+            always_running = ("forward", "gradients") if preset.needs_stage_3 else ()
+            if all(preset.bits[name] in view.bits(name) for name in always_running):
+                families.append(PlanFamily(view, framework, preset))
+    return tuple(families)
 
 
 def candidate_batches(view: View, *, prune: bool = False) -> Iterator[PlanBatch]:
@@ -111,19 +139,34 @@ def candidate_batches(view: View, *, prune: bool = False) -> Iterator[PlanBatch]
             yield framework_plans(vectors, framework, secondary=view.secondary)
     # Under a limit on communicators, a slower copy may be needed because it reuses a group.
     elif prune and view.secondary and view.communicators is None:
-        yield from undominated_chains(vectors, CostTables(view).backward.min(axis=0))
+        gather_time = CostTables(view).backward.min(axis=0)  # At the fastest bit width.
+        yield from undominated_chains(vectors, gather_time)
     else:
         yield from all_chains(vectors.fanout, secondary=view.secondary)
 
 
 def _group_counts(vectors: DegreeVectors, spans: Sequence[tuple[IntArray, IntArray]]) -> IntArray:
-    """Return the number of distinct process groups of more than one device, by plan."""
-    digits = np.arange(len(vectors))[:, None] // vectors.stride % list(map(len, vectors.digits))
-    keys = np.zeros((len(spans), len(spans[0][0])), dtype=np.int64)
-    for key, (inner, outer) in zip(keys, spans, strict=True):
-        for level in (digits * vectors.stride).T:
-            # A level that a group does not span adds nothing, so single devices have the key 0.
-            low, high = level[inner], level[outer]
-            key += np.where(low == high, 0, low + len(vectors) * high)
-    counts: IntArray = np.count_nonzero(np.diff(np.sort(keys, axis=0), axis=0, prepend=0), axis=0)
+    """Return the number of distinct process groups of more than one device, by plan.
+
+    Two collectives share their groups if they span the same levels, with the same inner and outer
+    degrees there. That information is packed into one integer key per collective and plan.
+    """
+    # A vector's index is a sum of one term per level. Shape (levels, vectors).
+    radix = [len(degrees) for degrees in vectors.digits]
+    digits = np.arange(len(vectors))[:, None] // vectors.stride % radix
+    index_terms = (digits * vectors.stride).T
+
+    # The key is inner + len(vectors) * outer, with only the terms of the levels that are spanned.
+    # Groups of a single device span no level, and so have the key 0.
+    keys = []
+    for inner, outer in spans:
+        key = np.zeros(len(inner), dtype=np.int64)
+        for terms in index_terms:
+            inner_term, outer_term = terms[inner], terms[outer]
+            key += np.where(inner_term == outer_term, 0, inner_term + len(vectors) * outer_term)
+        keys.append(key)
+
+    # Among a plan's sorted keys, each increase marks another distinct non-zero key.
+    increases = np.diff(np.sort(keys, axis=0), axis=0, prepend=0)
+    counts: IntArray = np.count_nonzero(increases, axis=0)
     return counts

@@ -1,8 +1,14 @@
 """Enumeration of shardings as chains in the divisor lattice of the fanouts.
 
-A sharding is a chain s_q | s_p | s_g | s_o | n of degree vectors (secondary copy, parameters,
-gradients, optimizer state, fanouts). Divisibility holds level by level, so the chains of a machine
-are the Cartesian product of those of its levels. The order of enumeration breaks ties.
+A degree vector gives a state's number of shards at each level of the cluster. A sharding is a chain
+s_q | s_p | s_g | s_o | n of such vectors (secondary parameter copy, parameters, gradients,
+optimizer state, fanouts), where a | b means that a divides b at every level. Without a secondary
+copy, s_q = s_p. The order of enumeration breaks ties between plans.
+
+Divisibility holds level by level, so the chains of a machine are the Cartesian product of those of
+its levels. A vector is stored as its mixed-radix index in `DegreeVectors`, which is a sum of one
+term per level. Chains of different levels are therefore combined by adding them. A set of chains is
+an array of shape (fields, chains), with one row for each field of `PlanBatch`.
 """
 
 import functools
@@ -37,9 +43,12 @@ def chain_count(fanout: Vector, *, secondary: bool) -> int:
     length = 4 if secondary else 3
     total = 1
     for children in fanout:
+        # `ending_at[d]` counts this level's chains that end in d, and each round adds a link.
         ending_at = dict.fromkeys(divisors(children), 1)
         for _ in range(length - 1):
-            ending_at = {b: sum(ending_at[a] for a in ending_at if b % a == 0) for b in ending_at}
+            ending_at = {
+                last: sum(ending_at[previous] for previous in divisors(last)) for last in ending_at
+            }
         total *= sum(ending_at.values())
     return total
 
@@ -48,23 +57,28 @@ def all_chains(fanout: Vector, *, secondary: bool) -> Iterator[PlanBatch]:
     """Yield every chain; a batch combines those of the inner levels with some of the outer ones."""
     inner, outer_levels = _split_levels(fanout, secondary=secondary)
     if not outer_levels:
-        yield PlanBatch(*inner.copy())
+        yield PlanBatch(*inner.copy())  # `inner` is cached, and must not be shared.
         return
-    outer_chains = itertools.product(*(level.T for level in reversed(outer_levels)))
+
+    # Each item picks one chain of every outer level; the outermost level varies slowest.
+    outer_choices = itertools.product(*(level.T for level in reversed(outer_levels)))
     outer_per_batch = math.ceil(BATCH_SIZE / inner.shape[1])
-    while block := list(itertools.islice(outer_chains, outer_per_batch)):
-        yield PlanBatch(*_product(np.sum(block, axis=1).T, inner))
+    while choices := list(itertools.islice(outer_choices, outer_per_batch)):
+        outer = np.sum(choices, axis=1).T  # (chains, levels, fields) becomes (fields, chains).
+        yield PlanBatch(*_product(outer, inner))
 
 
 def _product(outer: IntArray, inner: IntArray) -> IntArray:
-    """Return the Cartesian product of two sets of chains [fields, chains], `inner` fastest."""
+    """Return the Cartesian product of two sets of chains, in which `inner` varies fastest."""
     return (outer[:, :, None] + inner[:, None, :]).reshape(len(inner), -1)
 
 
 @functools.lru_cache(maxsize=16)
 def _split_levels(fanout: Vector, *, secondary: bool) -> tuple[IntArray, list[IntArray]]:
-    """Return the product of as many inner levels as fit into a batch, and the remaining levels."""
-    # A vector's index is in mixed radix, so the contributions of the levels add up.
+    """Return the combined chains of the inner levels, and the chains of each remaining level.
+
+    As many levels count as inner as fit into one batch, and at least one.
+    """
     inner, *outer = (
         stride * _level_digits(divisors(children), secondary=secondary)
         for children, stride in zip(fanout, vectors_of(fanout).stride, strict=True)
@@ -89,23 +103,32 @@ def _level_digits(degrees: tuple[int, ...], *, secondary: bool) -> IntArray:
 def undominated_chains(vectors: DegreeVectors, gather_time: FloatArray) -> Iterator[PlanBatch]:
     """Yield every chain except those whose secondary copy is dominated.
 
-    A copy affects only memory and the backward all-gather, which takes `gather_time` by vector. So
-    it is useful only if it is faster than having no copy, and than every smaller copy.
+    A copy affects only memory and the backward all-gather, which takes `gather_time[v]` seconds
+    from a copy with vector v. So a copy is useful only if it is faster than having none, and faster
+    than every copy that needs less memory.
     """
+    # The useful copies of each possible s_p. More shards mean less memory, so the first candidate
+    # is s_p itself, which stands for no copy.
     by_memory = np.lexsort((gather_time, -vectors.product))
-    copies = []
+    useful_copies = []
     for degrees in vectors.table:
-        # The first divisor is s_p itself, which stands for no copy.
-        candidates = by_memory[(degrees % vectors.table == 0).all(axis=1)[by_memory]]
-        copies.append(candidates[running_minima(gather_time[candidates])])
-    lengths, all_copies = np.array(list(map(len, copies))), np.concatenate(copies)
-    ends = np.cumsum(lengths)
+        is_divisor = (degrees % vectors.table == 0).all(axis=1)
+        candidates = by_memory[is_divisor[by_memory]]
+        useful_copies.append(candidates[running_minima(gather_time[candidates])])
+
+    # The lists are concatenated; that of vector v ends before `list_ends[v]`.
+    all_copies = np.concatenate(useful_copies)
+    copy_counts = np.array([len(copies) for copies in useful_copies])
+    list_ends = np.cumsum(copy_counts)
+
     for batch in all_chains(vectors.fanout, secondary=False):
         for plans in split_batch(batch, EXPANSION_SIZE):
-            repeats = lengths[plans.parameters]
+            # Repeat each plan once per useful copy. Its repeats end before `cumsum(repeats)`, so
+            # `shift` maps their positions in the result to the plan's list in `all_copies`.
+            repeats = copy_counts[plans.parameters]
             rows = np.repeat(np.arange(len(plans)), repeats)
-            offsets = ends[plans.parameters] - np.cumsum(repeats)
-            secondary = all_copies[offsets[rows] + np.arange(len(rows))]
+            shift = list_ends[plans.parameters] - np.cumsum(repeats)
+            secondary = all_copies[np.arange(len(rows)) + shift[rows]]
             yield replace(plans.take(rows), secondary=secondary)
 
 
@@ -127,25 +150,37 @@ def framework_plans(vectors: DegreeVectors, framework: str, *, secondary: bool) 
 def block_plans(vectors: DegreeVectors) -> PlanBatch:
     """Return the chains in which every state is sharded over consecutive ranks."""
     blocks = np.flatnonzero(vectors.is_block)
-    table = vectors.table[blocks]
-    divides = (table[None, :, :] % table[:, None, :] == 0).all(axis=2)
+    degrees = vectors.table[blocks]
+    # `divides[a, b]` says whether block a divides block b at every level.
+    divides = (degrees[None, :, :] % degrees[:, None, :] == 0).all(axis=2)
+
+    # One chain per row here. Start from s_q, and append every multiple of the last vector.
     chains = np.arange(len(blocks))[:, None]
     for _ in ("parameters", "gradients", "optimizer"):
         row, multiple = np.nonzero(divides[chains[:, -1]])
         chains = np.hstack([chains[row], multiple[:, None]])
+
     q, p, g, o = blocks[chains].T
     return batch_of(vectors, p, q, g, o)
 
 
 def _mesh_plans(vectors: DegreeVectors) -> PlanBatch:
-    """Return the chains with one mesh for all states, and a copy over consecutive ranks of it."""
-    meshes, copies = [np.arange(len(vectors))], [np.arange(len(vectors))]
-    for degrees, digits, stride in zip(
-        vectors.table.T, vectors.digits, vectors.stride, strict=True
-    ):
-        # The copy has the mesh's degrees below this level, a proper divisor at it, and 1 above.
-        for digit, divisor in enumerate(digits):
-            meshes.append(np.flatnonzero((degrees % divisor == 0) & (degrees > divisor)))
-            copies.append(meshes[-1] % stride + digit * stride)
+    """Return FSDP2's chains, which have one vector (the mesh) for s_p, s_g and s_o.
+
+    A secondary copy, if there is one, is sharded over consecutive ranks of the mesh.
+    """
+    # First every mesh without a copy.
+    meshes = [np.arange(len(vectors))]
+    copies = [np.arange(len(vectors))]
+
+    # A copy has the mesh's degrees below some level, a proper divisor at that level, and 1 above.
+    for level, stride in enumerate(vectors.stride):
+        degrees = vectors.table[:, level]
+        for digit, divisor in enumerate(vectors.digits[level]):
+            divisible = np.flatnonzero((degrees % divisor == 0) & (degrees > divisor))
+            levels_below = divisible % stride
+            meshes.append(divisible)
+            copies.append(levels_below + digit * stride)
+
     mesh = np.concatenate(meshes)
     return batch_of(vectors, mesh, np.concatenate(copies), mesh, mesh)

@@ -1,10 +1,14 @@
 """Per-layer sharding options and their costs: the items of a multiple-choice knapsack.
 
-In a mixed plan every layer picks one option of its class. Times and state add up over the layers,
-whereas communication buffers and process groups are shared between them.
+In a mixed plan, every layer picks one option of its class (its set of equally sized layers). Times
+and state add up over the layers, whereas communication buffers and process groups are shared
+between them.
+
+An option consists of the sharding degrees (`plans`), whether gathered parameters are kept for the
+backward pass (`keep`), and a family, which is a framework with a choice of bit widths. In a
+`PlanBatch`, the degrees of a state are stored as an index, where 0 means replicated.
 """
 
-import itertools
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -33,6 +37,7 @@ GATHER, SCATTER = 1, 2
 """Bit flags: the option needs an all-gather buffer, or a reduce-scatter buffer."""
 BUFFER_SETS = (0, GATHER, SCATTER, GATHER | SCATTER)
 _COLUMNS = ("keep", "terms", "buffers", "family")
+"""The fields of `LayerOptions` that are arrays."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,45 +77,77 @@ def per_layer_frameworks(view: View) -> tuple[str, ...]:
 def option_batches(
     view: View, layer: Layers, *, costs_only: bool = False
 ) -> Iterator[LayerOptions]:
-    """Yield the allowed options of a layer class in lattice order, which breaks ties.
+    """Yield the allowed options of a layer class, in the order of `all_chains`, which breaks ties.
 
     `costs_only` is faster: the order is arbitrary, and dominated options may be missing.
     """
-    view = replace(view, frameworks=per_layer_frameworks(view), layers=(replace(layer, count=1),))
-    if not (families := plan_families(view)):
+    single_layer = replace(layer, count=1)
+    layer_view = replace(view, frameworks=per_layer_frameworks(view), layers=(single_layer,))
+    families = plan_families(layer_view)
+    if not families:
         return
-    lattice = all_chains(layer.fanout, secondary=view.secondary)
+
+    if costs_only:
+        batches = candidate_batches(layer_view, prune=True)
+    else:
+        batches = all_chains(layer.fanout, secondary=view.secondary)
+
+    # Replicated parameters need `keep=False`, whatever the policy allows.
     keeps = sorted({False, *view.keeps})
-    for batch in candidate_batches(view, prune=True) if costs_only else lattice:
-        for keep, (index, family) in itertools.product(keeps, enumerate(families)):
-            plans = batch.take(family.allowed_rows(batch, keep))
-            time = family.costs.durations(plans, keep)
-            shards = [family.costs.vectors.product[state] for state in plans.states]
-            once = time.sync + time.update + time.optimizer
-            seconds = (time.forward, time.backward + time.gradients, once)
-            gather = 0 if keep else np.where(plans.parameters > 0, GATHER, 0)
-            yield LayerOptions(
-                layer=layer,
-                families=families,
-                plans=plans,
-                keep=np.full(len(plans), keep),
-                terms=np.stack([*seconds, state_bytes(view, shards, keep)], axis=1),
-                buffers=np.where(plans.gradients > 0, gather | SCATTER, gather),
-                family=np.full(len(plans), index),
-            )
+    for batch in batches:
+        for keep in keeps:
+            for index, family in enumerate(families):
+                plans = batch.take(family.allowed_rows(batch, keep))
+                yield LayerOptions(
+                    layer=layer,
+                    families=families,
+                    plans=plans,
+                    keep=np.full(len(plans), keep),
+                    terms=_cost_terms(family, plans, keep),
+                    buffers=_needed_buffers(plans, keep),
+                    family=np.full(len(plans), index),
+                )
+
+
+def _cost_terms(family: PlanFamily, plans: PlanBatch, keep: bool) -> FloatArray:
+    """Return the columns FORWARD, BACKWARD, ONCE and STATE, shape (plans, TERMS)."""
+    time = family.costs.durations(plans, keep)
+    backward = time.backward + time.gradients
+    once = time.sync + time.update + time.optimizer
+
+    shard_counts = [family.costs.vectors.product[state] for state in plans.states]
+    memory = state_bytes(family.view, shard_counts, keep)
+    return np.stack([time.forward, backward, once, memory], axis=1)
+
+
+def _needed_buffers(plans: PlanBatch, keep: bool) -> IntArray:
+    """Return the flags of each plan's buffers; kept parameters count as state instead."""
+    gather = 0 if keep else np.where(plans.parameters > 0, GATHER, 0)
+    return np.where(plans.gradients > 0, gather | SCATTER, gather)
 
 
 def join_options(layer: Layers, batches: Sequence[LayerOptions]) -> LayerOptions:
     """Return the concatenation of any number of batches of one layer class."""
     if not batches:
-        none = np.zeros(0, dtype=np.int64)
-        plans = batch_of(vectors_of(layer.fanout), none, none, none, none)
-        return LayerOptions(layer, (), plans, none.astype(bool), np.zeros((0, TERMS)), none, none)
-    states = ([getattr(batch.plans, name) for batch in batches] for name in PlanBatch.__slots__)
+        empty = np.zeros(0, dtype=np.int64)
+        return LayerOptions(
+            layer=layer,
+            families=(),
+            plans=batch_of(vectors_of(layer.fanout), empty, empty, empty, empty),
+            keep=empty.astype(bool),
+            terms=np.zeros((0, TERMS)),
+            buffers=empty,
+            family=empty,
+        )
+
+    plan_columns = [
+        np.concatenate([getattr(batch.plans, name) for batch in batches])
+        for name in PlanBatch.__slots__
+    ]
     columns: dict[str, Any] = {
         name: np.concatenate([getattr(batch, name) for batch in batches]) for name in _COLUMNS
     }
-    return replace(batches[0], plans=PlanBatch(*map(np.concatenate, states)), **columns)
+    return replace(batches[0], plans=PlanBatch(*plan_columns), **columns)
 
 
 def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
@@ -119,11 +156,21 @@ def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
     A key holds the group's stride and extent at each level, in children. Both are multiplied by
     the expert-parallel degree, because the ranks of other experts lie in between.
     """
-    vectors, plan = vectors_of(options.layer.fanout), options.plans.take(slice(option, option + 1))
+    vectors = vectors_of(options.layer.fanout)
+    plan = options.plans.take(slice(option, option + 1))
+
+    # Each collective moves data between an inner and an outer sharding, in any family.
     keys = set()
     for span in options.families[0].spans(plan, bool(options.keep[option])):
         inner, outer = (vectors.vector(index.item()) for index in span)
-        if inner != outer:
-            levels = zip(inner, outer, options.layer.experts, strict=True)
-            keys.add(tuple((a * ep, b * ep) if b > a else (1, 1) for a, b, ep in levels))
+        if inner == outer:
+            continue
+
+        key = []
+        for stride, extent, experts in zip(inner, outer, options.layer.experts, strict=True):
+            if extent > stride:
+                key.append((stride * experts, extent * experts))
+            else:
+                key.append((1, 1))  # The group does not span this level.
+        keys.add(tuple(key))
     return frozenset(keys)

@@ -43,30 +43,40 @@ NO_POINTS = Points(np.zeros(0), np.zeros(0), np.zeros(0, np.int64), np.zeros(0, 
 
 def join_points(*batches: Points) -> Points:
     """Return the concatenation of batches of points."""
-    columns = ([getattr(batch, name) for batch in batches] for name in Points.__slots__)
-    return Points(*(np.concatenate(column) for column in columns))
+    columns = [
+        np.concatenate([getattr(batch, name) for batch in batches]) for name in Points.__slots__
+    ]
+    return Points(*columns)
 
 
 def merge_front(front: Points, points: Points) -> Points:
     """Return the front of both arguments. A point of `front` wins a tie with a new one."""
-    position = np.searchsorted(front.memory, points.memory * (1 + TIE), side="right")
-    time_to_beat = np.append(np.inf, front.time * (1 - TIE))[position]
+    # A new point must beat the fastest point of the front that needs no more memory, if any.
+    smaller_count = np.searchsorted(front.memory, points.memory * (1 + TIE), side="right")
+    time_to_beat = np.append(np.inf, front.time * (1 - TIE))[smaller_count]
     improving = np.flatnonzero(points.time < time_to_beat)
     if not len(improving):
         return front
+
+    # In order of memory, a point is on the exact front if it is faster than all before it.
     merged = join_points(front, points.take(improving))
-    memory, time, order = merged.memory, merged.time, np.argsort(merged.memory)
+    memory, time = merged.memory, merged.time
+    by_memory = np.argsort(memory)
+    exact_front = by_memory[running_minima(time[by_memory])]
+
     # The exact front is short; a second sweep over it applies the tolerance.
-    kept: list[int] = []
-    for row in order[running_minima(time[order])].tolist():
-        if kept and time[row] >= time[kept[-1]] * (1 - TIE):
-            continue
-        while kept and memory[row] <= memory[kept[-1]] * (1 + TIE):
-            kept.pop()
-        kept.append(row)
-    return merged.take(np.array(kept))
+    survivors: list[int] = []
+    for row in exact_front.tolist():
+        if survivors and time[row] >= time[survivors[-1]] * (1 - TIE):
+            continue  # It is no faster than the previous point.
+        while survivors and memory[row] <= memory[survivors[-1]] * (1 + TIE):
+            survivors.pop()  # The previous point is slower, and no smaller.
+        survivors.append(row)
+    return merged.take(np.array(survivors))
 
 
 def running_minima(values: FloatArray) -> IntArray:
     """Return the positions of the values that are smaller than all before them."""
-    return np.flatnonzero(np.append(True, values[1:] < np.minimum.accumulate(values)[:-1]))
+    minimum_so_far = np.minimum.accumulate(values)
+    is_new_minimum = np.append(True, values[1:] < minimum_so_far[:-1])
+    return np.flatnonzero(is_new_minimum)

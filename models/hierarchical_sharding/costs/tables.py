@@ -1,8 +1,9 @@
 """Vectorised time and memory of ZeRO-style sharding plans, by table look-up.
 
-Let s_p, s_q, s_g, s_o be the degree vectors of parameters, secondary copy, gradients and optimizer
-state, S the product of a vector, and n the fanouts. With Psi parameters of w_p bytes, gradients of
-w_g bytes and A micro-batches, an optimizer step runs
+A degree vector gives a state's number of shards at each level of the cluster. Let s_p, s_q, s_g,
+s_o be those of the parameters, their secondary copy (hpZ), the gradients and the optimizer state,
+S the product of a vector, and n the fanouts. With Psi parameters of w_p bytes, gradients of w_g
+bytes and A micro-batches, an optimizer step runs
 
     forward    A times all-gather      of w_p Psi         over s_p
     backward   A times all-gather      of w_p Psi         over s_q     (not with `keep`)
@@ -12,7 +13,8 @@ w_g bytes and A micro-batches, an optimizer step runs
     update     once all-gather         of w_p Psi / S_p   over s_o / s_p   (or through s_g)
 
 each scaled by its bit width. A collective thus depends on one shard count and one vector, so it is
-tabulated over those. `keep` means that gathered parameters stay until the backward pass.
+tabulated over those. `keep` means that gathered parameters stay until the backward pass. A
+`PlanBatch` holds the vectors as indices p, q, g and o, where 0 means replicated.
 """
 
 import functools
@@ -44,50 +46,78 @@ class Durations:
     stage: IntArray
     """The ZeRO stage."""
     overlaps_update: BoolArray
-    apart: BoolArray
+    """Whether the framework overlaps `update` with compute even for unsharded parameters."""
+    rings_apart: BoolArray
+    """Whether the rings inside and between shard groups use different levels."""
     margin: FloatArray
+    """The fraction added to the step time of a plan that only Megatron-FSDP runs."""
 
 
 class CostTables:
-    """Collective times summed over the layers of `view`, which must have the same fanouts."""
+    """Collective times summed over the layers of `view`, which must have the same fanouts.
+
+    Attributes
+    ----------
+    forward, backward, gradients
+        Seconds by [bit width, vector of the process group].
+    sync, update
+        Seconds of the reduce-scatter and the all-gather that run once per step, by
+        [bit width, shard row, vector of the process group]. The shard row stands for the sharding
+        of the buffer: s_g for `sync`, and s_p for `update`.
+    all_reduce
+        Seconds of the all-reduce between replicas, by [bit width, s_o].
+    """
 
     def __init__(self, view: View) -> None:
         self.view = view
         self.vectors = vectors = vectors_of(view.layers[0].fanout)
+
+        # The collectives of a micro-batch move whole layers, so they need a single shard row.
         unsharded = vectors.table[:1]
-        # Below oversubscribed switches it also matters where the shards lie.
-        self._row = np.arange(len(vectors)) if view.machine.uplinks else vectors.size_index
-        sharded = vectors.table[np.unique(self._row, return_index=True)[1]]
         self.forward = self._tabulate("forward", "all_gather", unsharded)[:, 0]
         self.backward = self._tabulate("backward", "all_gather", unsharded)[:, 0]
         self.gradients = self._tabulate("gradients", "reduce_scatter", unsharded)[:, 0]
+
+        # The others move one shard. Vectors with the same shard count share a row, except below
+        # oversubscribed switches, where it also matters on which devices the shards lie.
+        self._shard_row = np.arange(len(vectors)) if view.machine.uplinks else vectors.size_index
+        _, first_of_row = np.unique(self._shard_row, return_index=True)
+        sharded = vectors.table[first_of_row]
         self.sync = self._tabulate("sync", "reduce_scatter", sharded)
         self.update = self._tabulate("update", "all_gather", sharded)
-        replicas = vectors.indices(np.array(vectors.fanout) // vectors.table)
+
+        replicas = vectors.indices(np.array(vectors.fanout) // vectors.table)  # n / s_o
         all_reduce = self._tabulate("sync", "all_reduce", sharded)
-        self.all_reduce = all_reduce[:, self._row, replicas]
-        self._in_buckets = CostTables(view.in_buckets()) if view.buckets else None
+        self.all_reduce = all_reduce[:, self._shard_row, replicas]
+
+        # The lowest ZeRO stages may send gradient buckets, which have another latency than layers.
+        self._bucket_tables = CostTables(view.in_buckets()) if view.buckets else None
 
     def durations(self, plans: PlanBatch, keep: bool, bits: Precisions | None = None) -> Durations:
         """Return the time of each collective at `bits`, or else at its fastest allowed width."""
-        chosen = {
-            name: functools.reduce(np.minimum, seconds)
-            if bits is None
-            else seconds[self.view.bits(name).index(getattr(bits, name))]
-            for name, seconds in self.by_bit_width(plans).items()
-        }
+        seconds = {}
+        for name, by_width in self.by_bit_width(plans).items():
+            if bits is None:
+                seconds[name] = functools.reduce(np.minimum, by_width)
+            else:
+                seconds[name] = by_width[self.view.bits(name).index(getattr(bits, name))]
         if keep:
-            chosen["backward"] = np.zeros(len(plans))
-        chosen["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
-        overlaps, margin = megatron_terms(self.view, self.vectors, plans, keep)
-        stage, apart = plans.zero_stages, self.vectors.has_rings_apart(plans)
+            seconds["backward"] = np.zeros(len(plans))
+        seconds["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
+
+        overlaps_update, margin = megatron_terms(self.view, self.vectors, plans, keep)
         return Durations(
-            **chosen, stage=stage, overlaps_update=overlaps, apart=apart, margin=margin
+            **seconds,
+            stage=plans.zero_stages,
+            overlaps_update=overlaps_update,
+            rings_apart=self.vectors.has_rings_apart(plans),
+            margin=margin,
         )
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
-        (p, q, g, o), row = plans.states, self._row
+        p, q, g, o = plans.states
+        row = self._shard_row
         seconds = {
             "forward": [table[p] for table in self.forward],
             "backward": [table[q] for table in self.backward],
@@ -98,35 +128,45 @@ class CostTables:
             ],
             "update": [table[row[p], plans.optimizer_parameters] for table in self.update],
         }
+
         if self.view.hybrid_rings:
-            in_two = self.update[:, row[g], plans.optimizer_gradients] + self.update[:, 0, g]
-            seconds["update"] = list(np.where(p == 0, in_two, seconds["update"]))
-        if self._in_buckets is None:
-            return seconds
-        uses_buckets = plans.zero_stages < self.view.bucket_stages
-        return {
-            name: list(np.where(uses_buckets, in_buckets, seconds[name]))
-            for name, in_buckets in self._in_buckets.by_bit_width(plans).items()
-        }
+            # Replicated parameters are gathered in two steps: over s_o / s_g, and then over s_g.
+            between_groups = self.update[:, row[g], plans.optimizer_gradients]
+            inside_groups = self.update[:, 0, g]
+            in_two_steps = between_groups + inside_groups
+            seconds["update"] = list(np.where(p == 0, in_two_steps, seconds["update"]))
+
+        if self._bucket_tables is not None:
+            uses_buckets = plans.zero_stages < self.view.bucket_stages
+            for name, in_buckets in self._bucket_tables.by_bit_width(plans).items():
+                seconds[name] = list(np.where(uses_buckets, in_buckets, seconds[name]))
+        return seconds
 
     def _tabulate(self, collective: str, operation: str, shards: IntArray) -> FloatArray:
-        """Return seconds including quantisation, shape (bit widths, rows of `shards`, vectors)."""
+        """Return seconds including quantisation, shape (bit widths, rows of `shards`, vectors).
+
+        Each row of `shards` is a degree vector, and the collective's buffer is one of its shards.
+        """
+        view = self.view
+        vectors = self.vectors
         shard_counts = shards.prod(axis=1)
-        view, vectors = self.view, self.vectors
+        outermost_degrees = shards[:, -1]
         width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
         passes = 2 if operation == "all_reduce" else 1
-        kernel = passes * getattr(view.precision.kernel, collective)
+        quantisation_per_byte = passes * getattr(view.precision.kernel, collective)
+
         tables = np.zeros((len(view.bits(collective)), len(shard_counts), len(vectors)))
         for table, bits in zip(tables, view.bits(collective), strict=True):
             for layer in view.layers:
                 payload = width * layer.parameters / shard_counts
                 volumes = view.wire_share(bits) * payload
-                strides = shards[:, -1] * layer.experts[-1]
+                # Between a group's members lie the holders of other shards and other experts.
+                strides = outermost_degrees * layer.experts[-1]
                 seconds = collective_times(
                     view.machine, vectors, volumes, layer.buckets, operation, strides
                 )
                 if bits < 16:
-                    seconds[:, vectors.product > 1] += kernel * payload[:, None]
+                    seconds[:, vectors.product > 1] += quantisation_per_byte * payload[:, None]
                 table += layer.count * seconds
         return tables
 
@@ -137,43 +177,63 @@ def state_bytes(view: View, shard_counts: Sequence[FloatArray], keep: bool) -> F
     weights = view.parameter_bytes * view.parameters
     gradients = view.gradient_bytes * view.parameters
     optimizer = view.optimizer_bytes * view.parameters
-    state = weights / p + gradients / g + optimizer / o + np.where(q != p, weights / q, 0.0)
+
+    secondary_copy = np.where(q != p, weights / q, 0.0)
+    state = weights / p + gradients / g + optimizer / o + secondary_copy
     return state + weights if keep else state
 
 
 def buffer_bytes(view: View, shard_counts: Sequence[FloatArray], keep: bool) -> FloatArray:
     """Return the communication buffers per device: one unit of gradients, two of parameters."""
     p, _, g, _ = shard_counts
-    unit = max(layer.unit for layer in view.layers)
+    unit = max(layer.unit for layer in view.layers)  # The most parameters gathered at once.
     scatter = np.where(g > 1, view.gradient_bytes * unit, 0.0)
-    return scatter if keep else scatter + np.where(p > 1, 2 * view.parameter_bytes * unit, 0.0)
+    if keep:
+        return scatter  # The gathered parameters count as state.
+    return scatter + np.where(p > 1, 2 * view.parameter_bytes * unit, 0.0)
 
 
 def optimizer_seconds(view: View, shard_counts: FloatArray) -> FloatArray:
     """Return what the optimizer adds to the objective, given the shard counts S_o."""
-    return view.is_step * view.optimizer_time * view.parameters / shard_counts
+    seconds_per_parameter = view.optimizer_time if view.minimises_step_time else 0.0
+    return seconds_per_parameter * view.parameters / shard_counts
 
 
-def objective_time(view: View, schedule: Schedule, durations: Durations) -> FloatArray:
+def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArray:
     """Return the objective of each plan: seconds of communication, or of the whole step."""
-    d, microbatches = durations, schedule.microbatches
-    communication = microbatches * (d.forward + d.backward + d.gradients) + d.sync + d.update
-    if not view.is_step:
+    microbatches = schedule.microbatches
+    per_microbatch = times.forward + times.backward + times.gradients
+    communication = microbatches * per_microbatch + times.sync + times.update
+    if not view.minimises_step_time:
         return communication
-    scale = 1 + d.margin
-    serial = microbatches * (schedule.forward + schedule.backward) + communication + d.optimizer
+
+    scale = 1 + times.margin
+    compute = microbatches * (schedule.forward + schedule.backward)
+    without_overlap = compute + communication + times.optimizer
     if not view.overlap:
-        return scale * serial
-    during_backward = d.backward + d.gradients
+        return scale * without_overlap
+
+    during_backward = times.backward + times.gradients
     if view.exposed is None:
-        forward: FloatArray = np.maximum(schedule.forward, d.forward)
+        # `overlap: prefetch`. Each pass takes as long as its compute or its collectives.
+        forward: FloatArray = np.maximum(schedule.forward, times.forward)
         backward: FloatArray = np.maximum(schedule.backward, during_backward)
-        return scale * (microbatches * (forward + backward) + d.sync + d.update + d.optimizer)
+        passes = microbatches * (forward + backward)
+        return scale * (passes + times.sync + times.update + times.optimizer)
+
     # `overlap: all` also hides `sync` in the last backward pass, and the `update` of sharded
     # parameters in the first forward pass.
-    update = np.where((d.forward > 0) | d.overlaps_update, d.update, 0.0)
-    hidden = view.hidden(schedule.forward, microbatches, d.forward, update, d.apart)
-    hidden += view.hidden(schedule.backward, microbatches, during_backward, d.sync, d.apart)
-    in_buckets = view.buckets.exposed if view.buckets else ()
-    exposed = np.array([*in_buckets, view.exposed])[np.minimum(d.stage, len(in_buckets))]
-    return np.asarray(scale * (serial - (1 - exposed) * hidden))
+    update = np.where((times.forward > 0) | times.overlaps_update, times.update, 0.0)
+    hidden = view.hidden_seconds(
+        schedule.forward, microbatches, times.forward, update, times.rings_apart
+    )
+    hidden += view.hidden_seconds(
+        schedule.backward, microbatches, during_backward, times.sync, times.rings_apart
+    )
+
+    # The fraction `exposed` of the hidden time still lengthens the step. Each ZeRO stage that
+    # sends buckets has its own fraction, and all higher stages share the last one.
+    bucket_exposed = view.buckets.exposed if view.buckets else ()
+    exposed_by_stage = np.array([*bucket_exposed, view.exposed])
+    exposed = exposed_by_stage[np.minimum(times.stage, len(bucket_exposed))]
+    return np.asarray(scale * (without_overlap - (1 - exposed) * hidden))

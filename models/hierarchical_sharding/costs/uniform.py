@@ -1,7 +1,10 @@
 """Exhaustive enumeration of uniform plans (one sharding for all layers), and their Pareto front.
 
-A plan is a chain of degree vectors and a `Variant`. Chains are costed in batches, and each batch
-is merged into the front of memory and time, so the plans are never all held at once.
+A plan is a chain and a `Variant`. The chain gives the number of shards at each level for the
+secondary parameter copy (hpZ), the parameters, the gradients and the optimizer state, each dividing
+the next. Chains are priced in batches, and each batch is merged into the front of memory and time,
+so the plans are never all held at once. A point of the front records only the positions of its
+chain and its variant, from which `PlanSpace.plans` rebuilds the plan.
 """
 
 import functools
@@ -35,14 +38,18 @@ class Variant(NamedTuple):
     """The choices of a plan other than its degree vectors."""
 
     schedule: int
+    """Index of the micro-batch size and recomputation in `view.schedules`."""
     keep: bool
+    """Whether gathered parameters stay in memory for the backward pass."""
     family: int
+    """Index of the framework and its bit widths in `plan_families`."""
 
 
 def variants(view: View) -> tuple[Variant, ...]:
-    """Return all variants in tie-breaking order. Replicated parameters need `keep=False`."""
+    """Return all variants, in the order that breaks ties."""
+    # Replicated parameters need `keep=False`, whatever the policy allows.
     # In FSDP2 an unsharded secondary copy ties with `keep`, which is simpler and so comes first.
-    keeps = sorted({False, *view.keeps}, reverse=view.counts_frameworks)
+    keeps = sorted({False, *view.keeps}, reverse=view.counts_framework_memory)
     choices = itertools.product(range(len(view.schedules)), keeps, range(len(plan_families(view))))
     return tuple(itertools.starmap(Variant, choices))
 
@@ -64,29 +71,35 @@ class PlanSpace:
 
     def points(self) -> Iterator[Points]:
         """Yield the memory and time of the allowed plans, for each batch and variant in turn."""
-        view, start = self.view, 0
+        view = self.view
+        batch_start = 0
         for batch in self._batches():
-            costs = functools.cache(functools.partial(self._costs, batch))
+            # Variants that differ only in their schedule share most of the work.
+            shared_costs = functools.cache(functools.partial(self._costs, batch))
             for index, variant in enumerate(self.variants):
-                rows, memory, durations = costs(variant.family, variant.keep)
+                rows, memory, durations = shared_costs(variant.family, variant.keep)
                 schedule = view.schedules[variant.schedule]
-                if view.counts_frameworks:
+
+                if view.counts_framework_memory:
+                    # Shape (plans, states, levels).
                     degrees = self.vectors.table[np.stack(batch.take(rows).states, axis=1)]
                     framework = self.families[variant.family].framework
                     memory = memory + uniform_overheads(
                         view, framework, degrees, variant.keep, schedule.activations
                     )
                 memory = memory + schedule.activations + view.reserve
+
                 time = objective_time(view, schedule, durations)
-                yield Points(memory, time, start + rows, np.full(len(rows), index))
-            start += len(batch)
+                yield Points(memory, time, batch_start + rows, np.full(len(rows), index))
+            batch_start += len(batch)
 
     def _costs(
         self, batch: PlanBatch, family: int, keep: bool
     ) -> tuple[IntArray, FloatArray, Durations]:
-        """Return what all schedules share: the allowed rows, their memory and their collectives."""
+        """Return a batch's allowed rows, their bytes of state and buffers, and their durations."""
         rows = self.families[family].allowed_rows(batch, keep)
         plans = batch if len(rows) == len(batch) else batch.take(rows)
+
         shards = [self.vectors.product[state] for state in plans.states]
         memory = state_bytes(self.view, shards, keep) + buffer_bytes(self.view, shards, keep)
         return rows, memory, self.families[family].costs.durations(plans, keep)
@@ -102,14 +115,16 @@ class PlanSpace:
 
     def plans(self, points: Points) -> list[UniformPlan]:
         """Return the plans of some points, recovered in one more pass over the chains."""
-        plans, start = {}, 0
+        plans = {}
+        batch_start = 0
         for batch in self._batches():
-            rows = points.plan - start
-            for point in np.flatnonzero((rows >= 0) & (rows < len(batch))).tolist():
+            rows = points.plan - batch_start
+            is_in_batch = (rows >= 0) & (rows < len(batch))
+            for point in np.flatnonzero(is_in_batch).tolist():
                 variant = self.variants[points.variant[point]]
                 sharding = self.families[variant.family].sharding(batch, rows[point], variant.keep)
                 plans[point] = UniformPlan(sharding=sharding, schedule=variant.schedule)
-            start += len(batch)
+            batch_start += len(batch)
         return [plans[point] for point in range(len(points))]
 
 
@@ -134,10 +149,16 @@ def uniform_plan_count(view: View) -> int:
 
 def verification_size(view: View) -> int:
     """Return the plans that a certificate check enumerates, not counting prunable copies."""
+    # Secondary copies can be pruned, unless the number of process groups is limited.
     secondary = view.secondary and view.communicators is not None
-    layers = view.layers if view.mixed else view.layers[:1]
-    chains = sum(chain_count(layer.fanout, secondary=secondary) for layer in layers)
-    return chains * len({False, *view.keeps}) * (1 if view.mixed else len(view.schedules))
+    keep_settings = len({False, *view.keeps})
+    if view.mixed:
+        # The options of each layer class are priced once, for all schedules.
+        chains = sum(chain_count(layer.fanout, secondary=secondary) for layer in view.layers)
+        return chains * keep_settings
+
+    chains = chain_count(view.layers[0].fanout, secondary=secondary)
+    return chains * keep_settings * len(view.schedules)
 
 
 def why_not_verifiable(view: View) -> str | None:

@@ -2,6 +2,11 @@
 
 For each set of equally sharded layers, `CostAccumulator.add` builds the groups of the collectives
 of a ZeRO step, counts their traffic, and adds the bytes of state and buffers per device.
+
+A degree vector gives the number of shards at each level of the cluster. A collective moves a state
+between two degree vectors: an all-gather from the finer sharding (`upper`) to the coarser one
+(`lower`), and a reduce-scatter the other way. A child unit of a level is one of the things that it
+joins, such as a node of a rack.
 """
 
 from dataclasses import dataclass, field
@@ -30,7 +35,9 @@ class CollectiveCall:
     layers: int
     """How many layers run it, one after the other."""
     collective: str
+    """One of `COLLECTIVES`."""
     operation: str
+    """`all_gather`, `reduce_scatter` or `all_reduce`."""
     bits: int
     payload: float
     """Bytes of 16-bit payload of one layer."""
@@ -57,6 +64,7 @@ class PlanCosts:
             ("parameters", "secondary", "gradients", "optimizer", "kept"), 0.0
         )
     )
+    """Bytes of state per device; `kept` are gathered parameters held for the backward pass."""
     updated: float = 0.0
     """Parameters that the optimizer of one device updates."""
     gather_buffer: float = 0.0
@@ -64,7 +72,7 @@ class PlanCosts:
     padding: float = 0.0
     """Parameters added so that every state splits evenly."""
     groups: set[bytes] = field(default_factory=set)
-    """Every group of more than one device in use."""
+    """A key for each distinct partition of the devices into process groups."""
     calls: list[CollectiveCall] = field(default_factory=list)
     """Every collective among more than one device, in order."""
 
@@ -85,19 +93,24 @@ class CostAccumulator:
     def add(self, layer: Layers, layers: int, sharding: Sharding) -> None:
         """Add `layers` layers of a class under a well-formed sharding."""
         self._add_memory(layer, layers, sharding)
-        s, ones = sharding, (1,) * len(layer.fanout)
-        is_in_two_steps = self.view.hybrid_rings and s.parameters == ones
-        through = s.gradients if is_in_two_steps else s.parameters
-        for collective, operation, span in (
-            ("forward", "all_gather", (ones, s.parameters)),
-            ("backward", "all_gather", (ones, ones if s.keep else s.secondary)),
-            ("gradients", "reduce_scatter", (ones, s.gradients)),
-            ("sync", "reduce_scatter", (s.gradients, s.optimizer)),
-            ("sync", "all_reduce", (s.optimizer, layer.fanout)),
-            ("update", "all_gather", (through, s.optimizer)),
-            ("update", "all_gather", (s.parameters, through)),
+
+        unsharded = (1,) * len(layer.fanout)
+        backward_source = unsharded if sharding.keep else sharding.secondary
+        # Hybrid sharding gathers replicated weights in two steps: first between the shard groups
+        # of the gradients, then inside them. Otherwise the second step has nothing to do.
+        is_in_two_steps = self.view.hybrid_rings and sharding.parameters == unsharded
+        halfway = sharding.gradients if is_in_two_steps else sharding.parameters
+
+        for collective, operation, lower, upper in (
+            ("forward", "all_gather", unsharded, sharding.parameters),
+            ("backward", "all_gather", unsharded, backward_source),
+            ("gradients", "reduce_scatter", unsharded, sharding.gradients),
+            ("sync", "reduce_scatter", sharding.gradients, sharding.optimizer),
+            ("sync", "all_reduce", sharding.optimizer, layer.fanout),
+            ("update", "all_gather", halfway, sharding.optimizer),
+            ("update", "all_gather", sharding.parameters, halfway),
         ):
-            self._add_collective(layer, layers, s, collective, span, operation)
+            self._add_collective(layer, layers, sharding, collective, operation, lower, upper)
 
     def _add_collective(
         self,
@@ -105,23 +118,30 @@ class CostAccumulator:
         layers: int,
         sharding: Sharding,
         collective: str,
-        span: tuple[Vector, Vector],
         operation: str,
+        lower: Vector,
+        upper: Vector,
     ) -> None:
-        """Add a collective between the two degree vectors of `span`, on a shard of the first."""
-        label = self._label(layer, *span)
+        """Add a collective between two degree vectors; its buffer is one shard of `lower`."""
+        label = self._label(layer, lower, upper)
         if int(label.max()) + 1 == len(label):
             return  # Every group is a single device.
-        view, bits = self.view, int(getattr(sharding.bits, collective))
+
+        view = self.view
         if zero_stage(sharding) < view.bucket_stages:
-            view = view.in_buckets()
+            view = view.in_buckets()  # Gradient buckets have another latency than layers.
+
+        bits = int(getattr(sharding.bits, collective))
         width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
-        payload = width * layer.parameters / self._shard_count(layer, span[0])
+        payload = width * layer.parameters / self._shard_count(layer, lower)
         sent = view.wire_share(bits) * payload
         traffic = count_traffic(view.machine, label, sent, layer.buckets, operation)
+
+        # Quantisation takes `kernel` seconds per byte, and an all-reduce sends the data twice.
         kernel = getattr(view.precision.kernel, collective) if bits < 16 else 0.0
         passes = 2 if operation == "all_reduce" else 1
         seconds = traffic.seconds + passes * kernel * payload
+
         self.total.seconds[collective] += layers * seconds
         self.total.received[collective] += layers * traffic.received
         self.total.egress[collective] += layers * traffic.egress
@@ -133,16 +153,22 @@ class CostAccumulator:
         )
 
     def _add_memory(self, layer: Layers, layers: int, sharding: Sharding) -> None:
-        view, total, memory = self.view, layers * layer.parameters, self.total.memory
+        """Add the layers' state per device, and enlarge the buffers that all layers share."""
+        view = self.view
+        memory = self.total.memory
+        total = layers * layer.parameters
         weights = view.parameter_bytes * total
         memory["parameters"] += weights / self._shard_count(layer, sharding.parameters)
         if sharding.secondary != sharding.parameters:
             memory["secondary"] += weights / self._shard_count(layer, sharding.secondary)
+
         gradient_shards = self._shard_count(layer, sharding.gradients)
         memory["gradients"] += view.gradient_bytes * total / gradient_shards
         optimizer_shards = self._shard_count(layer, sharding.optimizer)
         memory["optimizer"] += view.optimizer_bytes * total / optimizer_shards
         self.total.updated += total / optimizer_shards
+
+        # Two units of parameters are gathered at a time: the current one and the prefetched one.
         if sharding.keep:
             memory["kept"] += weights
         elif self._shard_count(layer, sharding.parameters) > 1:
@@ -151,6 +177,7 @@ class CostAccumulator:
         if gradient_shards > 1:
             buffer = view.gradient_bytes * layer.unit
             self.total.scatter_buffer = max(self.total.scatter_buffer, buffer)
+
         self.total.padding += layers * (-layer.parameters % optimizer_shards)
 
     def _shard_count(self, layer: Layers, vector: Vector) -> int:
@@ -159,6 +186,7 @@ class CostAccumulator:
         return int(np.bincount(label).max())
 
     def _label(self, layer: Layers, lower: Vector, upper: Vector) -> IntArray:
+        """Return each device's group in a collective between two degree vectors, cached."""
         if layer.experts not in self._coordinates:
             self._coordinates[layer.experts] = rank_coordinates(self.view.machine, layer)
         key = (layer.experts, lower, upper)

@@ -3,6 +3,10 @@
 A collective runs as one ring per level (sequentially or pipelined), as one flat ring, or over all
 axes of a torus. Its time is the latency of the ring steps plus the transfer time of the busiest
 link. This is deliberately independent of the closed forms in `costs/collectives.py`.
+
+A level joins several child units, such as the GPUs of a node or the nodes of a rack. A partition of
+the ranks is an array with one integer label per rank, so `np.bincount(label)` gives the group sizes
+and `np.bincount(label)[label]` the size of each rank's own group.
 """
 
 from dataclasses import dataclass
@@ -35,13 +39,14 @@ def count_traffic(
     """
     if machine.algorithm == "flat_ring":
         return _flat_ring(machine, label, volume, buckets, operation)
+
     stages = _stages(machine, label, volume, buckets, operation)
     if machine.algorithm == "torus":
         return _torus(machine, label, stages, volume, operation)
-    combine = max if machine.algorithm == "pipelined" else sum
-    seconds = sum(stage.latency for stage in stages) + combine(
-        [stage.transfer_time for stage in stages]
-    )
+
+    transfer_times = [stage.transfer_time for stage in stages]
+    transfer_time = max(transfer_times) if machine.algorithm == "pipelined" else sum(transfer_times)
+    seconds = sum(stage.latency for stage in stages) + transfer_time
     return Traffic(
         float(seconds),
         np.array([stage.received for stage in stages]),
@@ -51,70 +56,89 @@ def count_traffic(
 
 @dataclass(frozen=True, slots=True)
 class _Stage:
-    """One level of a hierarchical collective."""
+    """One level of a hierarchical collective: its seconds, and its bytes as in `Traffic`."""
 
     latency: float
     transfer_time: float
     received: float
     egress: float
-    peers: int
+    ring_size: int
 
 
 def _stages(
     machine: MachineArrays, label: IntArray, volume: float, buckets: int, operation: str
 ) -> list[_Stage]:
-    """Return the stages of an all-gather, whose chunks grow from the outermost level inwards.
+    """Return the stage of each level, innermost first.
 
-    A reduce-scatter is the same in reverse, and an all-reduce does both.
+    An all-gather starts at the outermost level, and each rank's chunk grows on the way inwards. A
+    reduce-scatter is the same in reverse, and an all-reduce does both.
     """
     rank = np.arange(len(label))
-    members = np.bincount(label)[label]
-    chunk = volume / members
-    stages, in_unit = [], label
+    group_size = np.bincount(label)[label]
+    chunk = volume / group_size
+
+    # `in_unit` labels the members of a group that lie in the same unit of the current level, and
+    # `in_child` those that also lie in the same child of that unit.
+    stages = []
+    in_unit = label
     for level in reversed(range(len(machine.fanout))):
         child = rank // machine.unit_devices[level]
         in_child = label_rows(np.stack([in_unit, child % machine.fanout[level]]).T)
         if (in_child == in_unit).all():
-            peers = np.ones_like(label)
+            ring_size = np.ones_like(label)
         else:
+            # The i-th members of all children of a unit form one ring.
             ring = label_rows(np.stack([in_unit, _rank_in_group(in_child)]).T)
-            peers = np.bincount(ring)[ring]
-        stages.append(_stage(machine, level, (chunk, peers, child), buckets, operation))
-        chunk, in_unit = chunk * peers, in_child
+            ring_size = np.bincount(ring)[ring]
+
+        stages.append(_stage(machine, level, chunk, ring_size, child, buckets, operation))
+        chunk = chunk * ring_size
+        in_unit = in_child
     return stages[::-1]
 
 
 def _stage(
     machine: MachineArrays,
     level: int,
-    ring: tuple[FloatArray, IntArray, IntArray],
+    chunk: FloatArray,
+    ring_size: IntArray,
+    child: IntArray,
     buckets: int,
     operation: str,
 ) -> _Stage:
-    """Return one level's cost; `ring` holds each rank's chunk bytes, ring size and child unit."""
-    chunk, peers, child = ring
-    moved, steps = chunk * (peers - 1), peers - 1
+    """Return the cost of the rings of one level.
+
+    The arrays give for each rank the bytes that it contributes, the size of its ring, and the
+    child unit that contains it.
+    """
+    steps = ring_size - 1
+    moved = chunk * steps
     if operation == "all_reduce":
-        moved, steps = 2 * moved, 2 * steps
+        steps = 2 * steps
+        moved = 2 * moved
         if machine.in_network[level]:
-            moved = np.where(peers > 1, np.minimum(moved, chunk * peers), 0.0)
-            steps = np.where(peers > 1, 2, 0)
-    egress = np.bincount(child, weights=moved)
+            # The switch reduces, so the whole buffer goes up once and comes down once.
+            moved = np.where(ring_size > 1, np.minimum(moved, chunk * ring_size), 0.0)
+            steps = np.where(ring_size > 1, 2, 0)
+
+    # The links of the busiest child unit, or those of the busiest device, limit the transfer.
+    unit_egress = float(np.bincount(child, weights=moved).max())
+    device_bytes = float(moved.max())
     transfer_time = max(
-        float(egress.max()) / float(machine.unit_bandwidth[level]),
-        float(moved.max()) / float(machine.device_bandwidth[level]),
+        unit_egress / float(machine.unit_bandwidth[level]),
+        device_bytes / float(machine.device_bandwidth[level]),
     )
-    group = int(peers.max())
-    size = np.array([float((chunk * peers).max()) / max(buckets, 1)])
-    efficiency = float(machine.efficiency[level].at(operation, size, group)[0])
+
+    largest_ring = int(ring_size.max())
+    call_size = np.array([float((chunk * ring_size).max()) / max(buckets, 1)])
+    efficiency = float(machine.efficiency[level].at(operation, call_size, largest_ring)[0])
     latency = buckets * float(steps.max()) * float(machine.latency[level])
-    return _Stage(
-        latency, transfer_time / efficiency, float(moved.max()), float(egress.max()), group
-    )
+    return _Stage(latency, transfer_time / efficiency, device_bytes, unit_egress, largest_ring)
 
 
 def _rank_in_group(label: IntArray) -> IntArray:
     """Return the index of each rank within its group."""
+    # In sorted order, each group occupies a range that begins at `first[group]`.
     order = np.argsort(label, kind="stable")
     first = np.concatenate(([0], np.cumsum(np.bincount(label))))[:-1]
     position = np.empty(len(label), dtype=np.int64)
@@ -125,18 +149,26 @@ def _rank_in_group(label: IntArray) -> IntArray:
 def _torus(
     machine: MachineArrays, label: IntArray, stages: list[_Stage], volume: float, operation: str
 ) -> Traffic:
-    """Use all axes concurrently; a partial axis has no wrap-around link and so half the rate."""
+    """Return the cost on a torus, whose axes carry the bytes in proportion to their rates."""
+    axis_rates = []
+    for stage, rate, fanout in zip(stages, machine.rate, machine.fanout, strict=True):
+        if stage.ring_size == 1:
+            axis_rates.append(0.0)
+        elif stage.ring_size == fanout:
+            axis_rates.append(rate)
+        else:
+            axis_rates.append(rate / 2)  # A part of an axis has no wrap-around link.
+    rates = np.array(axis_rates)
+
     passes = 2 if operation == "all_reduce" else 1
     members = int(np.bincount(label).max())
-    rates = np.array(
-        [
-            0.0 if stage.peers == 1 else rate if stage.peers == fanout else rate / 2
-            for stage, rate, fanout in zip(stages, machine.rate, machine.fanout, strict=True)
-        ]
-    )
     moved = passes * volume * (members - 1) / members
-    received = moved * rates / rates.sum() if rates.any() else rates
-    transfer_time = moved / float(rates.sum()) if rates.any() else 0.0
+
+    received = np.zeros(len(rates))
+    transfer_time = 0.0
+    if rates.any():
+        received = moved * rates / rates.sum()
+        transfer_time = moved / float(rates.sum())
     seconds = sum(stage.latency for stage in stages) + transfer_time
     return Traffic(seconds, received, received)
 
@@ -144,35 +176,53 @@ def _torus(
 def _flat_ring(
     machine: MachineArrays, label: IntArray, volume: float, buckets: int, operation: str
 ) -> Traffic:
-    """Use one ring per group, in rank order; rings that leave a unit share its links."""
+    """Return the cost of one ring per group, in rank order, which runs at its slowest link."""
+    levels = len(machine.fanout)
+    group_size = int(np.bincount(label).max())
+    rings = np.argsort(label, kind="stable").reshape(-1, group_size)  # One row of ranks per group.
+    hop_level = _hop_levels(machine, rings)
+
     passes = 2 if operation == "all_reduce" else 1
-    levels, group_size = len(machine.fanout), int(np.bincount(label).max())
-    order = np.argsort(label, kind="stable").reshape(-1, group_size)
-    successor = np.empty(len(label), dtype=np.int64)
-    successor[order.ravel()] = np.roll(order, -1, axis=1).ravel()
-    rank, sent = np.arange(len(label)), passes * volume * (group_size - 1) / group_size
-    # An edge belongs to the outermost level at which its ends differ.
-    edge_level = np.full(len(label), -1)
-    for level in range(levels):
-        edge_level = np.where(
-            rank // machine.unit_devices[level] != successor // machine.unit_devices[level],
-            level,
-            edge_level,
-        )
-    received, egress, transfer_time, latency = np.zeros(levels), np.zeros(levels), 0.0, 0.0
-    for level in np.unique(edge_level[edge_level >= 0]).tolist():
-        edges = edge_level == level
-        egress[level] = np.bincount(rank[edges] // machine.unit_devices[level]).max() * sent
+    sent = passes * volume * (group_size - 1) / group_size  # Bytes over each hop.
+    call_size = np.array([volume / max(buckets, 1)])
+
+    received = np.zeros(levels)
+    egress = np.zeros(levels)
+    transfer_time = 0.0
+    latency = 0.0
+    for level in np.unique(hop_level[hop_level >= 0]).tolist():
+        # All hops that leave a child unit share its links.
+        senders = np.flatnonzero(hop_level == level)
+        hops_per_unit = np.bincount(senders // machine.unit_devices[level])
+        egress[level] = hops_per_unit.max() * sent
         received[level] = sent
-        size = np.array([volume / max(buckets, 1)])
-        efficiency = float(machine.efficiency[level].at(operation, size, group_size)[0])
-        link = max(
+
+        link_time = max(
             egress[level] / machine.unit_bandwidth[level],
             sent / machine.device_bandwidth[level],
         )
         if machine.uplinks and level == levels - 1:
-            link = max(link, sent * machine.uplinks.rings(order))
-        transfer_time = max(transfer_time, float(link) / efficiency)
+            link_time = max(link_time, sent * machine.uplinks.rings(rings))
+
+        efficiency = float(machine.efficiency[level].at(operation, call_size, group_size)[0])
+        transfer_time = max(transfer_time, float(link_time) / efficiency)
         latency = max(latency, float(machine.latency[level]))
+
     seconds = passes * buckets * (group_size - 1) * latency + transfer_time
     return Traffic(seconds, received, egress)
+
+
+def _hop_levels(machine: MachineArrays, rings: IntArray) -> IntArray:
+    """Return for each rank the level of the hop to its successor in its row of `rings`.
+
+    That is the outermost level at which the two ranks differ, or -1 in a ring of one.
+    """
+    rank = np.arange(rings.size)
+    successor = np.empty(rings.size, dtype=np.int64)
+    successor[rings.ravel()] = np.roll(rings, -1, axis=1).ravel()
+
+    hop_level = np.full(rings.size, -1)
+    for level, devices in enumerate(machine.unit_devices):
+        leaves_unit = rank // devices != successor // devices
+        hop_level = np.where(leaves_unit, level, hop_level)
+    return hop_level

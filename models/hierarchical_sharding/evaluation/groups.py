@@ -1,8 +1,11 @@
 """Process groups of a sharding, as a group label for every rank.
 
-A rank is a mixed-radix number with one digit per level, innermost first. Ranks are in the same
-group if they agree on the parts of their digits that the group does not span. N is the number of
-devices and L the number of levels.
+A rank is a mixed-radix number with one digit per level, innermost first: its GPU within the node,
+its node within the rack, and so on. A degree vector gives the number of shards s at each level.
+There, the ranks with equal `digit // s` form a shard group, and `digit % s` is a rank's shard.
+With expert parallelism, only ranks that hold the same experts share a group.
+
+N is the number of devices and L the number of levels.
 """
 
 from dataclasses import dataclass
@@ -17,16 +20,14 @@ from planner.models.hierarchical_sharding.view import Layers
 _MAX_KEY = 2**40
 """Keys stay below this, so that products of columns never overflow."""
 _MAX_SPARSITY = 8
-"""Ratio of key range to key count above which keys are sorted instead of tabulated."""
+"""Ratio of key range to key count above which keys are sorted, not tabulated; a tuning value."""
 
 
 @dataclass(frozen=True, slots=True)
 class RankCoordinates:
     """The digits of every rank, split into a data-parallel and an expert-parallel coordinate."""
 
-    child: IntArray
-    """Child unit by device and level, shape (N, L)."""
-    shared: IntArray
+    data: IntArray
     """Index among the children that hold the same experts, shape (N, L)."""
     expert: IntArray
     """Index among the children that hold different experts, shape (N, L)."""
@@ -35,9 +36,9 @@ class RankCoordinates:
 def rank_coordinates(machine: MachineArrays, layer: Layers) -> RankCoordinates:
     """Return the coordinates of all ranks for a layer class."""
     rank = np.arange(machine.devices)
-    child = rank[:, None] // machine.unit_devices % np.array(machine.fanout)
+    digits = rank[:, None] // machine.unit_devices % np.array(machine.fanout)
     experts = np.array(layer.experts)
-    return RankCoordinates(child, child // experts, child % experts)
+    return RankCoordinates(data=digits // experts, expert=digits % experts)
 
 
 def group_labels(coordinates: RankCoordinates, lower: Vector, upper: Vector) -> IntArray:
@@ -46,46 +47,50 @@ def group_labels(coordinates: RankCoordinates, lower: Vector, upper: Vector) -> 
     Members lie in the same shard group of `upper`, and hold the same shard of `lower`. With `lower`
     all ones, these are the shard groups of `upper`.
     """
-    blocks = [position // size for position, size in zip(coordinates.shared.T, upper, strict=True)]
-    within = [
-        position % size
-        for position, size in zip(coordinates.shared.T, lower, strict=True)
-        if size > 1
+    digits_by_level = coordinates.data.T
+    upper_group = [digit // degree for digit, degree in zip(digits_by_level, upper, strict=True)]
+    lower_shard = [
+        digit % degree for digit, degree in zip(digits_by_level, lower, strict=True) if degree > 1
     ]
-    return label_rows(np.array([*blocks, *within, *coordinates.expert.T]).T)
+    return label_rows(np.array([*upper_group, *lower_shard, *coordinates.expert.T]).T)
 
 
 def label_rows(table: IntArray) -> IntArray:
     """Return labels 0, 1, ... for the distinct rows of a table of small non-negative integers."""
-    keys, count = np.zeros(len(table), dtype=np.int64), 1
+    # Each row is read as a mixed-radix number below `key_range`, one column at a time.
+    keys = np.zeros(len(table), dtype=np.int64)
+    key_range = 1
     for column in table.T:
-        values = int(column.max()) + 1
-        if values == 1:
+        radix = int(column.max()) + 1
+        if radix == 1:
             continue
-        if count * values > _MAX_KEY:
-            keys, count = _compact(keys, count)
-        keys = keys * values + column
-        count *= values
-    return _compact(keys, count)[0]
+        if key_range * radix > _MAX_KEY:
+            keys, key_range = _compact(keys, key_range)
+        keys = keys * radix + column
+        key_range *= radix
+
+    labels, _ = _compact(keys, key_range)
+    return labels
 
 
-def _compact(keys: IntArray, count: int) -> tuple[IntArray, int]:
-    """Return keys below `count` renumbered in order without gaps, and how many there are."""
-    if count > _MAX_SPARSITY * len(keys):
-        values, position = np.unique(keys, return_inverse=True)
-        return position, len(values)
-    used = np.zeros(count, dtype=bool)
-    used[keys] = True
-    number = np.cumsum(used) - 1
-    return number[keys], int(number[-1]) + 1
+def _compact(keys: IntArray, key_range: int) -> tuple[IntArray, int]:
+    """Renumber keys below `key_range` in order without gaps; return them and their new range."""
+    if key_range > _MAX_SPARSITY * len(keys):
+        distinct, position = np.unique(keys, return_inverse=True)
+        return position, len(distinct)
+
+    is_used = np.zeros(key_range, dtype=bool)
+    is_used[keys] = True
+    new_key = np.cumsum(is_used) - 1
+    return new_key[keys], int(new_key[-1]) + 1
 
 
 def by_first_device(label: IntArray) -> IntArray:
     """Label each group by its lowest rank, so that equal partitions are equal arrays."""
-    first = np.full(int(label.max()) + 1, len(label))
-    np.minimum.at(first, label, np.arange(len(label)))
-    named: IntArray = first[label]
-    return named
+    lowest_rank = np.full(int(label.max()) + 1, len(label))
+    np.minimum.at(lowest_rank, label, np.arange(len(label)))
+    relabelled: IntArray = lowest_rank[label]
+    return relabelled
 
 
 def rank_lists(label: IntArray) -> IntArray:

@@ -1,4 +1,10 @@
-"""Feasibility checks of a sharding plan: its structure, and the restrictions of the policy."""
+"""Feasibility checks of a sharding plan: its structure, and the restrictions of the policy.
+
+A plan is checked as a list of shares; a `Share` is some layers of one class with their sharding. A
+sharding gives each state a vector with its number of shards at each level. `keep` means that
+gathered parameters stay in memory for the backward pass. `VIOLATIONS` documents the codes for the
+reference, each with its meaning and an example.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -75,6 +81,7 @@ def structural_violations(
     if plan.schedule >= len(view.schedules):
         where = f"there is no schedule {plan.schedule}; the instance has {len(view.schedules)}"
         yield Violation(code="schedule-unknown", constraint="plan.schedule", where=where)
+
     layers = {layer.name: layer for layer in view.layers}
     counts = dict.fromkeys(layers, 0)
     for index, share in enumerate(shares):
@@ -84,6 +91,7 @@ def structural_violations(
             continue
         counts[share.layer] += share.count
         yield from _sharding_violations(layers[share.layer], share.sharding, index)
+
     for name, count in counts.items():
         if count != layers[name].count:
             where = f"`{name}` has {layers[name].count} layers, and {count} have a sharding"
@@ -94,6 +102,7 @@ def structural_violations(
 
 
 def _sharding_violations(layer: Layers, sharding: Sharding, index: int) -> Iterator[Violation]:
+    """Yield the errors in the degree vectors and the `keep` setting of share number `index`."""
     label = f"`{layer.name}` (share {index})"
     previous: tuple[int, ...] = (1,) * len(layer.fanout)
     for state in STATES:
@@ -102,6 +111,7 @@ def _sharding_violations(layer: Layers, sharding: Sharding, index: int) -> Itera
             where = f"{label}: {state} has {len(vector)} entries for {len(layer.fanout)} levels"
             yield Violation(code="shards-levels", constraint=f"plan.{state}", where=where)
             return
+
         for level, (degree, children) in enumerate(zip(vector, layer.fanout, strict=True)):
             if children % degree:
                 where = (
@@ -109,38 +119,28 @@ def _sharding_violations(layer: Layers, sharding: Sharding, index: int) -> Itera
                     f"{children} of level {level}"
                 )
                 yield Violation(code="shards-divide", constraint=f"plan.{state}", where=where)
+
         if any(degree % inner for degree, inner in zip(vector, previous, strict=True)):
             where = f"{label}: {state} {vector} is not a multiple of {previous}"
             yield Violation(code="shards-chain", constraint=f"plan.{state}", where=where)
         previous = vector
-    if sharding.keep and (
-        max(sharding.parameters) == 1 or sharding.secondary != sharding.parameters
-    ):
+
+    may_keep = max(sharding.parameters) > 1 and sharding.secondary == sharding.parameters
+    if sharding.keep and not may_keep:
         where = f"{label}: `keep` needs sharded parameters and no secondary copy"
         yield Violation(code="keep-pointless", constraint="plan.keep", where=where)
 
 
 def policy_violations(view: View, shares: Sequence[Share], costs: PlanCosts) -> Iterator[Violation]:
     """Yield the violations of `policy`, `precision` and `limits.communicators`."""
-    if not view.mixed and len({share.sharding for share in shares}) > 1:
-        where = f"{len({share.sharding for share in shares})} different shardings"
+    shardings = {share.sharding for share in shares}
+    if not view.mixed and len(shardings) > 1:
+        where = f"{len(shardings)} different shardings"
         yield Violation(code="mixed-not-allowed", constraint="policy.mixed", where=where)
+
     for index, share in enumerate(shares):
-        s, label = share.sharding, f"`{share.layer}` (share {index})"
-        if s.keep not in view.keeps and max(s.parameters) > 1:
-            where = f"{label}: gathered parameters are {'' if s.keep else 'not '}kept"
-            yield Violation(code="keep-not-allowed", constraint="policy.keep", where=where)
-        if s.secondary != s.parameters and not view.secondary:
-            yield Violation(
-                code="secondary-not-allowed", constraint="policy.secondary", where=label
-            )
-        for name in COLLECTIVES:
-            bits = getattr(s.bits, name)
-            if bits not in view.bits(name):
-                where = f"{label}: {name} sends {bits} bits"
-                yield Violation(
-                    code="bits-not-allowed", constraint=f"precision.{name}", where=where
-                )
+        yield from _share_policy_violations(view, share, index)
+
     if "any" not in view.frameworks:
         # One framework has to run the whole plan, however many are allowed.
         refusals = {name: refusal(view, name, shares) for name in view.frameworks}
@@ -148,6 +148,7 @@ def policy_violations(view: View, shares: Sequence[Share], costs: PlanCosts) -> 
             reasons = "; ".join(f"{name}: {reason}" for name, reason in refusals.items())
             where = f"none of {', '.join(refusals)} can express it ({reasons})"
             yield Violation(code="not-expressible", constraint="policy.frameworks", where=where)
+
     limit = view.communicators
     if limit is not None and len(costs.groups) > limit:
         yield Violation(
@@ -156,3 +157,23 @@ def policy_violations(view: View, shares: Sequence[Share], costs: PlanCosts) -> 
             where=f"{len(costs.groups)} distinct groups",
             amount=float(len(costs.groups) - limit),
         )
+
+
+def _share_policy_violations(view: View, share: Share, index: int) -> Iterator[Violation]:
+    """Yield a violation if a share's `keep`, secondary copy or bit widths are not allowed."""
+    sharding = share.sharding
+    label = f"`{share.layer}` (share {index})"
+
+    # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
+    if sharding.keep not in view.keeps and max(sharding.parameters) > 1:
+        where = f"{label}: gathered parameters are {'' if sharding.keep else 'not '}kept"
+        yield Violation(code="keep-not-allowed", constraint="policy.keep", where=where)
+
+    if sharding.secondary != sharding.parameters and not view.secondary:
+        yield Violation(code="secondary-not-allowed", constraint="policy.secondary", where=label)
+
+    for name in COLLECTIVES:
+        bits = getattr(sharding.bits, name)
+        if bits not in view.bits(name):
+            where = f"{label}: {name} sends {bits} bits"
+            yield Violation(code="bits-not-allowed", constraint=f"precision.{name}", where=where)

@@ -1,4 +1,9 @@
-"""Warnings that a prediction may not hold: missing inputs, and framework memory or traffic."""
+"""Warnings that a prediction may not hold: missing inputs, and framework memory or traffic.
+
+A schedule is a choice of micro-batch size and activation recomputation. An export is a file that
+the planner writes to run a plan in a framework. `WARNINGS` documents the codes for the reference,
+each with its meaning, an example and a fix.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -63,6 +68,8 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
     """Yield warnings on the inputs of schedule `number` that are zero or roughly estimated."""
     view = instance.view
     schedule = view.schedules[number]
+
+    # `path` is the section in which the user describes the step.
     path = "training"
     if instance.training.batch is not None:
         path = "training.batch"
@@ -70,15 +77,17 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
             yield PlanWarning(code="estimate-uncertain", field="job.step_time", message=caveat)
     elif instance.training.schedules:
         path = f"training.schedules[{number}]"
-    passes = [name for name in ("forward", "backward") if not getattr(schedule, name)]
-    if view.is_step and passes:
-        fields = " and ".join(f"`{path}.{name}`" for name in passes)
+
+    untimed = [name for name in ("forward", "backward") if not getattr(schedule, name)]
+    if view.minimises_step_time and untimed:
+        fields = " and ".join(f"`{path}.{name}`" for name in untimed)
         yield PlanWarning(
             code="compute-time-missing",
-            field=f"{path}.{passes[0]}",
-            message=f"The step time counts 0 s of compute for the {' and '.join(passes)} pass, "
+            field=f"{path}.{untimed[0]}",
+            message=f"The step time counts 0 s of compute for the {' and '.join(untimed)} pass, "
             f"so a real step takes longer. Set {fields}.",
         )
+
     if view.memory is not None and not schedule.activations:
         yield PlanWarning(
             code="activation-memory-missing",
@@ -91,7 +100,11 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
 def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[str, ...]:
     """Return a note if the schedule with this number recomputes activations."""
     batch = instance.training.batch
-    if batch is None or (chosen := batch.recomputation_of(number)).activations == 1:
+    if batch is None:
+        return ()
+
+    chosen = batch.recomputation_of(number)
+    if chosen.activations == 1:  # All activations are kept.
         return ()
     return (
         f"The plan needs {chosen.name} recomputation. The exports `fsdp2` and `megatron-fsdp` "
@@ -102,15 +115,22 @@ def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[st
 def framework_costs(
     view: View, shares: Sequence[Share], terms: Mapping[str, float]
 ) -> Iterator[PlanWarning]:
-    """Yield warnings on what frameworks add to a plan with `terms` bytes of each kind."""
+    """Yield warnings that no framework runs a plan, or that one needs more memory or traffic.
+
+    `shares` is the plan, and `terms` are its bytes per device by kind, such as `gradients`.
+    """
     if has_no_framework(view, shares):
         yield NO_FRAMEWORK
-    if view.counts_frameworks:
-        return  # The plan's memory and policy already include both.
-    overhead_by_framework, planned = overheads(view, shares, terms), sum(terms.values())
+    if view.counts_framework_memory:
+        # The plan's memory includes the overhead, and the policy excludes plans that send more.
+        return
+
+    overhead_by_framework = overheads(view, shares, terms)
+    planned = sum(terms.values())
     for name, extra in overhead_by_framework.items():
         if extra and not peak_memory.fits(view, planned, extra):
             yield out_of_memory(view, name, planned, extra)
+
     is_deepspeed = any(name.startswith("deepspeed") for name in overhead_by_framework)
     if is_deepspeed and peak_memory.uses_bf16_optimizer(view, shares[0].sharding):
         yield SENDS_MORE
@@ -119,12 +139,14 @@ def framework_costs(
 def out_of_memory(view: View, framework: str, planned: float, extra: float) -> PlanWarning:
     """Return the warning that `planned` bytes plus a framework's `extra` exceed the limit."""
     assert view.memory is not None
-    needed = planned - view.reserve + extra
+    needed = planned - view.reserve + extra  # The framework may use the reserve.
+
     changes = []
     if view.frameworks != (framework,):
         changes.append(f"`policy.frameworks: [{framework}]`")
     if extra > view.reserve:
         changes.append(f"`limits.reserve: {limit(extra, SIZE, upper=False)}`")
+
     return PlanWarning(
         code="framework-out-of-memory",
         field="limits.reserve",

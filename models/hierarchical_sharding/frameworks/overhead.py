@@ -1,6 +1,9 @@
 """Memory that a framework allocates beyond a plan's state, counted under `policy.as_exported`.
 
-Applies the models of `peak_memory` to one evaluated plan, or to a batch of enumerated plans.
+This module applies the models of `peak_memory` to one evaluated plan, or to a batch of enumerated
+plans. A plan is given as `shares`, each of which is some layers with their sharding. Its `terms`
+are its bytes per device by kind, such as `gradients` or `activations`. The reserve is memory that
+the user has set aside, which a framework's overhead uses first.
 """
 
 import math
@@ -22,7 +25,10 @@ def has_no_framework(view: View, shares: Sequence[Share]) -> bool:
 
 
 def overheads(view: View, shares: Sequence[Share], terms: Mapping[str, float]) -> dict[str, float]:
-    """Return the bytes beyond `terms` of each framework of the policy that runs a plan."""
+    """Return the overhead in bytes of each framework of the policy that can run a plan.
+
+    A framework without a memory model has the overhead 0.
+    """
     capable = [
         name for name in view.frameworks if name != "any" and refusal(view, name, shares) is None
     ]
@@ -30,20 +36,32 @@ def overheads(view: View, shares: Sequence[Share], terms: Mapping[str, float]) -
 
 
 def beyond_reserve(view: View, extra: float) -> float:
-    """Return the overhead that the reserve does not cover; a saving counts in full."""
-    return extra if extra < 0 else max(0.0, extra - view.reserve)
+    """Return the part of an overhead of `extra` bytes that the reserve does not cover."""
+    if extra < 0:
+        return extra  # The framework needs less than the plan counts, and that saving is kept.
+    return max(0.0, extra - view.reserve)
 
 
 def uniform_overheads(
-    view: View, framework: str, vectors: IntArray, keep: bool, activations: float
+    view: View, framework: str, degrees: IntArray, keep: bool, activations: float
 ) -> FloatArray:
-    """Return the bytes that a framework adds to uniform plans, beyond the reserve.
+    """Return the bytes that a framework adds to each uniform plan, beyond the reserve.
 
-    `vectors` has shape (plans, 4, levels): parameters, secondary copy, gradients and optimizer.
+    Parameters
+    ----------
+    degrees
+        Shape (plans, 4, levels): the sharding degrees of the parameters (p), their secondary copy
+        (q), the gradients (g) and the optimizer state (o).
+    keep
+        Whether gathered parameters stay in memory for the backward pass.
+    activations
+        Bytes of activations per device.
     """
-    weights, unit = view.parameter_bytes * view.parameters, max(layer.unit for layer in view.layers)
+    weights = view.parameter_bytes * view.parameters
+    unit = max(layer.unit for layer in view.layers)  # The most parameters gathered at once.
+
     extra = []
-    for p, q, g, o in vectors.tolist():
+    for p, q, g, o in degrees.tolist():
         terms = {
             "parameters": weights / math.prod(p),
             "secondary": weights / math.prod(q) if q != p else 0.0,
@@ -55,6 +73,7 @@ def uniform_overheads(
             "activations": activations,
             "reserve": view.reserve,
         }
+
         sharding = Sharding(parameters=p, secondary=q, gradients=g, optimizer=o, keep=keep)
         shares = [
             Share(layer=layer.name, count=layer.count, sharding=sharding) for layer in view.layers

@@ -1,8 +1,13 @@
-"""Peak memory of a plan in each framework, with the settings that the exports write.
+"""Peak memory of a plan in DeepSpeed, FSDP2 and Megatron-FSDP, as the exports configure them.
 
-The search counts what any implementation must hold. A framework adds copies and buffers of its own.
-The terms are those of DeepSpeed 0.20.3, PyTorch 2.13 and Megatron-Core 0.21; `tests/peers` measures
-them.
+The planned memory is what any implementation must hold: the shards of parameters, gradients and
+optimizer state, the activations, and minimal communication buffers. A framework adds copies and
+buffers of its own. Each `_*_peak` function models one framework's peak, and `overhead` returns its
+excess over the planned memory.
+
+`terms` is always the planned bytes per device by kind. A unit is a set of parameters that is
+gathered at once, usually a layer. The formulas are those of DeepSpeed 0.20.3, PyTorch 2.13 and
+Megatron-Core 0.21; `tests/peers` measures them.
 """
 
 import math
@@ -14,12 +19,16 @@ from planner.models.hierarchical_sharding.plan import Sharding, Share
 from planner.models.hierarchical_sharding.view import TIE, View
 
 ADAM_MOMENTS = 2 * FLOAT32
+"""Bytes per parameter of Adam's two moments."""
 
 
 def overhead(
     view: View, framework: str, shares: Sequence[Share], terms: Mapping[str, float]
 ) -> float | None:
-    """Return the bytes per device that a framework needs beyond the plan; `None` if unknown.
+    """Return the bytes per device that a framework needs beyond the planned memory.
+
+    The result is `None` for a framework without a memory model. It is negative only where FSDP2
+    needs less than the plan counts; see `fsdp2_saving`.
 
     Parameters
     ----------
@@ -28,32 +37,42 @@ def overhead(
     framework
         A name of `policy.frameworks` that can express the plan.
     shares
-        The plan.
+        The plan, as sets of layers with their sharding. Only FSDP2 allows different shardings.
     terms
-        Its bytes per device by kind: the metrics `memory_*` without that prefix.
-
+        The plan's bytes per device by kind: the metrics `memory_*` without that prefix.
     """
     if framework == "fsdp2":
         is_sharded = any(zero_stage(share.sharding) for share in shares)
-        if is_sharded and (saved := fsdp2_saving(view, terms)):
-            return -saved
-        peak = _pytorch_peak(view, is_sharded, terms)
+        if is_sharded:
+            saving = fsdp2_saving(view, terms)
+            if saving:
+                return -saving
+        peak = _pytorch_peak(view, terms, is_sharded=is_sharded)
     elif framework == "megatron_fsdp":
         peak = _megatron_peak(view, shares[0].sharding, terms)
     elif framework in ("deepspeed", "deepspeed_mics"):
         peak = _deepspeed_peak(view, shares[0].sharding, terms)
     else:
         return None
+
     planned = sum(terms.values()) - terms["reserve"]
     return max(0.0, peak - planned)
 
 
 def fsdp2_saving(view: View, terms: Mapping[str, float]) -> float:
-    """Return by how much FSDP2 stays below a sharded plan: it has no 16-bit weight shard."""
-    is_counted = view.counts_frameworks and "any" not in view.priced_frameworks
-    if not (is_counted and "fsdp2" in view.priced_frameworks and view.gradient_bytes == FLOAT32):
+    """Return the bytes by which FSDP2's peak stays below the planned memory of a sharded plan.
+
+    With float32 gradients, FSDP2 stores only float32 weights and casts them when it gathers, so it
+    lacks the 16-bit weight shard that the plan counts. The saving is credited only if the policy
+    is restricted to named frameworks, FSDP2 among them, and prices plans by framework.
+    """
+    is_restricted = view.counts_framework_memory and "any" not in view.priced_frameworks
+    is_credited = is_restricted and "fsdp2" in view.priced_frameworks
+    if not is_credited or view.gradient_bytes != FLOAT32:
         return 0.0
-    return max(0.0, sum(terms.values()) - terms["reserve"] - _pytorch_peak(view, True, terms))
+
+    planned = sum(terms.values()) - terms["reserve"]
+    return max(0.0, planned - _pytorch_peak(view, terms, is_sharded=True))
 
 
 def fits(view: View, planned: float, extra: float) -> bool:
@@ -62,8 +81,9 @@ def fits(view: View, planned: float, extra: float) -> bool:
 
 
 def zero_stage(sharding: Sharding) -> int:
-    """Return how many of optimizer state, gradients and parameters are sharded."""
-    return sum(max(x) > 1 for x in (sharding.optimizer, sharding.gradients, sharding.parameters))
+    """Return the ZeRO stage: how many of optimizer state, gradients and parameters are sharded."""
+    states = (sharding.optimizer, sharding.gradients, sharding.parameters)
+    return len([degrees for degrees in states if max(degrees) > 1])
 
 
 def uses_bf16_optimizer(view: View, sharding: Sharding) -> bool:
@@ -72,23 +92,30 @@ def uses_bf16_optimizer(view: View, sharding: Sharding) -> bool:
 
 
 def _moment_bytes(view: View) -> float:
-    """Return `optimizer_bytes` without the float32 master weights, where it includes them."""
-    has_master = view.parameter_bytes < FLOAT32 or view.optimizer_bytes > ADAM_MOMENTS
-    return max(0.0, view.optimizer_bytes - (FLOAT32 if has_master else 0))
+    """Return the optimizer's bytes per parameter without the float32 master weights."""
+    # The user's `optimizer_bytes` is taken to include master weights if the model's weights are
+    # narrower than float32, or if it is more than Adam's moments need.
+    includes_master = view.parameter_bytes < FLOAT32 or view.optimizer_bytes > ADAM_MOMENTS
+    master_bytes = FLOAT32 if includes_master else 0
+    return max(0.0, view.optimizer_bytes - master_bytes)
 
 
 def _deepspeed_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -> float:
-    """Return the larger peak of two: backward pass, and update, when activations are freed."""
+    """Return DeepSpeed's peak, in the backward pass or in the update, which has no activations."""
     stage = zero_stage(sharding)
-    owned = view.parameters / math.prod(sharding.optimizer)
-    has_master = stage in (1, 2) or view.parameter_bytes < FLOAT32
-    optimizer = owned * (_moment_bytes(view) + (FLOAT32 if has_master else 0))
+    updated_parameters = view.parameters / math.prod(sharding.optimizer)
+
+    # At stages 1 and 2, DeepSpeed allocates master weights even for a float32 model.
+    allocates_master = stage in (1, 2) or view.parameter_bytes < FLOAT32
+    master_bytes = FLOAT32 if allocates_master else 0
+    optimizer = updated_parameters * (_moment_bytes(view) + master_bytes)
     resident = terms["parameters"] + terms["secondary"] + terms["gradients"] + optimizer
+
     buffers = zero_buffers(
         stage,
         parameters=view.parameters,
         trained=view.parameters,
-        owned=owned,
+        owned=updated_parameters,
         parameter_bytes=view.parameter_bytes,
         gradient_bytes=view.gradient_bytes,
         overlaps=bool(view.overlap),
@@ -97,12 +124,14 @@ def _deepspeed_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) 
     return float(resident + buffers.resident + max(backward + buffers.backward, buffers.update))
 
 
-def _pytorch_peak(view: View, is_sharded: bool, terms: Mapping[str, float]) -> float:
-    """Return the peak of the backward pass; the model is built in the format of the gradients."""
+def _pytorch_peak(view: View, terms: Mapping[str, float], *, is_sharded: bool) -> float:
+    """Return the peak of the backward pass in FSDP2 or, if nothing is sharded, in DDP."""
+    # Weights, gradients and moments are sharded alike, and all have the format of the gradients.
     gradients = terms["gradients"]
     weights = gradients
     moments = gradients * _moment_bytes(view) / FLOAT32
     resident = weights + gradients + moments + terms["secondary"] + terms["kept"]
+
     largest, neighbour = _largest_units(view)
     if not is_sharded:
         # The buckets of DistributedDataParallel, and a gradient before it is accumulated.
@@ -119,33 +148,53 @@ def _pytorch_peak(view: View, is_sharded: bool, terms: Mapping[str, float]) -> f
 
 
 def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -> float:
-    """Return the larger peak of two: backward pass, and update, when activations are freed."""
+    """Return Megatron-FSDP's peak, in the backward pass or in the update."""
     stage = zero_stage(sharding)
-    # A unit is a layer with its experts. Embeddings are in no unit, so they are never freed.
+    updated_parameters = view.parameters / math.prod(sharding.optimizer)
+    optimizer = updated_parameters * (_moment_bytes(view) + FLOAT32)
+    resident = terms["parameters"] + terms["gradients"] + optimizer
+
+    # Sizes in parameters. A unit is a layer with its experts. The class `embedding` has one matrix
+    # if the output layer is tied, and otherwise two. Without `separate_output`, they count as one.
     unit = sum(layer.unit for layer in view.layers if layer.name != "embedding")
-    tables = [layer for layer in view.layers if layer.name == "embedding"]
-    table = sum(each.unit for each in tables)
-    embedding = sum(each.parameters for each in tables) if view.separate_output else table
-    backward = terms["activations"] + view.parameter_bytes * max(unit, table)  # Autograd's.
-    if stage >= 2:
-        is_tied = embedding == table
-        buckets = gradient_buckets(stage, view.machine.devices, unit, table, is_tied=is_tied)
-        if stage == 2 and not view.separate_output:  # Earlier exports left the queue this long.
-            buckets = min(LONGEST_QUEUE, view.parameters) + 2 * unit + table
-        backward += view.gradient_bytes * float(buckets)
-    gathered = view.parameter_bytes * (2 * unit + embedding) if stage == 3 else 0
-    float32_copy = FLOAT32 if view.gradient_bytes < FLOAT32 else 0
-    owned = view.parameters / math.prod(sharding.optimizer)
-    resident = terms["parameters"] + terms["gradients"] + owned * (_moment_bytes(view) + FLOAT32)
-    return resident + gathered + max(backward, float32_copy * owned)
+    embeddings = [layer for layer in view.layers if layer.name == "embedding"]
+    one_matrix = sum(layer.unit for layer in embeddings)
+    all_matrices = one_matrix
+    if view.separate_output:
+        all_matrices = sum(layer.parameters for layer in embeddings)
+
+    # Stage 3 holds two gathered units. The embeddings are in no unit, so they are never freed.
+    gathered = view.parameter_bytes * (2 * unit + all_matrices) if stage == 3 else 0
+
+    # The backward pass holds the largest gradient that autograd produces. From stage 2 on, it also
+    # holds the unsharded gradients that wait for their reduce-scatter.
+    backward = terms["activations"] + view.parameter_bytes * max(unit, one_matrix)
+    if stage == 2 and not view.separate_output:
+        # In this setting the reduction queue has its greatest length, not that of one bucket.
+        waiting = min(LONGEST_QUEUE, view.parameters) + 2 * unit + one_matrix
+        backward += view.gradient_bytes * float(waiting)
+    elif stage >= 2:
+        is_tied = all_matrices == one_matrix
+        waiting = gradient_buckets(stage, view.machine.devices, unit, one_matrix, is_tied=is_tied)
+        backward += view.gradient_bytes * float(waiting)
+
+    # The update has no activations, but makes a float32 copy of narrower gradients.
+    update = FLOAT32 * updated_parameters if view.gradient_bytes < FLOAT32 else 0.0
+    return resident + gathered + max(backward, update)
 
 
 def _largest_units(view: View) -> list[float]:
-    """Return the parameters of the largest unit and of its neighbour; that is 0 without one."""
+    """Return the parameters of the two largest units that can be in memory together.
+
+    The second size is 0 if the model has only one unit.
+    """
     units = [0.0]
     for layer in view.layers:
-        has_several = layer.count * layer.parameters > layer.unit
-        # The embedding and the output layer are at opposite ends of a pass.
-        has_several &= not (view.separate_output and layer.name == "embedding")
-        units += [layer.unit] * (2 if has_several else 1)
+        units.append(layer.unit)
+
+        has_second_unit = layer.count * layer.parameters > layer.unit
+        # The embedding and the output layer are at opposite ends of a pass, so they never meet.
+        is_split_embedding = view.separate_output and layer.name == "embedding"
+        if has_second_unit and not is_split_embedding:
+            units.append(layer.unit)
     return sorted(units, reverse=True)[:2]

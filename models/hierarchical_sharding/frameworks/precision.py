@@ -1,6 +1,8 @@
 """Precision presets: the bit widths of collectives that each framework can be configured to use.
 
-Only DeepSpeed quantises, through ZeRO++ (Wang et al. 2023); the others always send 16 bits.
+Only DeepSpeed quantises, through ZeRO++ (Wang et al. 2023); the others always send 16 bits. ZeRO++
+has three parts: qwZ quantises the all-gathers of weights, qgZ quantises the reduce-scatter of
+gradients, and hpZ keeps a secondary copy of the weights for the backward pass.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,6 +30,7 @@ _UNQUANTISED = PrecisionPreset(dict.fromkeys(COLLECTIVES, 16))
 
 
 def _zero_plus(weights: int, secondary: int, gradients: int) -> PrecisionPreset:
+    """Return a ZeRO++ preset with these bits for the forward, backward and gradient collective."""
     bits = {"forward": weights, "backward": secondary, "gradients": gradients}
     return PrecisionPreset(dict(_UNQUANTISED.bits) | bits, needs_stage_3=True)
 
@@ -54,14 +57,21 @@ PRESETS: Mapping[str, Sequence[PrecisionPreset]] = {
 
 
 def presets_of(view: View, framework: str) -> Sequence[PrecisionPreset]:
-    """Return the settings of a framework; under `policy.as_exported`, those for the byte widths."""
-    if not (view.counts_frameworks and framework.startswith("deepspeed")):
+    """Return the presets of a framework, the unquantised one first.
+
+    Under `policy.as_exported`, DeepSpeed has only those that suit the model's number formats.
+    """
+    if not (view.counts_framework_memory and framework.startswith("deepspeed")):
         return PRESETS[framework]
+
     # Stage 0 has no float32 gradients for a 16-bit model, and stage 1 sends them twice.
     has_wider_gradients = view.gradient_bytes > view.parameter_bytes
-    return [
-        replace(preset, shards_gradients=has_wider_gradients)
-        for preset in PRESETS[framework]
-        if (preset.bits["forward"] == 16 or view.parameter_bytes == 2)
-        and (preset.bits["gradients"] == 16 or view.gradient_bytes == 2)
-    ]
+
+    presets = []
+    for preset in PRESETS[framework]:
+        # ZeRO++ quantises only 16-bit values.
+        suits_weights = preset.bits["forward"] == 16 or view.parameter_bytes == 2
+        suits_gradients = preset.bits["gradients"] == 16 or view.gradient_bytes == 2
+        if suits_weights and suits_gradients:
+            presets.append(replace(preset, shards_gradients=has_wider_gradients))
+    return presets

@@ -1,8 +1,14 @@
 """Which shardings DeepSpeed, FSDP2, Megatron-FSDP and InternEvo can express.
 
-Each rule is a vectorised predicate on p, q, g and o, the indices of the degree vectors of
-parameters, secondary copy, gradients and optimizer state. Index 0 means replicated, and the last
-index sharded over all ranks. `refusal` applies the rules to one plan and gives the reason.
+A degree vector gives a state's number of shards at each level of the cluster. Each rule is a
+vectorised predicate on p, q, g and o, the indices of the degree vectors of the parameters, their
+secondary copy (hpZ), the gradients and the optimizer state. Index 0 means replicated, and the last
+index means sharded over all ranks. A plan without a secondary copy has q = p.
+
+A vector is a block if its groups consist of consecutive ranks. `keep` means that gathered
+parameters stay in memory for the backward pass. A preset is a combination of bit widths that a
+framework offers. `SUPPORTED_SHARDINGS` states the rules in words, and `refusal` applies them to one
+plan and gives the reason.
 """
 
 from collections.abc import Callable, Sequence
@@ -34,53 +40,61 @@ def expressible(framework: str, vectors: DegreeVectors, plans: PlanBatch, keep: 
 
 def _deepspeed(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
     all_ranks = len(vectors) - 1
-    p, q, g, o = plans.parameters, plans.secondary, plans.gradients, plans.optimizer
-    replicated = (
-        (p == 0) & (q == 0) & ((o == 0) & (g == 0) | (o == all_ranks) & ((g == 0) | (g == o)))
-    )
-    # A secondary partition of one rank is how DeepSpeed says that there is none.
-    sharded = (p == all_ranks) & (g == all_ranks) & (o == all_ranks) & vectors.is_block[q] & (q > 0)
-    supported: Mask = replicated | (sharded & (not keep))
+    p, q, g, o = plans.states
+
+    stage_0 = (o == 0) & (g == 0)
+    stage_1_or_2 = (o == all_ranks) & ((g == 0) | (g == o))
+    replicates_parameters = (p == 0) & (q == 0) & (stage_0 | stage_1_or_2)
+
+    # A secondary partition of one rank is how DeepSpeed says that there is none, so it cannot
+    # replicate the secondary copy.
+    has_valid_copy = vectors.is_block[q] & (q > 0)
+    stage_3 = (p == all_ranks) & (g == all_ranks) & (o == all_ranks) & has_valid_copy
+
+    supported: Mask = replicates_parameters | (stage_3 & (not keep))
     return supported
 
 
 def _deepspeed_mics(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
-    p, q, g, o = plans.parameters, plans.secondary, plans.gradients, plans.optimizer
-    mics = (p == q) & (p == g) & (p == o) & vectors.is_block[p]
-    supported: Mask = _deepspeed(vectors, plans, keep) | (mics & (not keep))
+    p, q, g, o = plans.states
+    is_mics = (p == q) & (p == g) & (p == o) & vectors.is_block[p]
+    supported: Mask = _deepspeed(vectors, plans, keep) | (is_mics & (not keep))
     return supported
 
 
 def _fsdp2(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
-    p, q, g, o = plans.parameters, plans.secondary, plans.gradients, plans.optimizer
-    same = (p == g) & (p == o)
-    supported: Mask = same & ((p == q) | _is_prefix(vectors, q, p))
+    p, q, g, o = plans.states
+    has_one_mesh = (p == g) & (p == o)
+    supported: Mask = has_one_mesh & ((p == q) | _is_prefix(vectors, q, p))
     return supported
 
 
 def _megatron_fsdp(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
     all_ranks = len(vectors) - 1
-    p, q, g, o = plans.parameters, plans.secondary, plans.gradients, plans.optimizer
-    inner = vectors.is_block[g] & (q == p) & ((p == 0) | (p == g))
+    p, q, g, o = plans.states
+    is_zero_in_block = vectors.is_block[g] & (q == p) & ((p == 0) | (p == g))
     # ZeRO-1 within a group is left out: it all-reduces whole gradients between the groups.
-    supported: Mask = inner & ((o == g) | (o == all_ranks)) & (not keep)
+    has_valid_optimizer = (o == g) | (o == all_ranks)
+    supported: Mask = is_zero_in_block & has_valid_optimizer & (not keep)
     return supported
 
 
 def _internevo(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
-    p, g, o = plans.parameters, plans.gradients, plans.optimizer
-    blocks = vectors.is_block[p] & vectors.is_block[g] & vectors.is_block[o]
+    p, q, g, o = plans.states
+    are_blocks = vectors.is_block[p] & vectors.is_block[g] & vectors.is_block[o]
     gradients_match = (g == p) | (g == o)
-    supported: Mask = blocks & gradients_match & (plans.secondary == p) & (not keep)
+    supported: Mask = are_blocks & gradients_match & (q == p) & (not keep)
     return supported
 
 
 def _is_prefix(vectors: DegreeVectors, inner: NDArray[np.int64], outer: NDArray[np.int64]) -> Mask:
     """Return whether each inner group consists of consecutive members of its outer group."""
-    small, large = vectors.table[inner], vectors.table[outer]
-    is_partial = small != large
-    above_partial = np.cumsum(is_partial, axis=1) - is_partial > 0
-    supported: Mask = ~(above_partial & (small > 1)).any(axis=1)
+    # Beyond the first level at which the inner group is smaller, its degrees must all be 1.
+    inner_degrees = vectors.table[inner]  # Shape (plans, levels).
+    is_partial = inner_degrees != vectors.table[outer]
+    partial_levels_below = np.cumsum(is_partial, axis=1) - is_partial
+    skips_members = (partial_levels_below > 0) & (inner_degrees > 1)
+    supported: Mask = ~skips_members.any(axis=1)
     return supported
 
 
@@ -109,11 +123,12 @@ def supports_preset(preset: PrecisionPreset, vectors: DegreeVectors, plans: Plan
     """Return the plans to which a precision preset applies."""
     applies = np.ones(len(plans), dtype=bool)
     if preset.needs_stage_3:
-        last = len(vectors) - 1
-        applies &= (plans.parameters == last) & (last > 0)
+        all_ranks = len(vectors) - 1  # It is 0 on a single device, which shards nothing.
+        applies &= (plans.parameters == all_ranks) & (all_ranks > 0)
     if preset.shards_gradients:
         applies &= plans.gradients > 0
     if preset.bits["forward"] != preset.bits["backward"]:
+        # The two passes can differ in width only if they gather different copies.
         applies &= plans.secondary != plans.parameters
     return applies
 
@@ -121,18 +136,31 @@ def supports_preset(preset: PrecisionPreset, vectors: DegreeVectors, plans: Plan
 def megatron_terms(
     view: View, vectors: DegreeVectors, plans: PlanBatch, keep: bool
 ) -> tuple[Mask, NDArray[np.float64]]:
-    """Return which plans overlap the update of unsharded parameters, and their margins.
+    """Return the two corrections of the step time for plans that only Megatron-FSDP runs.
 
-    Both apply to plans that only Megatron-FSDP runs; `any` framework overlaps without a margin.
+    Both are off unless the policy prices plans by framework (`view.priced_frameworks`).
+
+    Returns
+    -------
+    overlaps_update
+        Whether each plan hides the all-gather of updated, unsharded parameters behind the next
+        forward pass. If the policy allows `any` framework, every plan is assumed to do so.
+    margin
+        The fraction that is added to each plan's step time. Only plans that shard their gradients
+        have one, and none does if the policy allows `any` framework.
     """
-    names = view.priced_frameworks
-    if "any" in (*names, *view.frameworks):
-        return np.full(len(plans), bool(names)), np.zeros(len(plans))
-    is_alone = _megatron_fsdp(vectors, plans, keep) & ("megatron_fsdp" in names)
-    for name in set(names) - {"megatron_fsdp"}:
-        has_format = supports_preset(presets_of(view, name)[0], vectors, plans)
-        is_alone &= ~(expressible(name, vectors, plans, keep) & has_format)
-    return is_alone, np.where(is_alone & (plans.gradients > 0), view.margin, 0.0)
+    priced = view.priced_frameworks
+    if "any" in (*priced, *view.frameworks):
+        return np.full(len(plans), bool(priced)), np.zeros(len(plans))
+
+    needs_megatron = _megatron_fsdp(vectors, plans, keep) & ("megatron_fsdp" in priced)
+    for other in set(priced) - {"megatron_fsdp"}:
+        unquantised = presets_of(view, other)[0]
+        has_format = supports_preset(unquantised, vectors, plans)
+        needs_megatron &= ~(expressible(other, vectors, plans, keep) & has_format)
+
+    margin = np.where(needs_megatron & (plans.gradients > 0), view.megatron_margin, 0.0)
+    return needs_megatron, margin
 
 
 FRAMEWORKS = ("deepspeed", "fsdp2", "internevo", "megatron_fsdp")
@@ -173,13 +201,14 @@ def sent_bits(fanout: tuple[int, ...], sharding: Sharding) -> dict[str, int]:
 def refusal(view: View, framework: str, shares: Sequence[Share]) -> str | None:
     """Return why a framework cannot run a well-formed plan, or `None` if it can.
 
-    The plan is given as its shares, see `evaluate.shares_of`.
+    The plan is given as its shares, each of which is some layers of a class with their sharding.
     """
     is_mixed = len({share.sharding for share in shares}) > 1
     if framework in UNIFORM_ONLY and is_mixed:
         return f"{framework} has one sharding for the whole model, but the plan has several"
     if framework in UNIFORM_ONLY and len({layer.fanout for layer in view.layers}) > 1:
         return "experts are replicated over different devices than the rest of the model"
+
     for share in shares:
         if (reason := _share_refusal(view, framework, share)) is not None:
             return f"{share.layer}: {reason}" if is_mixed else reason
@@ -187,22 +216,28 @@ def refusal(view: View, framework: str, shares: Sequence[Share]) -> str | None:
 
 
 def _share_refusal(view: View, framework: str, share: Share) -> str | None:
+    """Return why a framework cannot run the degrees or the bit widths of one share, or `None`."""
     layer = next(layer for layer in view.layers if layer.name == share.layer)
-    vectors, s = vectors_of(layer.fanout), share.sharding
-    plan = as_batch(vectors, s)
-    if not expressible(framework, vectors, plan, s.keep)[0]:
-        if s.keep and expressible(framework, vectors, plan, keep=False)[0]:
+    sharding = share.sharding
+    vectors = vectors_of(layer.fanout)
+    plan = as_batch(vectors, sharding)
+
+    if not expressible(framework, vectors, plan, sharding.keep)[0]:
+        if sharding.keep and expressible(framework, vectors, plan, keep=False)[0]:
             return f"{framework} does not keep gathered parameters until the backward pass"
         return f"{framework} supports only {SUPPORTED_SHARDINGS[framework]}"
-    sent = sent_bits(layer.fanout, s)
+
     presets = [
         preset
         for preset in presets_of(view, framework)
         if supports_preset(preset, vectors, plan)[0]
     ]
-    if any(all(preset.bits[name] == bits for name, bits in sent.items()) for preset in presets):
-        return None
     if not presets:
         return f"{framework} needs `gradient_bytes: 2` to run ZeRO stages 0 and 1 as priced"
+
+    sent = sent_bits(layer.fanout, sharding)
+    for preset in presets:
+        if all(preset.bits[name] == bits for name, bits in sent.items()):
+            return None
     listed = ", ".join(f"{name} {bits}" for name, bits in sent.items() if bits != 16)
     return f"{framework} does not support these bit widths with this sharding: {listed}"

@@ -1,8 +1,12 @@
 """Mixed-radix indexing of sharding degree vectors, and batches of plans as arrays of indices.
 
 A machine has fanout n_l at level l, innermost first. A degree vector s shards a state s_l ways at
-level l, where s_l divides n_l. Index 0 is full replication, and the last index is full sharding. A
-plan has the vectors s_p, s_q, s_g, s_o for parameters, secondary copy, gradients and optimizer.
+level l, where s_l divides n_l. For example, on 4 nodes of 8 GPUs, s = (8, 1) shards within each
+node and replicates across the nodes.
+
+All such vectors are numbered, so that costs can be tabulated by index. Index 0 is full replication,
+and the last index is full sharding. A plan has the vectors s_p, s_q, s_g and s_o for the
+parameters, their secondary copy (hpZ), the gradients and the optimizer state.
 """
 
 import functools
@@ -36,11 +40,16 @@ class DegreeVectors:
     def __init__(self, fanout: Sequence[int]) -> None:
         self.fanout = tuple(fanout)
         self.digits = tuple(divisors(children) for children in fanout)
+        """The possible degrees of each level, in increasing order."""
+
         radix = [len(digits) for digits in self.digits]
         self.stride = np.concatenate(([1], np.cumprod(radix)))[:-1].astype(np.int64)
+        """The place value of each level in an index."""
+
+        # The last axis of a mesh grid varies fastest, and that must be the innermost level.
         grids = np.meshgrid(*[np.array(digits) for digits in reversed(self.digits)], indexing="ij")
         self.table: IntArray = np.stack([grid.ravel() for grid in reversed(grids)], axis=1)
-        """One row per vector, one column per level."""
+        """The degrees, shape (vectors, levels)."""
 
     def __len__(self) -> int:
         return len(self.table)
@@ -53,7 +62,7 @@ class DegreeVectors:
 
     @functools.cached_property
     def inner(self) -> FloatArray:
-        """Members below each level: the product of s over the levels further in."""
+        """The product s_1 ... s_{l-1} of the degrees below level l, shape (vectors, levels)."""
         ones = np.ones((len(self.table), 1), dtype=np.int64)
         below = np.cumprod(np.hstack([ones, self.table[:, :-1]]), axis=1)
         result: FloatArray = below.astype(np.float64)
@@ -61,7 +70,7 @@ class DegreeVectors:
 
     @functools.cached_property
     def sizes(self) -> FloatArray:
-        """The distinct products, in increasing order."""
+        """The distinct shard counts, in increasing order."""
         return np.unique(self.product)
 
     @functools.cached_property
@@ -72,14 +81,19 @@ class DegreeVectors:
     @functools.cached_property
     def is_block(self) -> NDArray[np.bool_]:
         """Whether the groups of each vector consist of consecutive ranks."""
-        full = self.table == np.array(self.fanout)
-        # Beyond the first level that is not full, every level must be 1.
-        above_partial = np.cumsum(~full, axis=1) - ~full > 0
-        result: NDArray[np.bool_] = ~(above_partial & (self.table > 1)).any(axis=1)
+        # Beyond the first level that is only partly spanned, every degree must be 1.
+        is_partial = self.table != np.array(self.fanout)
+        partial_levels_below = np.cumsum(is_partial, axis=1) - is_partial
+        skips_ranks = (partial_levels_below > 0) & (self.table > 1)
+        result: NDArray[np.bool_] = ~skips_ranks.any(axis=1)
         return result
 
     def has_rings_apart(self, plans: "PlanBatch") -> NDArray[np.bool_]:
-        """Return the plans whose rings inside and between shard groups share no level."""
+        """Return for each plan whether its rings inside and between shard groups share no level.
+
+        That is the case if parameters and gradients are, at each level, either replicated or fully
+        sharded.
+        """
         splits_no_level = ((self.table == 1) | (self.table == self.fanout)).all(axis=1)
         return np.asarray(splits_no_level[plans.parameters] & splits_no_level[plans.gradients])
 
@@ -87,6 +101,7 @@ class DegreeVectors:
         """Return the index of a vector, or `None` if it does not divide the fanouts."""
         if len(vector) != len(self.fanout):
             return None
+
         position = 0
         for degree, digits, stride in zip(vector, self.digits, self.stride.tolist(), strict=True):
             if degree not in digits:
@@ -95,8 +110,10 @@ class DegreeVectors:
         return position
 
     def indices(self, table: IntArray) -> IntArray:
-        """Return the indices of vectors, given one per row."""
-        digits = [np.searchsorted(d, table[:, level]) for level, d in enumerate(self.digits)]
+        """Return the indices of valid vectors, given as an array of shape (vectors, levels)."""
+        digits = [
+            np.searchsorted(degrees, table[:, level]) for level, degrees in enumerate(self.digits)
+        ]
         result: IntArray = np.stack(digits, axis=1) @ self.stride
         return result
 
@@ -120,9 +137,9 @@ class PlanBatch:
     gradients: IntArray
     optimizer: IntArray
     optimizer_gradients: IntArray
-    """The quotient s_o / s_g."""
+    """The quotient s_o / s_g, over which gradients are reduce-scattered once per step."""
     optimizer_parameters: IntArray
-    """The quotient s_o / s_p."""
+    """The quotient s_o / s_p, over which updated parameters are all-gathered."""
 
     def __len__(self) -> int:
         return len(self.parameters)
@@ -130,6 +147,7 @@ class PlanBatch:
     @property
     def zero_stages(self) -> IntArray:
         """How many of optimizer state, gradients and parameters each plan shards."""
+        # Only index 0 is replicated, so the sign of an index is 1 for a sharded state.
         stages: IntArray = np.sign([self.optimizer, self.gradients, self.parameters]).sum(axis=0)
         return stages
 
@@ -147,8 +165,9 @@ def batch_of(
     vectors: DegreeVectors, p: IntArray, q: IntArray, g: IntArray, o: IntArray
 ) -> PlanBatch:
     """Return the plans with the given indices of s_p, s_q, s_g and s_o."""
-    quotients = [vectors.indices(vectors.table[o] // vectors.table[inner]) for inner in (g, p)]
-    return PlanBatch(p, q, g, o, *quotients)
+    optimizer_gradients = vectors.indices(vectors.table[o] // vectors.table[g])
+    optimizer_parameters = vectors.indices(vectors.table[o] // vectors.table[p])
+    return PlanBatch(p, q, g, o, optimizer_gradients, optimizer_parameters)
 
 
 def as_batch(vectors: DegreeVectors, sharding: Sharding) -> PlanBatch:

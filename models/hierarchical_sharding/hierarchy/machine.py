@@ -1,4 +1,8 @@
-"""Bandwidth and latency of a hierarchy or torus by level, and measured efficiency curves."""
+"""Bandwidth and latency of a hierarchy or torus by level, and measured efficiency curves.
+
+A level joins `fanout` child units: the GPUs of a node, or the nodes of a rack. On a torus, each
+axis is a level. `compile_machine` turns the user's topology into arrays with one entry per level.
+"""
 
 import math
 from dataclasses import dataclass
@@ -35,20 +39,26 @@ class Efficiency:
     def at(self, operation: str, size: FloatArray, group: int) -> FloatArray:
         """Return the efficiency at a gathered buffer of `size` bytes, interpolated in log size.
 
-        The operation's own curves are preferred, then generic ones, then those of `STAND_INS`.
-        Among them, the nearest group size on a log scale is used. Without curves the efficiency is
-        1.
+        `group` is the number of devices in the collective. Without a suitable curve, the efficiency
+        is 1.
         """
         if self.constant is not None:
             return np.full(np.shape(size), self.constant)
+
         curve = self._find(operation, group)
         if curve is None:
             return np.ones(np.shape(size))
+
         sizes = np.log([point.size for point in curve.points])
         efficiencies = [point.efficiency for point in curve.points]
         return np.interp(np.log(size), sizes, efficiencies)
 
     def _find(self, operation: str, group: int) -> Curve | None:
+        """Return the curve that best describes an operation in a group of this size.
+
+        The operation's own curves are preferred, then generic ones, then those of `STAND_INS`.
+        Among them, the nearest group size on a log scale wins.
+        """
         for measured in (operation, None, *STAND_INS[operation]):
             curves = [curve for curve in self.curves if curve.operation == measured]
             if curves:
@@ -72,9 +82,12 @@ class MachineArrays:
     device_bandwidth: FloatArray
     """Rate of one device; the largest float where it is not limited."""
     latency: FloatArray
+    """Latency of one ring step."""
     efficiency: tuple[Efficiency, ...]
     in_network: tuple[bool, ...]
+    """Whether the level's switches perform all-reduces themselves."""
     algorithm: Algorithm
+    """How a collective crosses the levels."""
     uplinks: Uplinks | None = None
     """The switches of the outermost level, if they are oversubscribed."""
 
@@ -90,7 +103,7 @@ class MachineArrays:
 
     @cached_property
     def rate(self) -> FloatArray:
-        """Rate of a device at each level while all devices send (NIC sharing)."""
+        """Rate of one device at each level while all devices of its unit share the unit's links."""
         if self.algorithm == "torus":
             return self.unit_bandwidth
         return np.minimum(self.unit_bandwidth / self.unit_devices, self.device_bandwidth)
@@ -112,7 +125,8 @@ def compile_machine(topology: Machine, algorithm: Algorithm) -> MachineArrays:
 
 def _hierarchy(topology: Hierarchy, algorithm: Algorithm) -> MachineArrays:
     levels = topology.levels
-    pool = WiredPool(levels[-1].switches, topology.devices, topology.devices // levels[-1].fanout)
+    outermost = levels[-1]
+    pool = WiredPool(outermost.switches, topology.devices, topology.devices // outermost.fanout)
     unlimited = np.finfo(np.float64).max
     return MachineArrays(
         names=tuple(level.name for level in levels),
@@ -128,6 +142,7 @@ def _hierarchy(topology: Hierarchy, algorithm: Algorithm) -> MachineArrays:
 
 
 def _torus(topology: Torus) -> MachineArrays:
+    # A device has two links on each axis, one in either direction.
     axes = len(topology.axes)
     return MachineArrays(
         names=tuple(f"axis{axis}" for axis in range(axes)),

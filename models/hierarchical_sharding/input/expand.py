@@ -1,8 +1,18 @@
 """Derives a sharding instance from the shared descriptions `cluster`, `model` and `job`.
 
 The cluster becomes a bandwidth hierarchy and a memory limit, the model becomes layer classes, and
-the job gives the batch, overlap and frameworks. `given` holds the fields that the user wrote, which
-take precedence.
+the job gives the batch, overlap and frameworks. Any of the three may be missing.
+
+Each `_add_*` function fills its own part of one `Expansion`:
+
+- `fields`: the derived fields, as a user would write them;
+- `sources`: for a derived field, the input that error messages should name instead;
+- `uses`: the inputs that had an effect, so that the loader can warn of the others;
+- `notes`: sentences on what was approximated.
+
+`given` holds the fields that the user wrote, which take precedence. A `Pool` is a set of identical
+nodes, `Tiers` are its links inside and between NVLink domains, and a calibration is the set of
+efficiency constants of its GPU under one framework.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,6 +28,7 @@ from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
+    Network,
     common_path,
     given_at,
     job_value,
@@ -35,6 +46,8 @@ from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.topologies.hierarchy import Machine, NamedCluster
 
 _BYTES = ("parameter_bytes", "gradient_bytes", "optimizer_bytes")
+_EXPORTED_WIDTHS = ((2, 2), (2, 4), (4, 4))
+"""The bytes per parameter and per gradient that the exports can write."""
 _EXPLICIT_STEP_FIELDS = ("schedules", "microbatches", "activations", "forward", "backward")
 """Fields of `training` that describe the step in place of `batch`."""
 _ESTIMATE_FIELDS = ("optimizer", "speedups", "caveats", "expected_error", "fsdp_error", "slow_end")
@@ -46,37 +59,47 @@ def expand(
 ) -> Expansion:
     """Return `topology`, `model`, `training`, `policy`, `limits` and the `objective`."""
     expansion = Expansion(fields={"training": {}})
-    recipe = job or Job()
-    if recipe.framework == "transformers":
+    job_or_default = job or Job()
+    if job_or_default.framework == "transformers":
         fix = "Use `planner train`, or replace it by `policy.frameworks: [fsdp2]`."
         raise ExpansionError("job.framework", "this problem does not price Trainer's FSDP2", fix)
-    has_rings = given_at(given, "training.collectives") in (None, "flat_ring")
-    tiers = None if cluster is None else tiers_of(cluster, by_phase=has_rings)
-    if cluster is not None and tiers is not None:
-        _add_machine(expansion, tiers, recipe, given)
+
+    # The hardware. Only the model of flat rings prices oversubscribed switches one by one; for
+    # the other algorithms, `tiers_of` reduces the network's rate instead.
+    uses_flat_rings = given_at(given, "training.collectives") in (None, "flat_ring")
+    tiers = None
+    if cluster is not None:
+        tiers = tiers_of(cluster, by_phase=uses_flat_rings)
+        _add_machine(expansion, tiers, job_or_default, given)
         expansion.sources["limits.memory"] = common_path(cluster, "gpu.memory")
-        network = tiers.network if has_rings else None
-        if network and (switches := switches_of(cluster, tiers.pool, network.nic)):
-            expansion.fields["topology"]["levels"][-1]["switches"] = switches
+        if uses_flat_rings:
+            _add_switches(expansion, cluster, tiers)
+
+    # The training state, and the frameworks that may shard it.
     if model is not None or job is not None:
-        _add_state(expansion, model, recipe)
+        _add_state(expansion, model, job_or_default)
     if model is not None and job is not None:
         _add_policy(expansion, job, given)
-    pool = tiers.pool if tiers is not None else _named_pool(recipe, given)
+
+    # The optimizer step. Estimating it takes both the GPU and the model.
+    pool = tiers.pool if tiers is not None else _named_pool(job_or_default, given)
     _add_overlap(expansion, pool if model else None, job, given)
-    if pool is not None and model is not None and not _has_explicit_step(given):
-        if tiers is None:
-            _add_memory(expansion, pool, recipe)
-            expansion.notes.append(
-                f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
-            )
-            recipe = recipe.model_copy(update={"pad": True})  # This form takes any batch.
-        _add_batch(expansion, pool, model, recipe, given)
-        if tiers is not None and has_rings:
-            expansion.fields["training"]["hybrid_rings"] = True
-            _add_buckets(expansion, tiers, model, recipe)
-    else:
-        expansion.notes += _unestimated_notes(model, recipe, given)
+    if pool is None or model is None or _has_explicit_step(given):
+        expansion.notes += _unestimated_notes(model, job_or_default, given)
+        return expansion
+
+    if tiers is None:
+        # The user named a machine under `topology`. That form accepts any batch, by padding it.
+        _add_memory(expansion, pool, job_or_default)
+        expansion.notes.append(
+            f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
+        )
+        job_or_default = job_or_default.model_copy(update={"pad": True})
+    _add_batch(expansion, pool, model, job_or_default, given)
+
+    if tiers is not None and uses_flat_rings:
+        expansion.fields["training"]["hybrid_rings"] = True
+        _add_buckets(expansion, tiers, model, job_or_default)
     return expansion
 
 
@@ -89,6 +112,7 @@ def _unestimated_notes(model: Transformer | None, job: Job, given: Mapping[str, 
         ]
     if job.global_batch is None:
         return []
+
     if _has_explicit_step(given):
         fix = "remove `training`, whose step replaces it"
     elif model is None:
@@ -100,32 +124,44 @@ def _unestimated_notes(model: Transformer | None, job: Job, given: Mapping[str, 
 
 def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:
     """Default to the plans that an export writes and that fit with their framework's buffers."""
-    if (job.parameter_bytes, job.gradient_bytes) not in ((2, 2), (2, 4), (4, 4)):
+    if (job.parameter_bytes, job.gradient_bytes) not in _EXPORTED_WIDTHS:
         expansion.notes.append("No export has these byte widths, so any plan may be chosen.")
         return
-    if (margin := job.megatron_fsdp_margin) is None:
+
+    margin = job.megatron_fsdp_margin
+    if margin is None:
         margin = 0.0 if given.get("schema_version") == 1 else MEGATRON_FSDP_MARGIN
     expansion.uses.add("job.megatron_fsdp_margin")
-    policy = {"frameworks": LIBRARIES.get(job.framework, list(EXPORTED)), "as_exported": True}
-    policy |= {"by_framework": True, "megatron_fsdp_margin": margin}
-    unset = {
-        key: value for key, value in policy.items() if given_at(given, f"policy.{key}") is None
+
+    defaults = {
+        "frameworks": LIBRARIES.get(job.framework, list(EXPORTED)),
+        "as_exported": True,
+        "by_framework": True,
+        "megatron_fsdp_margin": margin,
     }
-    expansion.fields["policy"] = unset
-    if job.framework in LIBRARIES and "frameworks" in unset:
+    policy = {
+        key: value for key, value in defaults.items() if given_at(given, f"policy.{key}") is None
+    }
+    expansion.fields["policy"] = policy
+    if job.framework in LIBRARIES and "frameworks" in policy:
         expansion.uses.add("job.framework")
 
 
 def _add_overlap(
     expansion: Expansion, pool: Pool | None, job: Job | None, given: Mapping[str, Any]
 ) -> None:
-    """Overlap collectives with compute as the frameworks do, unless the user has turned it off."""
+    """Overlap collectives with compute as the frameworks do, unless the user has turned it off.
+
+    `pool` is `None` unless both the GPUs and the model are known.
+    """
     expansion.uses.add("job.overlap_gradients")
     overlap = given_at(given, "training.overlap")
     # In version 1, writing the default `all` also drops the calibrated `exposed`.
     is_default = overlap is None or (overlap == "all" and given.get("schema_version") != 1)
     if job is None or not is_default:
         return
+
+    # `overlap: all` needs the GPU's calibration, and the search of mixed plans does not support it.
     if pool is not None and given_at(given, "policy.mixed") is not True:
         if _overlaps(job):
             calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
@@ -144,22 +180,36 @@ def _add_overlap(
 
 
 def _overlaps(job: Job) -> bool:
+    """Return whether the job overlaps communication, which it does unless the user says not."""
     return job.overlap_gradients or "overlap_gradients" not in job.model_fields_set
 
 
 def _add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job) -> None:
-    """Describe the stages that Megatron-LM or DeepSpeed run without FSDP; TorchTitan has none."""
-    pool, framework = tiers.pool, job.effective_framework
+    """Describe the ZeRO stages that send gradients in buckets, not layer by layer as FSDP does.
+
+    These are stages 0 and 1 in Megatron-LM, and 0 to 2 in DeepSpeed. TorchTitan has none.
+    """
+    pool = tiers.pool
+    framework = job.effective_framework
     if framework == "torchtitan":
         return
-    fit = constants_of(completed(pool.calibration, pool.gpu, framework))
-    exposed = [fit.gradients_exposed, fit.optimizer_exposed]
-    if framework == "deepspeed":  # What it sends once per step, it sends between the passes.
-        exposed = [1.0, 1.0, fit.optimizer_exposed]
-    overlapped = bucket_count(fit, framework, job.gradient_bytes * model.parameters, pool.gpus)
-    buckets = {"count": 1 + _overlaps(job) * overlapped, "exposed": exposed}
-    if tiers.network and (nic := tiers.network.nic).fsdp_latency_factor > 1:
-        buckets["latency"] = quantity(nic.one_way_latency, DURATION)
+
+    # For each such stage from 0: the share of overlapped time that still lengthens the step.
+    constants = constants_of(completed(pool.calibration, pool.gpu, framework))
+    exposed = [constants.gradients_exposed, constants.optimizer_exposed]
+    if framework == "deepspeed":
+        # At stages 0 and 1, DeepSpeed reduces after the backward pass, so nothing is hidden.
+        exposed = [1.0, 1.0, constants.optimizer_exposed]
+
+    count = 1.0
+    if _overlaps(job):
+        gradient_bytes = job.gradient_bytes * model.parameters
+        count += bucket_count(constants, framework, gradient_bytes, pool.gpus)
+    buckets = {"count": count, "exposed": exposed}
+
+    # The latency in `topology` includes a factor for FSDP, which buckets do not pay.
+    if tiers.network and tiers.network.nic.fsdp_latency_factor > 1:
+        buckets["latency"] = quantity(tiers.network.nic.one_way_latency, DURATION)
     expansion.fields["training"]["buckets"] = buckets
 
 
@@ -174,61 +224,92 @@ def _has_explicit_step(given: Mapping[str, Any]) -> bool:
 
 
 def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
-    pool, fit = tiers.pool, tiers.pool.fit
-    # Frontier's ring step is fitted to `fit`, without a framework.
+    """Add the levels of the cluster with their achieved bandwidths, and the memory limit."""
+    pool = tiers.pool
+    # A job with a sequence length takes the constants of its framework. The exception is a GPU
+    # with few published runs (Frontier's) if no framework is named, because the latency of its
+    # ring steps is fitted together with the pool's default constants.
+    calibration = pool.fit
     if job.sequence and (job.framework or not validation_notes(pool.gpu)):
-        fit = completed(pool.calibration, pool.gpu, job.effective_framework)
+        calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
+
     levels: list[dict[str, Any]] = [
         {
             "name": tier.name,
             "fanout": tier.size,
             "unit_bandwidth": quantity(tier.unit_bandwidth, RATE),
-            "efficiency": fit.link_efficiency,
+            "efficiency": calibration.link_efficiency,
         }
         for tier in tiers.inner
     ]
-    if len(levels) > 1 and pool.gpu.link == "mesh" and tiers.inner[1].size > 1:
-        levels[1]["efficiency"] = list(_mesh_curves(tiers, fit.link_efficiency))
-    if (network := tiers.network) is not None:
-        nic = network.nic.under_nccl()
-        efficiency = nic.model_dump(mode="json")["efficiency"]
-        latency = nic.one_way_latency
-        if isinstance(efficiency, float):  # Measured curves include the software's losses.
-            efficiency *= fit.network_efficiency
-            latency *= nic.fsdp_latency_factor
-        levels.append(
-            {
-                "name": tiers.outer_name,
-                "fanout": tiers.domains,
-                "unit_bandwidth": quantity(network.node_bandwidth * tiers.nodes_per_domain, RATE),
-                "latency": quantity(latency, DURATION),
-                "efficiency": efficiency,
-            }
-        )
+    # If there is a second inner level, it joins the packages of GPUs with several dies.
+    has_package_mesh = len(levels) > 1 and pool.gpu.link == "mesh" and tiers.inner[1].size > 1
+    if has_package_mesh:
+        levels[1]["efficiency"] = list(_mesh_curves(tiers, calibration.link_efficiency))
+    if tiers.network is not None:
+        levels.append(_network_level(tiers, tiers.network, calibration.network_efficiency))
+
     expansion.fields["topology"] = {"kind": "hierarchy", "levels": levels}
     _add_memory(expansion, pool, job)
     if given_at(given, "topology.kind") != "torus":
         expansion.fields["training"]["collectives"] = "flat_ring"  # As NCCL runs them.
+
     expansion.sources |= {"topology": "cluster", "limits": "cluster"}
     expansion.uses.add("cluster")
     expansion.notes += tiers.notes
 
 
+def _network_level(tiers: Tiers, network: Network, network_efficiency: float) -> dict[str, Any]:
+    """Return the outermost level of `topology`, whose NICs connect the NVLink domains."""
+    nic = network.nic.under_nccl()
+    efficiency = nic.model_dump(mode="json")["efficiency"]
+    latency = nic.one_way_latency
+    # Measured curves include the losses of the software, but a single number does not.
+    if isinstance(efficiency, float):
+        efficiency *= network_efficiency
+        latency *= nic.fsdp_latency_factor
+
+    return {
+        "name": tiers.outer_name,
+        "fanout": tiers.domains,
+        "unit_bandwidth": quantity(network.node_bandwidth * tiers.nodes_per_domain, RATE),
+        "latency": quantity(latency, DURATION),
+        "efficiency": efficiency,
+    }
+
+
+def _add_switches(expansion: Expansion, cluster: Cluster, tiers: Tiers) -> None:
+    """Attach the switches of the cluster's fabric, if it has any, to the outermost level."""
+    if not tiers.network:
+        return
+    switches = switches_of(cluster, tiers.pool, tiers.network.nic)
+    if switches:
+        expansion.fields["topology"]["levels"][-1]["switches"] = switches
+
+
 def _mesh_curves(tiers: Tiers, link_efficiency: float) -> Iterator[dict[str, Any]]:
-    """Yield the efficiency of rings through whole packages: j of n GPUs reach (j - 1) / (n - 1)."""
-    dies, gpus = tiers.inner[0].size, tiers.gpus_per_domain
+    """Yield a constant efficiency curve for each size of a group of whole packages.
+
+    In a full mesh of n GPUs, a group of j can use only (j - 1) / (n - 1) of each GPU's links.
+    """
+    dies = tiers.inner[0].size
+    gpus = tiers.gpus_per_domain
     for group in range(2 * dies, gpus + 1, dies):
         efficiency = link_efficiency * (group - 1) / (gpus - 1)
         yield {"group": group, "points": [{"size": "1 B", "efficiency": efficiency}]}
 
 
 def _add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
+    """Limit the memory to the job's share of a GPU, and to what the allocator can provide."""
     limit = pool.gpu.memory * job.memory_share
-    # Whoever raises the share has chosen a smaller safety margin.
+
+    # A user who raises the share above its default has chosen a smaller safety margin.
     if job.sequence and job.memory_share <= Job().memory_share:
-        fit = completed(pool.calibration, pool.gpu, job.effective_framework)
-        if (allocatable := allocatable_bytes(pool.gpu.memory, fit)) > 0:
+        calibration = completed(pool.calibration, pool.gpu, job.effective_framework)
+        allocatable = allocatable_bytes(pool.gpu.memory, calibration)
+        if allocatable > 0:
             limit = min(limit, allocatable)
+
     expansion.fields["limits"] = {"memory": quantity(limit, SIZE)}
     expansion.uses.add("job.memory_share")
 
@@ -242,10 +323,13 @@ def _named_pool(job: Job, given: Mapping[str, Any]) -> Pool | None:
 
 
 def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> None:
+    """Add the bytes per parameter of each state, and the layer classes if the model is known."""
     fields = job.model_dump(include=set(_BYTES))
     if model is not None:
         classes = layer_classes(model, separate_output=True)
-        fields["classes"] = [x.model_dump(mode="json", exclude_defaults=True) for x in classes]
+        fields["classes"] = [
+            layer.model_dump(mode="json", exclude_defaults=True) for layer in classes
+        ]
         fields["separate_output"] = True
         expansion.sources |= {"model.parameters": "model", "model.unit_parameters": "model"}
         if model.moe_layers:
@@ -253,6 +337,7 @@ def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> Non
                 "Experts are sharded like all other weights, without expert parallelism. To use "
                 "it, list `model.classes` with `expert_parallel`."
             )
+
     expansion.fields["model"] = fields
     expansion.sources |= {"model": "model"} | {f"model.{name}": f"job.{name}" for name in _BYTES}
     expansion.uses |= {"model", *(f"job.{name}" for name in _BYTES)}
@@ -261,13 +346,17 @@ def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> Non
 def _add_batch(
     expansion: Expansion, pool: Pool, model: Transformer, job: Job, given: Mapping[str, Any]
 ) -> None:
+    """Add the estimated compute times and activations, and minimise the step time by default."""
     sequence = job_value(job, "sequence", "4096")
+    # `given` is not validated yet. If its count is unusable, the loader reports that later.
     sequences = given_at(given, "training.batch.sequences")
     if not isinstance(sequences, int) or not 0 < sequences < 2**31:
         sequences = _sequences(expansion, job, _given_devices(given) or pool.gpus)
+
     if lacks_bf16(pool.gpu.name) and "flash_attention" not in job.model_fields_set:
         job = job.model_copy(update={"flash_attention": False})
         expansion.notes.append(f"FlashAttention is off, because {pool.gpu.name} cannot run it.")
+
     step, notes = estimated_step(model, pool, job, sequence, sequences)
     if given_at(given, "training.batch.forward") is not None:
         for name in _ESTIMATE_FIELDS:
@@ -276,6 +365,7 @@ def _add_batch(
     if "objective" not in given:
         # Communication alone would not see what recomputation costs.
         expansion.fields["objective"] = "step_time"
+
     if job.framework in LIBRARIES:
         expansion.uses |= {"job.loss", "job.loss_chunks"}
     expansion.sources |= {"training": "job", "training.batch.sequences": "job.global_batch"}
@@ -287,8 +377,9 @@ def _add_batch(
 def _sequences(expansion: Expansion, job: Job, gpus: int) -> int:
     """Return the sequences of one GPU per step."""
     global_batch: int = job_value(job, "global_batch", str(gpus))
-    sequences = -(-global_batch // gpus)
+    sequences = -(-global_batch // gpus)  # Rounded up.
     padded = sequences * gpus
+
     if padded != global_batch:
         if not job.pad:
             raise ExpansionError(
@@ -298,6 +389,7 @@ def _sequences(expansion: Expansion, job: Job, gpus: int) -> int:
                 "`heterogeneous_training` can split a sequence over several GPUs.",
             )
         expansion.notes.append(f"The batch is padded from {global_batch:,} to {padded:,}.")
+
     expansion.uses |= {"job.global_batch", "job.pad"}
     return sequences
 

@@ -1,6 +1,7 @@
-"""The corrections that a new solve switches on, and that results of earlier releases lack.
+"""Switches that a new solve turns on, while results stored by earlier releases leave them unset.
 
-Each is set only where it can matter, so that other instances keep their digests.
+A stored result is verified with the formulas under which it was computed. Each switch is set only
+where it can matter, so that other instances keep their digests.
 """
 
 from typing import TypeVar
@@ -13,7 +14,11 @@ Given = TypeVar("Given", bound=Fields)
 
 
 def with_corrections(given: Given) -> Given:
-    """Make the output layer a unit of its own, and name today's causes of infeasibility."""
+    """Return the instance with its applicable switches on, unless the user has set them.
+
+    `separate_output` gathers an untied output layer separately from the embedding. The other two
+    select which fields the diagnosis of an infeasible instance may name as the cause.
+    """
     if given.model.architecture is not None:
         given = switched_on(given, "model", "separate_output")
     if given.policy.as_exported:

@@ -1,6 +1,7 @@
 """Input schema of the trained model, and the grouping of its layers into classes of equal size."""
 
 from collections import Counter, defaultdict
+from collections.abc import Sequence
 from typing import Annotated
 
 from pydantic import Field, field_validator
@@ -9,6 +10,7 @@ from planner.models.base.former import Correction
 from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.record import Count, Name, Record, Text
 from planner.models.descriptions.tables import NamedRecord
+from planner.models.descriptions.tensors import Tensor
 from planner.models.descriptions.transformer import Transformer, model_fields_of
 
 Parameters = Annotated[float, Field(gt=0, le=1e18), COUNT]
@@ -17,6 +19,7 @@ Bytes = Annotated[float, Field(gt=0, le=64), NUMBER]
 """Bytes per parameter."""
 
 _BLOCK_NAMES = {"router": "moe", "shared_experts": "moe"}
+"""Kinds of tensor that appear under another word in the name of a layer class."""
 
 
 class LayerClass(Record):
@@ -90,10 +93,31 @@ class Model(NamedRecord):
 def layer_classes(model: Transformer, separate_output: bool) -> tuple[LayerClass, ...]:
     """Return the classes of a model: its layers by size, their routed experts, its embeddings.
 
-    If all layers are identical, their class is `layer`. Otherwise it names the blocks that differ,
-    such as `feed_forward_layer` and `moe_layer`.
+    With `separate_output`, an untied output layer is gathered separately from the input embedding,
+    although both belong to the class `embedding`.
     """
     tensors = model.tensors()
+    classes = _classes_without_experts(model, tensors)
+
+    if model.moe_layers:
+        experts = sum(tensor.size for tensor in tensors if tensor.kind == "experts")
+        classes.append(LayerClass(name="experts", count=len(model.moe_layers), parameters=experts))
+
+    # All tensors outside the layers count as embeddings.
+    embeddings = sum(tensor.size for tensor in tensors if not tensor.layers)
+    two_units = {}
+    if separate_output and not model.tied:
+        larger_unit = embeddings - model.vocabulary * model.hidden
+        two_units = {"unit_parameters": larger_unit, "buckets": 2}
+    return (*classes, LayerClass(name="embedding", parameters=embeddings, **two_units))
+
+
+def _classes_without_experts(model: Transformer, tensors: Sequence[Tensor]) -> list[LayerClass]:
+    """Group the transformer layers by their blocks and their size, leaving out routed experts.
+
+    If all layers are identical, their class is `layer`. Otherwise its name lists the blocks that
+    not all layers have, as in `feed_forward_layer` and `moe_layer`.
+    """
     sizes: Counter[int] = Counter()
     blocks: dict[int, set[str]] = defaultdict(set)
     for tensor in tensors:
@@ -101,20 +125,14 @@ def layer_classes(model: Transformer, separate_output: bool) -> tuple[LayerClass
             for layer in tensor.layers:
                 sizes[layer] += tensor.size
                 blocks[layer].add(_BLOCK_NAMES.get(tensor.kind, tensor.kind))
-    common = set.intersection(*blocks.values())
-    counts = Counter(
-        ("_".join([*sorted(blocks[layer] - common), "layer"]), sizes[layer])
-        for layer in range(model.layers)
-    )
-    classes = [
+
+    common_blocks = set.intersection(*blocks.values())
+    counts: Counter[tuple[str, int]] = Counter()
+    for layer in range(model.layers):
+        name = "_".join([*sorted(blocks[layer] - common_blocks), "layer"])
+        counts[name, sizes[layer]] += 1
+
+    return [
         LayerClass(name=name, count=count, parameters=size)
         for (name, size), count in counts.items()
     ]
-    if model.moe_layers:
-        experts = sum(tensor.size for tensor in tensors if tensor.kind == "experts")
-        classes.append(LayerClass(name="experts", count=len(model.moe_layers), parameters=experts))
-    embeddings = sum(tensor.size for tensor in tensors if not tensor.layers)
-    units = {}
-    if separate_output and not model.tied:
-        units = {"unit_parameters": embeddings - model.vocabulary * model.hidden, "buckets": 2}
-    return (*classes, LayerClass(name="embedding", parameters=embeddings, **units))

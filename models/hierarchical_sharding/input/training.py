@@ -1,4 +1,14 @@
-"""Input schema of the training step (micro-batches, overlap, bit widths), policy and limits."""
+"""Input schema of the training step (micro-batches, overlap, bit widths), policy and limits.
+
+A step has five collectives. Every micro-batch all-gathers the parameters for its `forward` and its
+`backward` pass, and reduce-scatters its `gradients`. Once per step, `sync` reduces the gradients
+between replicas, and `update` all-gathers the updated parameters.
+
+The user gives the step as fixed values, as a list of `Schedule`s, or as a `Batch` from which the
+schedules are derived. `Training.options` returns all three forms as schedules. The "shared"
+`cluster`, `model` and `job` are the descriptions that all problems accept; `expand.py` derives many
+of these fields from them.
+"""
 
 from typing import Annotated, Literal
 
@@ -96,11 +106,15 @@ class Batch(Record):
 
     def recomputation_of(self, number: int) -> Recomputation:
         """Return the recomputation of the schedule with this number."""
-        return self.recomputation[number * len(self.recomputation) // len(self.schedules())]
+        # `schedules` lists equally many consecutive schedules for each recomputation.
+        schedules_per_option = len(self.schedules()) // len(self.recomputation)
+        return self.recomputation[number // schedules_per_option]
 
     def _schedule(self, count: int, option: Recomputation) -> Schedule:
+        """Return the schedule with `count` micro-batches and the given recomputation."""
         size = self.sequences // count
-        work = size / next((gain.factor for gain in self.speedups if gain.size == size), 1)
+        speedup = next((gain.factor for gain in self.speedups if gain.size == size), 1)
+        work = size / speedup  # In multiples of the time of a single sequence.
         return Schedule(
             name=f"{count}x{size}-{option.name}",
             microbatches=count,

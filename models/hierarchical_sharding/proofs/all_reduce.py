@@ -38,38 +38,38 @@ def all_reduce_bound(view: View) -> float | None:
     """
     if why_no_all_reduce_bound(view) is not None:
         return None
-    machine = view.machine
+
     # The gathering half may carry parameters or reduced gradients, so any collective may do it.
-    reduce_share, gather_share = (
-        _min_wire_share(view, "gradients", "sync"),
-        _min_wire_share(view, *COLLECTIVES),
-    )
-    levels = sorted(
-        (
-            (float(rate * efficiency.constant), fanout)
-            for rate, efficiency, fanout in zip(
-                machine.rate, machine.efficiency, machine.fanout, strict=True
-            )
-            if efficiency.constant is not None
-        ),
-        reverse=True,
-    )
-    volume, terms = (reduce_share + gather_share) * view.parameter_bytes * view.parameters, []
-    for rate, fanout in levels:
-        terms.append(volume * (1 - 1 / fanout) / rate)
+    reduce_share = _min_wire_share(view, "gradients", "sync")
+    gather_share = _min_wire_share(view, *COLLECTIVES)
+    volume = (reduce_share + gather_share) * view.parameter_bytes * view.parameters
+
+    machine = view.machine
+    levels = []
+    for rate, efficiency, fanout in zip(
+        machine.rate, machine.efficiency, machine.fanout, strict=True
+    ):
+        if efficiency.constant is not None:
+            levels.append((float(rate * efficiency.constant), fanout))
+
+    # Each level passes only one of its `fanout` shards on to the next slower level.
+    level_seconds = []
+    for achieved_rate, fanout in sorted(levels, reverse=True):
+        level_seconds.append(volume * (1 - 1 / fanout) / achieved_rate)
         volume /= fanout
-    communication = math.fsum(terms)
-    if not view.is_step:
+    communication = math.fsum(level_seconds)
+    if not view.minimises_step_time:
         return lower(communication, ROUNDINGS)
-    compute = [
+
+    min_compute = min(
         schedule.microbatches * (schedule.forward + schedule.backward)
         for schedule in view.schedules
-    ]
-    min_compute = min(compute)
+    )
     # At best, overlap hides the shorter of the two completely.
     step = max(min_compute, communication) if view.overlap else min_compute + communication
     return lower(step, ROUNDINGS)
 
 
 def _min_wire_share(view: View, *collectives: str) -> float:
+    """Return the fewest bytes that any of these collectives sends per byte of 16-bit payload."""
     return min(view.wire_share(bits) for name in collectives for bits in view.bits(name))

@@ -1,4 +1,10 @@
-"""Certificate schemas: lower bounds on the objective, and proofs that no plan fits in memory."""
+"""Certificate schemas: lower bounds on the objective, and proofs that no plan fits in memory.
+
+A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. A unit
+is a set of parameters that is gathered or reduced at once. A schedule is a choice of micro-batch
+size and recomputation. `check.py` verifies each certificate, and `lagrangian.py` derives the bound
+that `Multipliers` give.
+"""
 
 from typing import Literal
 

@@ -1,7 +1,9 @@
 """Solver-free verification of certificates: each bound is recomputed and compared with the claim.
 
-Depending on the certificate, this enumerates the uniform plans, evaluates the Lagrangian at the
-stored multipliers, or evaluates a closed-form bound on time or memory.
+Depending on the certificate, this enumerates the uniform plans (one sharding for all layers),
+evaluates the Lagrangian of mixed plans (a sharding per layer) at the stored multipliers, or
+evaluates a closed-form bound on time or memory. `lower` rounds a value down, so that it remains a
+bound despite floating-point error.
 """
 
 import math
@@ -73,13 +75,18 @@ def check_certificate(
 def _check_enumeration(
     instance: HierarchicalSharding, certificate: EnumerationCertificate
 ) -> CheckedBound:
+    """Enumerate the uniform plans again, and compare their Pareto front and its optimum."""
     view = instance.view
     reason = "the instance also allows mixed plans" if view.mixed else why_not_verifiable(view)
     if reason is not None:
         return refused("certificate-kind", reason)
+
     front = uniform_front(view)
-    if not len(fitting := front.fitting(view.memory)):
+    fitting = front.fitting(view.memory)
+    if not len(fitting):
         return refused("certificate-kind", "no plan fits the memory")
+
+    # The front is sorted by increasing memory, so its last point that fits is the fastest.
     time = lower(float(fitting.time[-1]), ROUNDINGS)
     memory = lower(float(fitting.memory[-1]), ROUNDINGS)
     violations = [
@@ -98,6 +105,7 @@ def _check_enumeration(
 def _check_all_reduce(
     instance: HierarchicalSharding, certificate: FloorCertificate
 ) -> CheckedBound:
+    """Recompute the time of one all-reduce, which no plan can undercut."""
     value = all_reduce_bound(instance.view)
     if value is None:
         return refused("certificate-kind", why_no_all_reduce_bound(instance.view) or "")
@@ -108,6 +116,7 @@ def _check_all_reduce(
 
 
 def _check_memory(instance: HierarchicalSharding, certificate: MemoryCertificate) -> CheckedBound:
+    """Verify that no sharding fits in memory, whichever framework runs it."""
     view = instance.view
     if not is_too_big(view):
         return refused("certificate-kind", "there are plans that fit the memory")
@@ -122,32 +131,39 @@ def _check_memory(instance: HierarchicalSharding, certificate: MemoryCertificate
 
 
 def _check_policy(instance: HierarchicalSharding, certificate: PolicyCertificate) -> CheckedBound:
+    """Verify by enumeration that no plan that the policy allows fits in memory."""
     view = instance.view
     if (reason := why_not_verifiable(view)) is not None:
         return refused("certificate-kind", reason)
+
     smallest = min_allowed_memory(view)
     if not excludes_all(view, smallest):
         return refused("certificate-kind", "there are plans that fit the memory")
+
     violations: tuple[Violation, ...] = ()
     if smallest is not None and certificate.smallest is not None:
         violations = tuple(compare_values("smallest", certificate.smallest, smallest))
-    elif smallest is not certificate.smallest:
+    elif smallest is not None or certificate.smallest is not None:
+        # Only one of the two says that the policy allows no plan at all.
         where = f"smallest: claimed {certificate.smallest!r}, recomputed {smallest!r}"
         violations = (certificate_violation("certificate-value", where),)
+
     reasons = policy_reasons(view, smallest)
     return CheckedBound(bounds={}, infeasible=True, reasons=reasons, violations=violations)
 
 
 def _check_mixed(instance: HierarchicalSharding, certificate: MixedCertificate) -> CheckedBound:
+    """Evaluate the Lagrangian bound of mixed plans at the certificate's multipliers."""
     view = instance.view
-    reason = (
-        why_not_verifiable(view) if view.mixed else "the policy does not allow per-layer shardings"
-    )
-    if reason is not None:
+    if not view.mixed:
+        return refused("certificate-kind", "the policy does not allow per-layer shardings")
+    if (reason := why_not_verifiable(view)) is not None:
         return refused("certificate-kind", reason)
+
     violations = list(_multiplier_violations(view, certificate.schedules))
     if violations:
         return CheckedBound(bounds={}, violations=tuple(violations))
+
     value = mixed_bound(view, certificate.schedules)
     if not math.isfinite(value):
         return refused("certificate-kind", "the policy allows no plan")
@@ -160,31 +176,43 @@ def _check_mixed(instance: HierarchicalSharding, certificate: MixedCertificate) 
 def _multiplier_violations(
     view: View, schedules: tuple[tuple[Multipliers, ...], ...]
 ) -> Iterator[Violation]:
-    """Yield violations unless every schedule and buffer case has dual-feasible multipliers."""
-    expected = [(case.gather_unit, case.scatter_unit) for case in buffer_cases(view)]
+    """Yield violations unless every schedule and buffer case has dual-feasible multipliers.
+
+    A buffer case fixes the sizes of the all-gather and reduce-scatter buffers that layers share.
+    """
     if len(schedules) != len(view.schedules):
         where = f"{len(schedules)} rows of multipliers for {len(view.schedules)} schedules"
         yield certificate_violation("certificate-shape", where)
+
+    expected_cases = [(case.gather_unit, case.scatter_unit) for case in buffer_cases(view)]
     for row in schedules:
-        if [(duals.gather_unit, duals.scatter_unit) for duals in row] != expected:
+        if [(duals.gather_unit, duals.scatter_unit) for duals in row] != expected_cases:
             yield certificate_violation("certificate-shape", "some buffer-size cases are missing")
         for duals in row:
-            weights = (duals.forward, duals.backward)
-            weights_valid = (
-                (min(weights) >= 0 and max(weights) <= 1)
-                if view.overlap and view.is_step
-                else (weights == (1.0, 1.0))
-            )
-            memory_valid = duals.memory >= 0 if view.memory is not None else duals.memory == 0
-            if not (weights_valid and memory_valid):
+            if not _is_dual_feasible(view, duals):
                 yield certificate_violation("certificate-multiplier", f"{duals!r}")
 
 
+def _is_dual_feasible(view: View, duals: Multipliers) -> bool:
+    """Return whether multipliers lie in the range in which they give a valid bound."""
+    # With overlap, a pass takes at least any weighted mean of its communication and its compute.
+    weights = (duals.forward, duals.backward)
+    if view.overlap and view.minimises_step_time:
+        weights_valid = min(weights) >= 0 and max(weights) <= 1
+    else:
+        weights_valid = weights == (1.0, 1.0)
+
+    memory_valid = duals.memory >= 0 if view.memory is not None else duals.memory == 0
+    return weights_valid and memory_valid
+
+
 def _compare_columns(name: str, claimed: FloatArray, value: FloatArray) -> Iterator[Violation]:
+    """Yield a violation if two arrays differ in length, or else for their first unequal entry."""
     if claimed.shape != value.shape:
         where = f"{name}: {len(claimed)} entries claimed, {len(value)} recomputed"
         yield Violation(code="certificate-shape", constraint="certificate", where=where)
         return
+
     wrong = np.flatnonzero(~np.isclose(claimed, value, rtol=COMBINATORIAL, atol=0.0))
     if len(wrong):
         index = int(wrong[0])

@@ -2,10 +2,15 @@
 
 `smallest_memory` proves that the model is too large under any sharding. If only the policy excludes
 the plans that fit, `policy_reasons` relaxes one restriction at a time to find the cause.
+
+A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. Kept
+parameters (`keep`) stay gathered from the forward to the backward pass. Throughout, `smallest` is
+the least memory in bytes of a plan that the policy allows, or `None` if it allows no plan.
 """
 
 import dataclasses
 import itertools
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -45,6 +50,9 @@ FIELDS = {
 """The user's field behind each kind of memory."""
 
 
+_GIB = 2**30
+
+
 @dataclass(frozen=True, slots=True)
 class MemoryBreakdown:
     """The least memory of a device, in bytes, by kind."""
@@ -57,8 +65,8 @@ class MemoryBreakdown:
         return sum(self.terms.values())
 
     @property
-    def binding(self) -> str:
-        """Return the largest kind."""
+    def largest_kind(self) -> str:
+        """Return the kind that takes the most bytes."""
         return max(self.terms, key=lambda kind: self.terms[kind])
 
 
@@ -71,67 +79,87 @@ def smallest_memory(view: View) -> MemoryBreakdown:
     ignored.
     """
     footprints = [list(_zero_stage_footprints(view, layer)) for layer in view.layers]
-    # In a uniform plan all classes use the same stage.
+
+    # A choice has one footprint per class. In a uniform plan, all classes use the same stage.
     choices = _best_per_buffer_size(footprints) if view.mixed else zip(*footprints, strict=True)
-    return min((_breakdown(view, choice) for choice in choices), key=lambda s: s.total)
+    breakdowns = [_breakdown(view, choice) for choice in choices]
+    return min(breakdowns, key=lambda breakdown: breakdown.total)
 
 
 @dataclass(frozen=True, slots=True)
 class _Footprint:
-    """Bytes of one class: (parameters, gradients, optimizer, kept), and its two buffers."""
+    """The bytes per device of one layer class: its state, and the two buffers that it needs."""
 
-    terms: tuple[float, float, float, float]
-    gather: float
-    scatter: float
+    parameters: float
+    gradients: float
+    optimizer: float
+    kept: float = 0.0
+    gather: float = 0.0
+    scatter: float = 0.0
+
+    @property
+    def state(self) -> float:
+        """The bytes that add up over the classes; the buffers are shared instead."""
+        return sum((self.parameters, self.gradients, self.optimizer, self.kept))
 
 
 def _zero_stage_footprints(view: View, layer: Layers) -> Iterator[_Footprint]:
     """Yield the memory of a class under ZeRO stages 1, 2 and 3 over all its devices."""
-    devices, total = 1, layer.count * layer.parameters
-    for children in layer.fanout:
-        devices *= children
-    weights, gradients = view.parameter_bytes * total, view.gradient_bytes * total
-    optimizer = view.optimizer_bytes * total / devices
-    gather, scatter = 2 * view.parameter_bytes * layer.unit, view.gradient_bytes * layer.unit
-    yield _Footprint((weights, gradients, optimizer, 0.0), 0.0, 0.0)
+    devices = math.prod(layer.fanout)
+    parameters = layer.count * layer.parameters
+    weights = view.parameter_bytes * parameters
+    gradients = view.gradient_bytes * parameters
+
+    stage_1 = _Footprint(weights, gradients, view.optimizer_bytes * parameters / devices)
+    yield stage_1
     if devices == 1:
         return
-    yield _Footprint((weights, gradients / devices, optimizer, 0.0), 0.0, scatter)
+
+    scatter = view.gradient_bytes * layer.unit
+    stage_2 = dataclasses.replace(stage_1, gradients=gradients / devices, scatter=scatter)
+    yield stage_2
+
+    stage_3 = dataclasses.replace(stage_2, parameters=weights / devices)
     if False in view.keeps:
-        yield _Footprint((weights / devices, gradients / devices, optimizer, 0.0), gather, scatter)
+        yield dataclasses.replace(stage_3, gather=2 * view.parameter_bytes * layer.unit)
     if True in view.keeps:
-        yield _Footprint((weights / devices, gradients / devices, optimizer, weights), 0.0, scatter)
+        yield dataclasses.replace(stage_3, kept=weights)
 
 
 def _best_per_buffer_size(
     footprints: Sequence[Sequence[_Footprint]],
 ) -> Iterator[tuple[_Footprint, ...]]:
     """Yield the smallest footprint of every class, for each size of the shared buffers."""
-    gathers = sorted({option.gather for options in footprints for option in options})
-    scatters = sorted({option.scatter for options in footprints for option in options})
-    for gather, scatter in itertools.product(gathers, scatters):
-        yield tuple(
-            min(
-                (
-                    option
-                    for option in options
-                    if option.gather <= gather and option.scatter <= scatter
-                ),
-                key=lambda option: sum(option.terms),
-            )
-            for options in footprints
-        )
+    gather_sizes = sorted({option.gather for options in footprints for option in options})
+    scatter_sizes = sorted({option.scatter for options in footprints for option in options})
+
+    for gather, scatter in itertools.product(gather_sizes, scatter_sizes):
+        choice = []
+        for options in footprints:
+            # Stage 1 needs no buffer, so at least one option is allowed.
+            allowed = [
+                option
+                for option in options
+                if option.gather <= gather and option.scatter <= scatter
+            ]
+            choice.append(min(allowed, key=lambda option: option.state))
+        yield tuple(choice)
 
 
 def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
-    names = ("parameters", "gradients", "optimizer", "kept")
+    """Return the memory of a device with one footprint per class and the least activations."""
     terms = {
-        name: sum(option.terms[index] for option in choice) for index, name in enumerate(names)
+        "parameters": sum(option.parameters for option in choice),
+        "gradients": sum(option.gradients for option in choice),
+        "optimizer": sum(option.optimizer for option in choice),
+        "kept": sum(option.kept for option in choice),
+        "gather_buffer": max(option.gather for option in choice),
+        "scatter_buffer": max(option.scatter for option in choice),
+        "activations": min(schedule.activations for schedule in view.schedules),
+        "reserve": view.reserve,
     }
-    terms["gather_buffer"] = max(option.gather for option in choice)
-    terms["scatter_buffer"] = max(option.scatter for option in choice)
-    terms["activations"] = min(schedule.activations for schedule in view.schedules)
-    terms["reserve"] = view.reserve
+
+    # With sharded parameters, FSDP2 may need less than these terms, and the bound must allow that.
     if terms["gather_buffer"] or terms["kept"]:
         terms["saved_by_FSDP2"] = -fsdp2_saving(view, terms | {"secondary": 0.0})
     return MemoryBreakdown(terms)
@@ -144,19 +172,20 @@ def is_too_big(view: View) -> bool:
 
 def memory_reason(view: View) -> Reason:
     """Return why nothing fits: a lower bound on the memory, and its terms."""
-    minimum, limit = smallest_memory(view), view.memory or 0.0
+    minimum = smallest_memory(view)
+    limit = view.memory or 0.0
     listed = ", ".join(
-        f"{kind.replace('_', ' ')} {value / 2**30:.4g} GiB"
+        f"{kind.replace('_', ' ')} {value / _GIB:.4g} GiB"
         for kind, value in sorted(minimum.terms.items(), key=lambda item: -item[1])
         if value
     )
     return Reason(
         code="memory-too-small",
         constraint="limits.memory",
-        where=FIELDS[minimum.binding],
+        where=FIELDS[minimum.largest_kind],
         message=(
-            f"every plan takes at least {minimum.total / 2**30:.6g} GiB per device, and "
-            f"the limit is {limit / 2**30:.6g} GiB. Its parts are {listed}"
+            f"every plan takes at least {minimum.total / _GIB:.6g} GiB per device, and "
+            f"the limit is {limit / _GIB:.6g} GiB. Its parts are {listed}"
         ),
     )
 
@@ -180,30 +209,42 @@ def excludes_all(view: View, smallest: float | None) -> bool:
 
 def policy_reasons(view: View, smallest: float | None) -> tuple[Reason, ...]:
     """Return the restrictions that exclude every plan that fits, with a suggested fix."""
-    single = (*_precision_reasons(view), *_single_relaxations(view, smallest))
-    if single:
-        return single
-    if view.tries_exports and smallest is not None and view.memory is not None:
+    # The best diagnosis is a single change with which a plan fits.
+    single_causes = (*_precision_reasons(view), *_single_relaxations(view, smallest))
+    if single_causes:
+        return single_causes
+
+    # No framework with an export fits either, so the memory limit is the cause.
+    if view.suggests_only_exports and smallest is not None and view.memory is not None:
         message = (
-            f"with the framework's own buffers, the smallest plan takes {smallest / 2**30:.6g} GiB "
-            f"per device, and the limit is {view.memory / 2**30:.6g} GiB"
+            f"with the framework's own buffers, the smallest plan takes {smallest / _GIB:.6g} GiB "
+            f"per device, and the limit is {view.memory / _GIB:.6g} GiB"
         )
-        where, constraint = "every device", "limits.memory"
-        return (
-            Reason(code="memory-too-small", constraint=constraint, where=where, message=message),
+        reason = Reason(
+            code="memory-too-small",
+            constraint="limits.memory",
+            where="every device",
+            message=message,
         )
+        return (reason,)
+
+    # Otherwise all restrictions are named together.
     restrictions = [field for field, change in RELAXATIONS.items() if _is_restricted(view, change)]
     first = restrictions[0] if restrictions else "policy"
     return (_reason(" and ".join(restrictions), first, view, smallest, None),)
 
 
 def _quantised(view: View) -> list[str]:
-    """Return the collectives that may not send 16 bits."""
+    """Return the collectives that must be quantised, because 16 bits are not allowed for them."""
     return [name for name in COLLECTIVES if 16 not in view.bits(name)]
 
 
 def precision_changes(view: View) -> Iterator[dict[str, int]]:
-    """Yield the new values by path that may let a framework run the plans: widths, then bits."""
+    """Yield changes that may let a framework run a plan, as new values by the path of their field.
+
+    The first, where it applies, stores weights or gradients in 2 bytes so that they can be
+    quantised. The last turns quantisation off.
+    """
     quantised = _quantised(view)
     if not quantised:
         return
@@ -214,7 +255,7 @@ def precision_changes(view: View) -> Iterator[dict[str, int]]:
         widths["model.gradient_bytes"] = 2
     if {"forward", "backward"} & set(quantised) and view.parameter_bytes != 2:
         widths["model.parameter_bytes"] = 2
-    if widths and view.counts_frameworks:
+    if widths and view.counts_framework_memory:
         yield widths
     yield {f"precision.{name}": 16 for name in quantised}
 
@@ -228,15 +269,19 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
     for change in precision_changes(view):
         values: dict[str, Any] = {path.partition(".")[2]: value for path, value in change.items()}
         settings = " and ".join(f"`{path}: {value}`" for path, value in change.items())
-        if values.keys() <= set(COLLECTIVES):
-            wider = dataclasses.replace(view, precision=view.precision.model_copy(update=values))
+        turns_quantisation_off = values.keys() <= set(COLLECTIVES)
+        if turns_quantisation_off:
+            relaxed = dataclasses.replace(view, precision=view.precision.model_copy(update=values))
             message = f"no plan that fits can be run with {asked}. Set {settings}"
         else:
-            wider = dataclasses.replace(view, **values)
+            relaxed = dataclasses.replace(view, **values)
             message = (
                 f"only ZeRO++ has {asked}, and it quantises only 16-bit values. Set {settings}"
             )
-        if why_not_verifiable(wider) is not None or excludes_all(wider, min_allowed_memory(wider)):
+
+        if why_not_verifiable(relaxed) is not None or excludes_all(
+            relaxed, min_allowed_memory(relaxed)
+        ):
             continue
 
         yield Reason(
@@ -249,41 +294,58 @@ def _precision_reasons(view: View) -> Iterator[Reason]:
 
 def _single_relaxations(view: View, smallest: float | None) -> Iterator[Reason]:
     """Yield each restriction whose removal alone lets a plan fit."""
-    exports = {"policy.frameworks": {"frameworks": tuple(EXPORTED)}} if view.tries_exports else {}
-    for field, change in (RELAXATIONS | exports).items():
+    relaxations = dict(RELAXATIONS)
+    if view.suggests_only_exports:
+        # Suggest the frameworks with an export, since `any` would merely ignore their buffers.
+        relaxations["policy.frameworks"] = {"frameworks": tuple(EXPORTED)}
+
+    for field, change in relaxations.items():
         if not _is_restricted(view, change):
             continue
-        wider = dataclasses.replace(view, **change)
-        # The least memory of mixed plans leaves out the buffers of frameworks.
-        if why_not_verifiable(wider) is not None or (wider.counts_frameworks and "mixed" in change):
+        relaxed = dataclasses.replace(view, **change)
+        if why_not_verifiable(relaxed) is not None:
             continue
-        relaxed_minimum = min_allowed_memory(wider)
-        if not excludes_all(wider, relaxed_minimum):
+        # The least memory of mixed plans leaves out the buffers of frameworks, so it would mislead.
+        if relaxed.counts_framework_memory and "mixed" in change:
+            continue
+
+        relaxed_minimum = min_allowed_memory(relaxed)
+        if not excludes_all(relaxed, relaxed_minimum):
             yield _reason(field, field, view, smallest, relaxed_minimum)
 
 
 def _is_restricted(view: View, change: dict[str, Any]) -> bool:
+    """Return whether a relaxation would change the view."""
     return any(getattr(view, name) != value for name, value in change.items())
 
 
 def _reason(
     restrictions: str, field: str, view: View, smallest: float | None, relaxed_minimum: float | None
 ) -> Reason:
+    """Return the reason that `restrictions`, one or more field names, exclude all plans that fit.
+
+    `field` is the first of these names. `relaxed_minimum` is the least memory without that
+    restriction, or `None` if unknown.
+    """
     message = f"{restrictions} allows no plan"
     if smallest is not None and view.memory is not None:
         message += (
-            f" that fits {view.memory / 2**30:.6g} GiB per device; the smallest takes "
-            f"{smallest / 2**30:.6g} GiB"
+            f" that fits {view.memory / _GIB:.6g} GiB per device; the smallest takes "
+            f"{smallest / _GIB:.6g} GiB"
         )
-        if view.counts_frameworks:
+        if view.counts_framework_memory:
             message += " with the framework's own buffers"
+
     if relaxed_minimum is not None:
-        others = ", ".join(EXPORTED) if view.tries_exports else "any"
+        others = ", ".join(EXPORTED) if view.suggests_only_exports else "any"
         relaxed = "without that limit"
         if field == "policy.frameworks":
             relaxed = f"with `{field}: [{others}]`"
-        message += f"; {relaxed} there are plans from {relaxed_minimum / 2**30:.6g} GiB"
-    setting = getattr(view, {"policy.keep": "keeps"}.get(field, field.split(".")[-1]), None)
+        message += f"; {relaxed} there are plans from {relaxed_minimum / _GIB:.6g} GiB"
+
+    # The view has the field's present value under the same name, except for `keep`.
+    attribute = "keeps" if field == "policy.keep" else field.split(".")[-1]
+    setting = getattr(view, attribute, None)
     listed = setting if isinstance(setting, tuple) else (setting,)
     return Reason(
         code="policy-excludes",

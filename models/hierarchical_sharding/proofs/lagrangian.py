@@ -16,6 +16,9 @@ that need larger ones. With multipliers lambda >= 0 on memory and phi, beta in [
 
 The minimum over cases and schedules bounds every mixed plan. Frameworks with one sharding for the
 whole model contribute no options; their plans are enumerated separately.
+
+A schedule fixes A, the compute times t and the activations. The `terms` of an option are the
+row (f, b, u, m), and its buffer set says which of the two shared buffers it needs.
 """
 
 import itertools
@@ -46,7 +49,7 @@ from planner.models.hierarchical_sharding.proofs.certificate import Multipliers
 from planner.models.hierarchical_sharding.view import TIE, Layers, View
 
 _CHUNK_ENTRIES = 1 << 22
-"""Largest temporary matrix of weighted costs."""
+"""Most entries of a temporary matrix of weighted costs, which bounds its memory to 32 MiB."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +84,7 @@ def buffer_cases(view: View) -> tuple[BufferSizes, ...]:
 
 def has_overlap(view: View) -> bool:
     """Return whether the objective overlaps communication with compute."""
-    return view.overlap and view.is_step
+    return view.overlap and view.minimises_step_time
 
 
 def state_budget(view: View, schedule: Schedule, case: BufferSizes) -> float:
@@ -92,57 +95,75 @@ def state_budget(view: View, schedule: Schedule, case: BufferSizes) -> float:
 
 def term_weights(schedule: Schedule, duals: Multipliers) -> FloatArray:
     """Return (A phi, A beta, 1, lambda), the weights of an option's terms."""
-    count = schedule.microbatches
-    return np.array([count * duals.forward, count * duals.backward, 1.0, duals.memory])
+    passes = schedule.microbatches
+    return np.array([passes * duals.forward, passes * duals.backward, 1.0, duals.memory])
 
 
 def compute_term(view: View, schedule: Schedule, duals: Multipliers) -> float:
     """Return the seconds of compute in the Lagrangian, which do not depend on the options."""
-    if not view.is_step:
+    if not view.minimises_step_time:
         return 0.0
+
     forward, backward = schedule.forward, schedule.backward
     if view.overlap:
-        forward, backward = (1 - duals.forward) * forward, (1 - duals.backward) * backward
+        forward = (1 - duals.forward) * forward
+        backward = (1 - duals.backward) * backward
     return schedule.microbatches * (forward + backward)
 
 
 def minima(options: LayerOptions, weights: FloatArray) -> FloatArray:
-    """Return the least weighted cost by buffer set and row of `weights`; infinite if none."""
-    least = np.full((len(BUFFER_SETS), len(weights)), np.inf)
-    rows = max(1, _CHUNK_ENTRIES // len(weights))
+    """Return the least weighted cost of an option, shape (buffer sets, rows of `weights`).
+
+    `weights` has shape (n, TERMS). A buffer set that no option has gets an infinite cost.
+    """
+    cheapest = np.full((len(BUFFER_SETS), len(weights)), np.inf)
+    chunk_rows = max(1, _CHUNK_ENTRIES // len(weights))
     for buffers in BUFFER_SETS:
         terms = options.terms[options.buffers == buffers]
-        for start in range(0, len(terms), rows):
-            costs = terms[start : start + rows] @ weights.T
-            least[buffers] = np.minimum(least[buffers], costs.min(axis=0))
-    return least
+        for start in range(0, len(terms), chunk_rows):
+            costs = terms[start : start + chunk_rows] @ weights.T
+            cheapest[buffers] = np.minimum(cheapest[buffers], costs.min(axis=0))
+    return cheapest
 
 
 def _solve_subproblems(
     view: View, batches: Iterable[LayerOptions], cases: Sequence[BufferSizes], weights: FloatArray
 ) -> FloatArray:
     """Return mu_c min_j {...}, shape (classes, cases), given one row of `weights` per case."""
-    distinct, columns = np.unique(weights, axis=0, return_inverse=True)
-    least = {layer: np.full((len(BUFFER_SETS), len(distinct)), np.inf) for layer in view.layers}
+    # Cases often have equal weights, which are then priced only once.
+    distinct, column_of_case = np.unique(weights, axis=0, return_inverse=True)
+
+    # For each class, the cheapest option by buffer set and distinct row of weights.
+    cheapest = {layer: np.full((len(BUFFER_SETS), len(distinct)), np.inf) for layer in view.layers}
     for options in batches:
-        least[options.layer] = np.minimum(least[options.layer], minima(options, distinct))
-    totals = np.empty((len(least), len(cases)))
-    for total, (layer, costs) in zip(totals, least.items(), strict=True):
-        for index, (case, column) in enumerate(zip(cases, columns.ravel(), strict=True)):
-            total[index] = layer.count * costs[case.allowed_buffers(layer), column].min()
+        cheapest[options.layer] = np.minimum(cheapest[options.layer], minima(options, distinct))
+
+    # In each case, all layers of a class take the cheapest option whose buffers are allowed.
+    totals = np.empty((len(cheapest), len(cases)))
+    for class_totals, (layer, costs) in zip(totals, cheapest.items(), strict=True):
+        for index, (case, column) in enumerate(zip(cases, column_of_case.ravel(), strict=True)):
+            class_totals[index] = layer.count * costs[case.allowed_buffers(layer), column].min()
     return totals
 
 
 def lagrangian_bounds(
     view: View, batches: Iterable[LayerOptions], multipliers: Sequence[Sequence[Multipliers]]
 ) -> Iterator[float]:
-    """Yield the bound of each schedule and case, rounded down; infinite without options."""
-    rows = zip(view.schedules, multipliers, strict=True)
-    branches = [(schedule, duals) for schedule, row in rows for duals in row]
+    """Yield the bound in seconds of each schedule and case, rounded down.
+
+    `batches` holds the options of all classes, and `multipliers` is indexed by schedule and case.
+    A bound is infinite if some class has no option in that case.
+    """
+    branches = []
+    for schedule, row in zip(view.schedules, multipliers, strict=True):
+        for duals in row:
+            branches.append((schedule, duals))
+
     cases = [BufferSizes(duals.gather_unit, duals.scatter_unit) for _, duals in branches]
-    weights = np.array([term_weights(*branch) for branch in branches])
-    compute = np.array([compute_term(view, *branch) for branch in branches])
+    weights = np.array([term_weights(schedule, duals) for schedule, duals in branches])
+    compute = np.array([compute_term(view, schedule, duals) for schedule, duals in branches])
     totals = sum(_solve_subproblems(view, batches, cases, weights), start=compute)
+
     for (schedule, duals), case, total in zip(branches, cases, totals.tolist(), strict=True):
         memory_term = duals.memory * state_budget(view, schedule, case)
         # The two terms may cancel, so the rounding error is relative to their magnitudes.
@@ -154,7 +175,8 @@ def lagrangian_bounds(
 def min_state_bytes(view: View, batches: Iterable[LayerOptions]) -> dict[BufferSizes, float]:
     """Return the smallest model state of a mixed plan in each case of buffer sizes."""
     cases = buffer_cases(view)
-    weights = np.tile(np.eye(TERMS)[STATE], (len(cases), 1))
+    weights = np.zeros((len(cases), TERMS))
+    weights[:, STATE] = 1.0  # Only memory counts.
     totals = _solve_subproblems(view, batches, cases, weights).sum(axis=0)
     return dict(zip(cases, totals.tolist(), strict=True))
 
@@ -177,6 +199,7 @@ def uniform_only_bound(view: View) -> float:
 
 
 def _stream_options(view: View) -> Iterator[LayerOptions]:
+    """Yield the options of all classes in batches, so that they are never all in memory."""
     for layer in view.layers:
         yield from option_batches(view, layer, costs_only=True)
 
@@ -194,10 +217,11 @@ def min_allowed_memory(view: View) -> float | None:
     """
     front = _uniform_only_front(view) if view.mixed else uniform_front(view)
     smallest = float(front.memory.min(initial=np.inf))
+
     if view.mixed:
-        fixed = min(schedule.activations for schedule in view.schedules) + view.reserve
-        # Any limit makes `buffer_cases` include the smaller buffers.
-        states = min_state_bytes(replace(view, memory=math.inf), _stream_options(view))
-        for case, state in states.items():
-            smallest = min(smallest, state + case.memory(view) + fixed)
+        beside_state = min(schedule.activations for schedule in view.schedules) + view.reserve
+        # Any limit other than `None` makes `buffer_cases` include the smaller buffers.
+        state_by_case = min_state_bytes(replace(view, memory=math.inf), _stream_options(view))
+        for case, state in state_by_case.items():
+            smallest = min(smallest, state + case.memory(view) + beside_state)
     return smallest if math.isfinite(smallest) else None

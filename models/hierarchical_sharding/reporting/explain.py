@@ -1,4 +1,8 @@
-"""Bottleneck analysis of a plan: memory, compute, the slowest collective and the busiest level."""
+"""Bottleneck analysis of a plan: memory, compute, the slowest collective and the busiest level.
+
+`explain` evaluates the plan and words its metrics for `planner explain`. To find the level at which
+more bandwidth helps most, it evaluates the same plan again with each level's bandwidth doubled.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -18,7 +22,7 @@ from planner.models.hierarchical_sharding.reporting.levels import link_words, un
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 
 BUSY_SHARE = 0.75
-"""Share of a step spent computing, below which a study points to model parallelism."""
+"""Share of a step spent computing, below which model parallelism is suggested; a tuning value."""
 
 REASONS = {
     "memory-binds": (
@@ -44,7 +48,7 @@ _COLLECTIVES = {
 }
 
 BINDING_HEADROOM = 0.02
-"""The memory limit counts as binding if less than this fraction of it is free."""
+"""The memory limit counts as binding if less than this fraction of it is free; a tuning value."""
 
 
 def explain(
@@ -72,10 +76,12 @@ def mean_received(view: View, metrics: Mapping[str, Metric]) -> FloatArray:
 
 
 def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -> Iterator[Reason]:
+    """Yield a reason that names the largest part of the memory, if the limit is nearly reached."""
     limit = instance.view.memory
     used = float(evaluation.metrics["memory"])  # type: ignore[arg-type]
     if limit is None or used < limit * (1 - BINDING_HEADROOM):
         return
+
     kinds = {name: float(evaluation.metrics[f"memory_{name}"]) for name in FIELDS}  # type: ignore[arg-type]
     largest = max(kinds, key=lambda name: kinds[name])
     yield Reason(
@@ -93,11 +99,15 @@ def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -
 def _time_bottlenecks(
     instance: HierarchicalSharding, plan: ShardingPlan, evaluation: Evaluation
 ) -> Iterator[Reason]:
-    view, metrics = instance.view, evaluation.metrics
+    """Yield whether the step is compute-bound, and which collective and level are the slowest."""
+    view = instance.view
+    metrics = evaluation.metrics
     seconds = {name: float(metrics[f"{name}_time"]) for name in COLLECTIVES}  # type: ignore[arg-type]
     longest = max(seconds, key=lambda name: seconds[name])
-    total, compute = sum(seconds.values()), float(metrics["compute_time"])  # type: ignore[arg-type]
-    if view.is_step and compute >= total:
+    total = sum(seconds.values())
+    compute = float(metrics["compute_time"])  # type: ignore[arg-type]
+
+    if view.minimises_step_time and compute >= total:
         exposed = float(metrics["step_time"]) - compute  # type: ignore[arg-type]
         yield Reason(
             code="compute-binds",
@@ -108,10 +118,13 @@ def _time_bottlenecks(
                 f"faster network could save at most {readable(exposed, DURATION)}."
             ),
         )
+
     if total == 0:
         return
+
     received = mean_received(view, metrics)
-    level = int((received / view.machine.rate).argmax())
+    seconds_by_level = received / view.machine.rate
+    level = int(seconds_by_level.argmax())
     sentences = [
         f"Collectives take {readable(total, DURATION)} per step, and the longest is "
         f"{_COLLECTIVES[longest]} ({readable(seconds[longest], DURATION)}).",
@@ -134,17 +147,19 @@ def _best_upgrade(instance: HierarchicalSharding, plan: ShardingPlan, time: floa
         return
 
     savings = []
-    for at, level in enumerate(topology.levels):
+    for position, level in enumerate(topology.levels):
         rates = {"unit_bandwidth": 2 * level.unit_bandwidth}
         if level.device_bandwidth is not None:
             rates["device_bandwidth"] = 2 * level.device_bandwidth
+
         levels = list(topology.levels)
-        levels[at] = level.model_copy(update=rates)
+        levels[position] = level.model_copy(update=rates)
         upgraded = topology.model_copy(update={"levels": tuple(levels)})
         faster = instance.model_copy(update={"topology": upgraded})
         savings.append(time - (evaluate(faster, plan).objective.value or time))
 
-    if (saving := max(savings)) > TIE * time:
+    saving = max(savings)
+    if saving > TIE * time:
         links = link_words(instance.view.machine, savings.index(saving))
         saved = readable(saving, DURATION)
         yield f"Twice the bandwidth would help most {links}, where it saves this plan {saved}."
@@ -154,6 +169,7 @@ def limitation(_objective: str | None, metrics: Mapping[str, Any]) -> str:
     """Point to model parallelism if no sharding fits, or if the GPUs wait for much of a step."""
     compute_time = metrics.get("compute_time")
     is_waiting = compute_time and compute_time < BUSY_SHARE * metrics["step_time"]
-    if is_waiting or not metrics:
+    has_no_plan = not metrics
+    if is_waiting or has_no_plan:
         return "Tensor or pipeline parallelism (`planner train`) may do better."
     return ""

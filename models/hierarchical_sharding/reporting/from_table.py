@@ -1,4 +1,10 @@
-"""Parses a plan from a table that the user may have edited; the inverse of `table.py`."""
+"""Parses a plan from a table that the user may have edited; the inverse of `table.py`.
+
+The table has one row per state (parameters, optional secondary copy, gradients, optimizer), and
+the column `over <level>` holds the state's number of shards at that level. A mixed plan has such
+rows for each share, which is a set of equally sharded layers. Its column `layers` names the share,
+as in `4 x block`.
+"""
 
 from collections.abc import Iterable
 
@@ -22,43 +28,50 @@ def from_table(instance: HierarchicalSharding, table: EditedTable) -> ShardingPl
     The rows of a share of a mixed plan have the same `layers`, and must agree on their bits.
     """
     view = instance.view
-    groups = _rows_by_share(table)
+    rows_by_share = _rows_by_share(table)
     schedule = 0
     if "schedule" in table:
         schedule = _common_value(table, "schedule", range(len(table)), "every row")
-    degrees = [table.integers(f"over {level}").tolist() for level in view.machine.names]
+
+    degree_columns = [table.integers(f"over {level}").tolist() for level in view.machine.names]
     quantised = [name for name in COLLECTIVES if f"{name} bits" in table]
     is_kept = table.flags("kept for backward")
 
-    def sharding(rows: dict[str, int]) -> Sharding:
-        first = rows["parameters"]
-        shards = {state: [level[rows.get(state, first)] for level in degrees] for state in STATES}
+    def sharding(row_of: dict[str, int]) -> Sharding:
+        """Return the sharding of one share, given the row of each of its states."""
+        degrees = {}
+        for state in STATES:
+            # Without a row of its own, the secondary copy is sharded like the parameters.
+            row = row_of.get(state, row_of["parameters"])
+            degrees[state] = [column[row] for column in degree_columns]
+
         bits = {
-            name: _common_value(table, f"{name} bits", rows.values(), "the rows of all states")
+            name: _common_value(table, f"{name} bits", row_of.values(), "the rows of all states")
             for name in quantised
         }
-        keep = any(is_kept[row] for row in rows.values())
-        return Sharding.model_validate({**shards, "keep": keep, "bits": bits})
+        keep = any(is_kept[row] for row in row_of.values())
+        return Sharding.model_validate({**degrees, "keep": keep, "bits": bits})
 
     if "layers" not in table:
-        if len(groups) > 1:
-            raise table.error(groups[1]["parameters"], "state", "it is listed twice", "Keep one.")
-        return UniformPlan(sharding=sharding(groups[0]), schedule=schedule)
+        if len(rows_by_share) > 1:
+            repeated_row = rows_by_share[1]["parameters"]
+            raise table.error(repeated_row, "state", "it is listed twice", "Keep one.")
+        return UniformPlan(sharding=sharding(rows_by_share[0]), schedule=schedule)
+
     labels = table.texts("layers")
     shares = []
-    for rows in groups:
-        count, _, layer = labels[rows["parameters"]].partition(" x ")
+    for row_of in rows_by_share:
+        label_row = row_of["parameters"]
+        count, _, layer = labels[label_row].partition(" x ")
         if not count.isdecimal() or not layer:
             fix = "Write a count and a layer class, such as `4 x block`."
-            raise table.error(
-                rows["parameters"], "layers", "this is not a count and a layer class", fix
-            )
-        shares.append(Share(layer=layer, count=int(count), sharding=sharding(rows)))
+            raise table.error(label_row, "layers", "this is not a count and a layer class", fix)
+        shares.append(Share(layer=layer, count=int(count), sharding=sharding(row_of)))
     return MixedPlan(shares=tuple(shares), schedule=schedule)
 
 
 def _common_value(table: EditedTable, column: str, rows: Iterable[int], where: str) -> int:
-    """Return the one integer that some rows have in a column."""
+    """Return the integer that all `rows` have in a column; `where` names them in the error."""
     values = table.integers(column)
     first, *others = rows
     for row in others:
@@ -71,17 +84,20 @@ def _common_value(table: EditedTable, column: str, rows: Iterable[int], where: s
 def _rows_by_share(table: EditedTable) -> list[dict[str, int]]:
     """Return the row of each state, for each share; a state that repeats begins another share."""
     labels = table.texts("layers") if "layers" in table else [""] * len(table)
-    groups: list[dict[str, int]] = []
-    latest: dict[str, dict[str, int]] = {}
+    shares: list[dict[str, int]] = []
+    current_share: dict[str, dict[str, int]] = {}  # By label.
     for row, position in enumerate(table.positions("state", STATES)):
         label = labels[row]
-        if label not in latest or STATES[position] in latest[label]:
-            latest[label] = {}
-            groups.append(latest[label])
-        latest[label][STATES[position]] = row
-    for rows in groups or [{}]:
+        state = STATES[position]
+        if label not in current_share or state in current_share[label]:
+            current_share[label] = {}
+            shares.append(current_share[label])
+        current_share[label][state] = row
+
+    # An empty table is reported as a share without rows.
+    for row_of in shares or [{}]:
         for state in ("parameters", "gradients", "optimizer"):
-            if state not in rows:
+            if state not in row_of:
                 fix = "Give one row each for `parameters`, `gradients` and `optimizer`."
                 raise refuse("plan-table", f"a row for `{state}` is missing", fix)
-    return groups
+    return shares

@@ -1,4 +1,9 @@
-"""The words for the levels of a machine, which answers, tables and pictures share."""
+"""The words for the levels of a machine, which answers, tables and pictures share.
+
+A level joins several members into one unit, such as 8 GPUs into a node. Levels may be named after
+their members (`gpu, node`) or after the units that they form (`node, cluster`). `degrees` is a
+state's number of shards at each level, innermost first.
+"""
 
 import math
 from collections.abc import Sequence
@@ -7,6 +12,7 @@ from planner.models.base.readable import counted
 from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays
 
 _DEVICES = {"gpu": "GPU", "gcd": "GCD", "device": "device", "chip": "chip"}
+"""Names of an innermost level that denote a device, with their spelling in a sentence."""
 
 
 def is_named_by_members(machine: MachineArrays) -> bool:
@@ -22,7 +28,7 @@ def unit_names(machine: MachineArrays) -> list[str]:
 
 
 def device_count(machine: MachineArrays, count: int) -> str:
-    """Return `8 GPUs`."""
+    """Return a number of devices in words, such as `8 GPUs`."""
     return counted(count, unit_names(machine)[0])
 
 
@@ -30,6 +36,7 @@ def link_words(machine: MachineArrays, level: int) -> str:
     """Return where the links of a level are: `within each node`, `between nodes`."""
     if not is_named_by_members(machine):
         return f"on the level `{machine.names[level]}`"
+
     units = unit_names(machine)
     is_outermost = level == len(machine.names) - 1
     return f"between {units[level]}s" if is_outermost else f"within each {units[level + 1]}"
@@ -48,7 +55,7 @@ def group_words(machine: MachineArrays, degrees: Sequence[int]) -> str:
         return f"over all {device_count(machine, size)}"
 
     if is_named_by_members(machine) and is_consecutive(machine, degrees):
-        units = dict(zip(machine.unit_devices.tolist(), unit_names(machine), strict=False))
-        if size in units:
-            return f"within each {units[size]}"
+        unit_of_size = dict(zip(machine.unit_devices.tolist(), unit_names(machine), strict=False))
+        if size in unit_of_size:
+            return f"within each {unit_of_size[size]}"
     return f"in {machine.devices // size:,} groups of {device_count(machine, size)}"

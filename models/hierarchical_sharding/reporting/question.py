@@ -1,4 +1,9 @@
-"""The question that a sharding answers: model, batch, hardware and the assumptions that decide."""
+"""Restates the question above a result: the model, batch, hardware and main assumptions.
+
+Each row is a label and a text. An `Aside` is a detail that the short answer leaves out.
+`written` is the input as the user wrote it, which still has the names of the model and the cluster;
+`view` has their numbers.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -28,47 +33,61 @@ _LOSSES = {
 }
 
 
-def question(given: HierarchicalSharding) -> Iterator[tuple[str, str]]:
+def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
     """Yield the rows of the question; names and the sequence length are those the user wrote."""
-    view = given.view
-    written = given._written or {}
-    yield "job", _job(given, view, written)
+    view = instance.view
+    written = instance._written or {}
+    yield "job", _job(instance, view, written)
     yield "cluster", _cluster(view, written)
     yield "links", _links(view)
     yield "plans", f"data parallelism only, {_frameworks(view)}"
-    yield "assumed", "; ".join(_assumptions(given, view, written))
+    yield "assumed", "; ".join(_assumptions(instance, view, written))
 
-    if view.margin and "megatron_fsdp" in view.priced_frameworks:
+    if view.megatron_margin and "megatron_fsdp" in view.priced_frameworks:
         plans = "A ZeRO-2 or ZeRO-3 plan that only Megatron-FSDP runs"
-        yield "", Aside(f"{plans} is charged {100 * view.margin:g} % more time.")
+        yield "", Aside(f"{plans} is charged {100 * view.megatron_margin:g} % more time.")
+
     if latency := float(view.machine.latency[-1]):
         links = link_words(view.machine, len(view.machine.names) - 1)
         yield "", Aside(f"Each step of a ring {links} adds {readable(latency, DURATION)}.")
+
     sizes = f"{view.parameter_bytes:g} bytes, its gradient {view.gradient_bytes:g}"
     yield "", Aside(f"A parameter takes {sizes} and its optimizer state {view.optimizer_bytes:g}.")
 
 
 def _name(written: Mapping[str, Any], *paths: str) -> str | None:
-    values = (given_at(written, path) for path in paths)
-    return next((value for value in values if isinstance(value, str)), None)
+    """Return the first text that the user wrote at one of the paths, or `None`."""
+    for path in paths:
+        value = given_at(written, path)
+        if isinstance(value, str):
+            return value
+    return None
 
 
-def _job(given: Fields, view: View, written: Mapping[str, Any]) -> str:
-    billions = float(f"{view.parameters / 1e9:.3g}")
+def _job(instance: Fields, view: View, written: Mapping[str, Any]) -> str:
+    """Return the model and its batch, as in `llama-3-8b (8.03B parameters), global batch ...`."""
+    billions = float(f"{view.parameters / 1e9:.3g}")  # Three significant digits.
     size = f"{billions:,g}B parameters"
     name = _name(written, "model", "model.name", "model.base", "model.architecture")
     model = f"{name} ({size})" if name else size
-    if (batch := given.training.batch) is None:
+
+    batch = instance.training.batch
+    if batch is None:
         counts = sorted({schedule.microbatches for schedule in view.schedules})
         return f"{model}, micro-batches per step: {' or '.join(map(str, counts))}"
-    count, sequence = batch.sequences * view.machine.devices, given_at(written, "job.sequence")
+
+    global_batch = batch.sequences * view.machine.devices
+    sequence = given_at(written, "job.sequence")
     if not sequence:
-        return f"{model}, global batch of {counted(count, 'sequence')}"
-    tokens = format(sequence, "," if isinstance(sequence, int) else "")
-    return f"{model}, global batch of {count:,} x {tokens} tokens"
+        return f"{model}, global batch of {counted(global_batch, 'sequence')}"
+
+    # The user may have written the length as a text, which is repeated unchanged.
+    tokens = f"{sequence:,}" if isinstance(sequence, int) else f"{sequence}"
+    return f"{model}, global batch of {global_batch:,} x {tokens} tokens"
 
 
 def _cluster(view: View, written: Mapping[str, Any]) -> str:
+    """Return the hardware, as in `dgx_h100: 8 nodes of 8 GPUs, each with 73.3 GiB usable`."""
     machine = view.machine
     name = _name(written, "cluster", "cluster.name", "cluster.base", "topology.cluster")
     if is_named_by_members(machine):
@@ -87,6 +106,7 @@ def _cluster(view: View, written: Mapping[str, Any]) -> str:
 
 
 def _links(view: View) -> str:
+    """Return the bandwidth of each level that has more than one member."""
     machine = view.machine
     rates = [
         f"{readable(rate, RATE)} {link_words(machine, level)}"
@@ -97,26 +117,33 @@ def _links(view: View) -> str:
 
 
 def _frameworks(view: View) -> str:
+    """Return where the plans must run, as in `in FSDP2 or DeepSpeed`."""
     if "any" in view.frameworks:
         return "even if no framework runs it"
     *others, last = (EXPORTED.get(name, name) for name in view.frameworks)
     return f"in {', '.join(others)} or {last}" if others else f"in {last}"
 
 
-def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
-    if not view.is_step:
+def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a phrase each on overlap, on the switches, and on how activations were estimated."""
+    if not view.minimises_step_time:
         yield "only communication counts"
     elif view.exposes_fsdp:
         yield "FSDP's and ZeRO-3's collectives do not overlap with compute"
     else:
-        yield _OVERLAPS[given.training.overlap]
+        yield _OVERLAPS[instance.training.overlap]
 
     if view.machine.uplinks:
         yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
-    is_estimated = given.training.batch and not given._is_written("training.batch.activations")
+
+    is_estimated = instance.training.batch and not instance._is_written(
+        "training.batch.activations"
+    )
+    if not is_estimated:
+        return
     framework = given_at(written, "job.framework")
-    has_default_loss = not any(map(given._is_written, ("job.loss", "job.loss_chunks")))
-    if is_estimated and framework is None:
+    has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))
+    if framework is None:
         yield "the activation memory of unfused kernels (see `job.framework`)"
-    elif is_estimated and has_default_loss and view.separate_output and framework in _LOSSES:
+    elif has_default_loss and view.separate_output and framework in _LOSSES:
         yield _LOSSES[framework]

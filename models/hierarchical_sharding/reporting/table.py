@@ -1,6 +1,12 @@
-"""A plan as a table of sharding degrees, with one row per state and one column per level."""
+"""A plan as a table of sharding degrees, with one row per state and one column per level.
+
+The states are the parameters, their optional secondary copy (hpZ), the gradients and the optimizer
+state. A `Share` is some layers of one class with their sharding. A mixed plan has rows for each
+share, whereas the rows of a uniform plan cover all its shares together.
+"""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -16,6 +22,24 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 STATES = ("parameters", "secondary", "gradients", "optimizer")
 
 
+class _Row(NamedTuple):
+    """One state of some equally sharded layers."""
+
+    shares: tuple[Share, ...]
+    state: str
+
+    @property
+    def sharding(self) -> Sharding:
+        """The sharding that all its layers have."""
+        return self.shares[0].sharding
+
+    @property
+    def degrees(self) -> tuple[int, ...]:
+        """The state's number of shards at each level."""
+        degrees: tuple[int, ...] = getattr(self.sharding, self.state)
+        return degrees
+
+
 def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
     """Return one row per state; for a mixed plan, per state and set of equally sharded layers.
 
@@ -23,62 +47,60 @@ def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
     row, and `keep` and the bit widths have columns, only if the plan uses them. The degrees of
     the levels are displayed only if the shard counts do not imply them.
     """
-    view, shares = instance.view, shares_of(instance.view, plan)
-    groups = [(share,) for share in shares] if isinstance(plan, MixedPlan) else [shares]
-    entries = [(group, state) for group in groups for state in STATES if _has_row(group, state)]
+    view = instance.view
+    shares = shares_of(view, plan)
+    all_rows = _rows(plan, shares)
+
     is_kept = any(share.sharding.keep for share in shares)
     is_quantised = any(set(_bits(share.sharding)) != {16} for share in shares)
-    is_regular = all(
-        is_consecutive(view.machine, getattr(group[0].sharding, state)) for group, state in entries
-    )
+    shows_levels = not all(is_consecutive(view.machine, row.degrees) for row in all_rows)
     device, *units = unit_names(view.machine)
 
-    def make(rows: IntArray) -> list[Column]:
-        selected = [entries[row] for row in rows.tolist()]
-        shardings = [group[0].sharding for group, _ in selected]
-        degrees = np.array(
-            [
-                getattr(sharding, state)
-                for sharding, (_, state) in zip(shardings, selected, strict=True)
-            ]
-        )
+    def columns_of(indices: IntArray) -> list[Column]:
+        """Return the columns of the rows that the table asks for."""
+        rows = [all_rows[index] for index in indices.tolist()]
+        degrees = np.array([row.degrees for row in rows])  # Shape (rows, levels).
         shards = degrees.prod(axis=1)
-        size = np.array([_unsharded_bytes(view, *entry) for entry in selected])
-        levels = [
-            Column(f"over {name}", degrees[:, k], label=f"in {units[k]}", is_shown=not is_regular)
-            for k, name in enumerate(view.machine.names)
-        ]
-        columns = [
-            Column("state", _cells([state for _, state in selected])),
-            *levels,
-            Column("pieces", shards, label="shards"),
-            Column("per device", size / shards, MEMORY, label=f"per {device}"),
-        ]
+        size = np.array([_unsharded_bytes(view, row) for row in rows])
+
+        columns = []
         if isinstance(plan, MixedPlan):
-            names = [f"{group[0].count} x {group[0].layer}" for group, _ in selected]
-            columns.insert(0, Column("layers", _cells(names)))
-        if is_kept:
-            kept = [
-                group[0].sharding.keep if state == "parameters" else None
-                for group, state in selected
-            ]
-            columns.append(Column("kept for backward", _cells(kept)))
-        if is_quantised:
-            bits = np.array([_bits(sharding) for sharding in shardings])
-            columns += [Column(f"{name} bits", bits[:, k]) for k, name in enumerate(COLLECTIVES)]
-        if len(view.schedules) > 1:
+            names = [f"{row.shares[0].count} x {row.shares[0].layer}" for row in rows]
+            columns.append(Column("layers", _cells(names)))
+        columns.append(Column("state", _cells([row.state for row in rows])))
+        for level, name in enumerate(view.machine.names):
+            label = f"in {units[level]}"
             columns.append(
-                Column("schedule", np.full(len(selected), plan.schedule), is_shown=False)
+                Column(f"over {name}", degrees[:, level], label=label, is_shown=shows_levels)
             )
+        columns.append(Column("pieces", shards, label="shards"))
+        columns.append(Column("per device", size / shards, MEMORY, label=f"per {device}"))
+
+        if is_kept:
+            keeps = [row.sharding.keep if row.state == "parameters" else None for row in rows]
+            columns.append(Column("kept for backward", _cells(keeps)))
+        if is_quantised:
+            bits = np.array([_bits(row.sharding) for row in rows])
+            for position, name in enumerate(COLLECTIVES):
+                columns.append(Column(f"{name} bits", bits[:, position]))
+        if len(view.schedules) > 1:
+            columns.append(Column("schedule", np.full(len(rows), plan.schedule), is_shown=False))
         return columns
 
-    return Table("states", len(entries), make)
+    return Table("states", len(all_rows), columns_of)
 
 
-def _has_row(group: tuple[Share, ...], state: str) -> bool:
-    """Return whether a state exists; only the secondary copy is optional."""
-    sharding = group[0].sharding
-    return state != "secondary" or sharding.secondary != sharding.parameters
+def _rows(plan: ShardingPlan, shares: tuple[Share, ...]) -> list[_Row]:
+    """Return the rows of the table; the secondary copy has one only if it exists."""
+    groups = [(share,) for share in shares] if isinstance(plan, MixedPlan) else [shares]
+
+    rows = []
+    for group in groups:
+        sharding = group[0].sharding
+        for state in STATES:
+            if state != "secondary" or sharding.secondary != sharding.parameters:
+                rows.append(_Row(group, state))
+    return rows
 
 
 def _bits(sharding: Sharding) -> list[int]:
@@ -86,12 +108,12 @@ def _bits(sharding: Sharding) -> list[int]:
     return [getattr(sharding.bits, name) for name in COLLECTIVES]
 
 
-def _unsharded_bytes(view: View, group: tuple[Share, ...], state: str) -> float:
-    """Return the total bytes of a state over the layers of `group`."""
-    layers = {layer.name: layer.parameters for layer in view.layers}
+def _unsharded_bytes(view: View, row: _Row) -> float:
+    """Return the total bytes of a row's state over all its layers."""
+    layer_parameters = {layer.name: layer.parameters for layer in view.layers}
     widths = {"gradients": view.gradient_bytes, "optimizer": view.optimizer_bytes}
-    parameters = sum(share.count * layers[share.layer] for share in group)
-    return parameters * widths.get(state, view.parameter_bytes)
+    parameters = sum(share.count * layer_parameters[share.layer] for share in row.shares)
+    return parameters * widths.get(row.state, view.parameter_bytes)
 
 
 def _cells(values: Sequence[str | bool | None]) -> np.ndarray[tuple[int], np.dtype[np.object_]]:

@@ -1,11 +1,14 @@
 """Reference optimum of small instances, for tests of the searches.
 
-Uniform plans are enumerated. Mixed plans are built layer by layer, keeping the non-dominated
-partial sums (the knapsack dynamic program of Nemhauser and Ullmann, 1969), without any solver.
+Uniform plans, which shard all layers alike, are enumerated. Mixed plans, with a sharding per layer,
+are built layer by layer, keeping the non-dominated partial sums (the knapsack dynamic program of
+Nemhauser and Ullmann, 1969), without any solver. One sum dominates another if none of its costs is
+higher, and it uses a subset of the other's process groups.
 """
 
 from collections.abc import Hashable
 from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -33,14 +36,23 @@ MAX_CANDIDATES = 20_000
 MAX_GROUPS = 62
 """Limit on distinct process groups, so that a set of them fits in an int64."""
 
-PartialSums = tuple[FloatArray, IntArray]
-"""Total costs of some layers, shape (n, 6), and their process groups as bit sets, shape (n,).
 
-Columns are the seconds of the forward and of the backward pass of a micro-batch and of the end of a
-step, bytes of state, and bytes of the buffers for gathered parameters and for reduced gradients.
-"""
-_TIMES, _BYTES, _BUFFERS = slice(STATE), slice(STATE, None), slice(TERMS, None)
+class PartialSums(NamedTuple):
+    """The total costs of some layers, with one row for each way to shard them."""
+
+    costs: FloatArray
+    """Shape (n, 6). Three times in seconds: the forward and backward communication of a
+    micro-batch, and the time once per step. Then three sizes in bytes: the state, the all-gather
+    buffer and the reduce-scatter buffer."""
+    groups: IntArray
+    """Shape (n,). The process groups in use as a bit set; 0 if their number is not limited."""
+
+
+# The columns of `PartialSums.costs`.
 _WIDTH = TERMS + 2
+_TIMES = slice(STATE)
+_BYTES = slice(STATE, None)
+_BUFFERS = slice(TERMS, None)
 
 
 def optimum(instance: HierarchicalSharding) -> float | None:
@@ -50,20 +62,25 @@ def optimum(instance: HierarchicalSharding) -> float | None:
         return None
     if not view.mixed:
         return _uniform_optimum(view)
+
+    # One framework must run all layers, so each is searched separately.
+    frameworks = ("any",) if "any" in view.frameworks else view.frameworks
     values = []
-    for framework in ("any",) if "any" in view.frameworks else view.frameworks:
+    for framework in frameworks:
         restricted = replace(view, frameworks=(framework,))
         if framework in UNIFORM_ONLY:
             values.append(_uniform_optimum(restricted))
             continue
+
         sums = _sum_over_layers(restricted)
         if sums is None:
             return None
-        values += [_fastest(view, schedule, *sums) for schedule in view.schedules]
+        values += [_fastest(view, schedule, sums) for schedule in view.schedules]
     return min((value for value in values if value is not None), default=None)
 
 
 def _uniform_optimum(view: View) -> float | None:
+    """Return the time of the fastest uniform plan that fits, or `None` if there is none."""
     if not has_uniform_plans(view):
         return None
     fitting = uniform_front(view).fitting(view.memory)
@@ -72,63 +89,80 @@ def _uniform_optimum(view: View) -> float | None:
 
 def _sum_over_layers(view: View) -> PartialSums | None:
     """Return the non-dominated sums of one sharding per layer, or `None` if too many."""
-    costs, groups = np.zeros((1, _WIDTH)), np.zeros(1, dtype=np.int64)
-    group_bits: dict[Hashable, int] = {}
+    sums = PartialSums(np.zeros((1, _WIDTH)), np.zeros(1, dtype=np.int64))
+    bit_of_group: dict[Hashable, int] = {}
     for layer in view.layers:
-        layer_costs, layer_groups = _undominated(*_layer_costs(view, layer, group_bits))
-        if len(group_bits) > MAX_GROUPS:
+        options = _undominated(_layer_costs(view, layer, bit_of_group))
+        if len(bit_of_group) > MAX_GROUPS:
             return None
+
         for _ in range(layer.count):
-            if len(costs) * len(layer_costs) > MAX_CANDIDATES:
+            if len(sums.costs) * len(options.costs) > MAX_CANDIDATES:
                 return None
-            total = costs[:, None] + layer_costs
-            # Buffers are shared by all layers.
-            total[..., _BUFFERS] = np.maximum(costs[:, None, _BUFFERS], layer_costs[:, _BUFFERS])
-            costs, groups = _undominated(
-                total.reshape(-1, _WIDTH), (groups[:, None] | layer_groups).ravel()
-            )
-    return costs, groups
+            sums = _undominated(_add_layer(sums, options))
+    return sums
 
 
-def _undominated(costs: FloatArray, groups: IntArray) -> PartialSums:
-    """Return the rows that no other row dominates in all costs and in its set of groups."""
-    order = np.lexsort((costs[:, _TIMES].sum(axis=1), costs[:, STATE]))
-    costs, groups, row = costs[order], groups[order], 0
+def _add_layer(sums: PartialSums, options: PartialSums) -> PartialSums:
+    """Return every combination of a partial sum with an option for one more layer."""
+    costs = sums.costs[:, None] + options.costs  # Shape (sums, options, columns).
+    # Buffers and process groups are shared by all layers, so they do not add up.
+    costs[..., _BUFFERS] = np.maximum(sums.costs[:, None, _BUFFERS], options.costs[:, _BUFFERS])
+    groups = sums.groups[:, None] | options.groups
+    return PartialSums(costs.reshape(-1, _WIDTH), groups.ravel())
+
+
+def _undominated(sums: PartialSums) -> PartialSums:
+    """Sort the sums by state and then by time, and drop those that an earlier one dominates."""
+    order = np.lexsort((sums.costs[:, _TIMES].sum(axis=1), sums.costs[:, STATE]))
+    costs, groups = sums.costs[order], sums.groups[order]
+
+    row = 0
     while row < len(costs):
-        is_dominated = (costs >= costs[row]).all(axis=1) & (groups[row] & ~groups == 0)
+        costs_no_less = (costs >= costs[row]).all(axis=1)
+        uses_superset = (groups[row] & ~groups) == 0
+        is_dominated = costs_no_less & uses_superset
         is_dominated[: row + 1] = False
-        costs, groups, row = costs[~is_dominated], groups[~is_dominated], row + 1
-    return costs, groups
+        costs, groups = costs[~is_dominated], groups[~is_dominated]
+        row += 1
+    return PartialSums(costs, groups)
 
 
-def _layer_costs(view: View, layer: Layers, group_bits: dict[Hashable, int]) -> PartialSums:
-    """Return what one layer costs under every sharding that it may have."""
+def _layer_costs(view: View, layer: Layers, bit_of_group: dict[Hashable, int]) -> PartialSums:
+    """Return the costs of one layer under each allowed sharding.
+
+    Process groups that `bit_of_group` lacks are added to it.
+    """
     options = join_options(layer, list(option_batches(view, layer, costs_only=True)))
     gather = np.where(options.buffers & GATHER, 2 * view.parameter_bytes * layer.unit, 0.0)
     scatter = np.where(options.buffers & SCATTER, view.gradient_bytes * layer.unit, 0.0)
+
     groups = np.zeros(len(options), dtype=np.int64)
     if view.communicators is not None:
         for option in range(len(options)):
             for group in process_groups(options, option):
-                groups[option] |= 1 << min(
-                    group_bits.setdefault(group, len(group_bits)), MAX_GROUPS
-                )
-    return np.column_stack([options.terms, gather, scatter]), groups
+                bit = bit_of_group.setdefault(group, len(bit_of_group))
+                # The cap only prevents an overflow; with more groups, the caller gives up.
+                groups[option] |= 1 << min(bit, MAX_GROUPS)
+    return PartialSums(np.column_stack([options.terms, gather, scatter]), groups)
 
 
-def _fastest(view: View, schedule: Schedule, costs: FloatArray, groups: IntArray) -> float | None:
+def _fastest(view: View, schedule: Schedule, sums: PartialSums) -> float | None:
     """Return the least objective of the sums within the limits on memory and groups."""
+    costs, groups = sums
     fits = np.ones(len(costs), dtype=bool)
     if view.memory is not None:
         used = costs[:, _BYTES].sum(axis=1) + schedule.activations + view.reserve
         fits &= used <= view.memory * (1 + TIE)
     if view.communicators is not None:
         fits &= np.array([bits.bit_count() for bits in groups.tolist()]) <= view.communicators
+
     forward, backward, once = costs[fits, _TIMES].T
-    if view.is_step and view.overlap:
+    if view.minimises_step_time and view.overlap:
         forward = np.maximum(forward, schedule.forward)
         backward = np.maximum(backward, schedule.backward)
-    elif view.is_step:
+    elif view.minimises_step_time:
         forward = forward + schedule.forward + schedule.backward
+
     values = schedule.microbatches * (forward + backward) + once
     return float(values.min()) if len(values) else None

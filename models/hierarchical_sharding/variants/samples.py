@@ -1,4 +1,9 @@
-"""Generator of small random instances for property tests; most of them are feasible."""
+"""Generator of small random instances for property tests; most of them are feasible.
+
+The probabilities and ranges are arbitrary. They are meant to reach every kind of topology, model,
+training step and policy, while the plans stay few enough to enumerate. With `mixed`, each layer may
+have its own sharding, so those instances get smaller fanouts.
+"""
 
 from typing import Any
 
@@ -14,6 +19,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     topology = _torus(rng) if rng.random() < 0.15 else _hierarchy(rng, small=mixed)
     is_torus = topology["kind"] == "torus"
     model = _model(rng, topology, mixed=mixed)
+
     limits: dict[str, Any] = {"memory": f"{float(rng.uniform(0.4, 4.0)):.3g} GB"}
     if rng.random() < 0.3:
         limits = {"memory": "unlimited"}
@@ -65,8 +71,12 @@ def _level(rng: np.random.Generator, index: int, fanout: int) -> dict[str, Any]:
         points = [{"size": "1 MB", "efficiency": 0.3}, {"size": "1 GB", "efficiency": 0.9}]
         curves = [{"points": points}, {"operation": "all_reduce", "group": 2, "points": points[:1]}]
         choice = rng.random()
-        # Without the first curve only all-reduces were measured.
-        level["efficiency"] = 0.7 if choice < 0.5 else curves if choice < 0.75 else curves[1:]
+        if choice < 0.5:
+            level["efficiency"] = 0.7
+        elif choice < 0.75:
+            level["efficiency"] = curves
+        else:
+            level["efficiency"] = curves[1:]  # Only all-reduces were measured.
     return level
 
 
@@ -77,6 +87,7 @@ def _model(rng: np.random.Generator, topology: dict[str, Any], *, mixed: bool) -
     }
     if not mixed and rng.random() < 0.6:
         return {"parameters": 2e8, "unit_parameters": float(rng.choice([0, 1e7])), **widths}
+
     classes = [_layer_class(rng, index) for index in range(int(rng.integers(1, 3)))]
     if mixed and topology["kind"] == "hierarchy" and rng.random() < 0.4:
         classes[-1]["expert_parallel"] = topology["levels"][0]["fanout"]
@@ -100,6 +111,8 @@ def _training(rng: np.random.Generator, *, is_torus: bool) -> dict[str, Any]:
     if not is_torus:
         algorithms = ["sequential", "sequential", "sequential", "pipelined", "flat_ring"]
         training["collectives"] = str(rng.choice(algorithms))
+
+    # The three ways to describe a step: fixed values, a list of schedules, or a batch.
     kind = rng.random()
     if kind < 0.4:
         training["microbatches"] = int(rng.integers(1, 6))
@@ -124,10 +137,13 @@ def _training(rng: np.random.Generator, *, is_torus: bool) -> dict[str, Any]:
 
 
 def _precision(rng: np.random.Generator) -> dict[str, Any]:
+
     if rng.random() < 0.5:
         return {}
+
     precision: dict[str, Any] = {name: BITS[int(rng.integers(len(BITS)))] for name in COLLECTIVES}
     precision["scale_bytes"] = float(rng.choice([0, 4]))
+
     if rng.random() < 0.5:
         precision["kernel"] = {name: float(rng.choice([0, 1e-12, 3e-11])) for name in COLLECTIVES}
     return precision
@@ -136,4 +152,5 @@ def _precision(rng: np.random.Generator) -> dict[str, Any]:
 def _frameworks(rng: np.random.Generator) -> list[str]:
     if rng.random() < 0.7:
         return ["any"]
-    return [["deepspeed"], ["fsdp2"], ["internevo"], ["deepspeed", "fsdp2"]][int(rng.integers(4))]
+    choices = [["deepspeed"], ["fsdp2"], ["internevo"], ["deepspeed", "fsdp2"]]
+    return choices[int(rng.integers(len(choices)))]

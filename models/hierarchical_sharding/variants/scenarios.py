@@ -11,13 +11,19 @@ from planner.models.topologies.hierarchy import NamedCluster, Torus
 def node_counts(
     instance: Fields, *, counts: tuple[Count, ...] = ()
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Set the outermost fanout to `counts`, or to powers of two up to twice its value."""
+    """Yield a label and the changed fields for each number of outermost units, such as nodes.
+
+    The numbers are `counts`, or by default the powers of two up to twice the present number.
+    """
     topology = instance.topology
     machine = topology.machine() if isinstance(topology, NamedCluster) else topology
     *inner, current = (
         machine.axes if isinstance(machine, Torus) else [level.fanout for level in machine.levels]
     )
-    for count in dict.fromkeys(counts or (2**n for n in range(1, current.bit_length() + 1))):
+    if not counts:
+        counts = tuple(2**exponent for exponent in range(1, current.bit_length() + 1))
+
+    for count in dict.fromkeys(counts):
         if isinstance(topology, NamedCluster):
             yield str(count), {"topology.fanouts": [*inner, count]}
         elif isinstance(topology, Torus):

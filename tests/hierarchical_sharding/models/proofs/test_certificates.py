@@ -106,7 +106,7 @@ def test_any_prices_bound_every_mixed_plan() -> None:
         if not isinstance(honest, MixedCertificate):
             continue
         assert honest.value <= expected * (1 + 1e-9)
-        hidden = instance.view.overlap and instance.view.is_step
+        hidden = instance.view.overlap and instance.view.minimises_step_time
         price = 0.0 if instance.view.memory is None else float(rng.uniform(0, 1e-9))
         weights = rng.uniform(0, 1, 2).tolist() if hidden else [1.0, 1.0]
         change = {"memory": price, "forward": weights[0], "backward": weights[1]}
