@@ -1,4 +1,10 @@
-"""Registry of the methods of hierarchical sharding, in the order in which `auto` tries them."""
+"""Registry of the methods of hierarchical sharding, in the order in which `auto` tries them.
+
+A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. `auto`
+takes the first method that accepts the instance and suits it: `refuses` returns why a method cannot
+run, and `fits` returns why `auto` selects it; each returns `None` otherwise. `opening` reports an
+initial solution, and `wins_on` names a shipped instance on which the method is the best.
+"""
 
 import math
 
@@ -14,9 +20,12 @@ from planner.solvers.hierarchical_sharding.search.uniform import exhaustive
 
 _PACKAGE = "planner.solvers.hierarchical_sharding"
 _INITIAL_SOLUTION = f"{_PACKAGE}.search.uniform.blocks:initial_solution"
-SECONDS_PER_DEVICE, SECONDS_PER_PLAN = 3e-6, 2e-7
-"""Estimated cost of evaluating a plan, and of the enumeration in a certificate check."""
+SECONDS_PER_DEVICE = 3e-6
+"""Estimated time to evaluate a plan, per device."""
+SECONDS_PER_PLAN = 2e-7
+"""Estimated time of a certificate check, per enumerated plan."""
 QUICK_SECONDS = 0.1
+"""If an evaluation takes longer, a time limit is enforced in a worker process; a tuning value."""
 _BASELINES = {
     "ddp": "Plain data parallelism (DDP): everything replicated.",
     "zero1": "ZeRO stage 1: optimizer state sharded over all devices.",
@@ -47,10 +56,12 @@ def verification_seconds(instance: HierarchicalSharding, answer: Answer) -> floa
 
 
 def _fits_exhaustive(instance: HierarchicalSharding) -> str | None:
+    """Return why `auto` enumerates, or `None` if dynamic programming is faster."""
     return None if prefers_levels(instance.view) else "all plans can be enumerated"
 
 
 def _fits_uniform(instance: HierarchicalSharding) -> str | None:
+    """Return why `auto` has passed over both `exhaustive` and `mixed`."""
     if not instance.view.mixed:
         return "there are too many plans to enumerate, but dynamic programming applies"
     return f"there are too many mixed plans: {branch_and_bound.refuses(instance)}"

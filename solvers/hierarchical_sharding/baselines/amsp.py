@@ -10,6 +10,9 @@ product of s_p, n the fanouts, V the parameter bytes and A the micro-batches. A 
 where each factor divides the next, s_g equals s_p or s_o, and a level is only used once all levels
 within it are used in full. Parameters, gradients, optimizer states, activations and the reserve
 take memory; buffers of gathers are not counted.
+
+In the code, p, g and o are the indices of s_p, s_g and s_o in `DegreeVectors`, where 0 means
+replicated and the last index fully sharded. The chosen plan is then evaluated with our cost model.
 """
 
 import numpy as np
@@ -29,6 +32,7 @@ MAX_VECTORS = 3_000
 """Limit on the degree vectors over consecutive ranks, all pairs of which are tried."""
 
 Factors = tuple[IntArray, IntArray, IntArray]
+"""The indices p, g and o, each with one entry per candidate plan."""
 
 
 def refuses(instance: HierarchicalSharding) -> str | None:
@@ -44,20 +48,22 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     """Return AMSP's choice, or its smallest plan if none fits by its own memory estimate."""
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
+
     view = instance.view
     vectors = vectors_of(view.layers[0].fanout)
     factors = _factors(vectors)
-    schedule = min(range(len(view.schedules)), key=lambda s: view.schedules[s].microbatches)
-    time, memory = (
-        _times(view, vectors, factors, schedule),
-        _memory(view, vectors, factors, schedule),
-    )
+    # AMSP does not choose the micro-batch size, so it gets the fewest micro-batches.
+    schedule = min(range(len(view.schedules)), key=lambda index: view.schedules[index].microbatches)
+    time = _times(view, vectors, factors, schedule)
+    memory = _memory(view, vectors, factors, schedule)
+
     fits = np.ones(len(time), bool) if view.memory is None else memory <= view.memory * (1 + TIE)
     best = _best(np.where(fits, time, np.inf), memory) if fits.any() else int(memory.argmin())
-    states = [vectors.vector(int(column[best])) for column in factors]
-    bits = Precisions.model_validate({c: view.bits(c)[0] for c in COLLECTIVES})
-    p, g, o = states
+
+    p, g, o = (vectors.vector(int(column[best])) for column in factors)
+    bits = Precisions.model_validate({name: view.bits(name)[0] for name in COLLECTIVES})
     sharding = Sharding(parameters=p, secondary=p, gradients=g, optimizer=o, bits=bits)
+
     note = (
         f"AMSP's own cost model predicts {float(time[best]):.6g} s of communication per step and "
         f"{float(memory[best]) / 2**30:.6g} GiB per device."
@@ -69,23 +75,29 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
 
 def _factors(vectors: DegreeVectors) -> Factors:
     """Return the columns s_p, s_g, s_o of every choice that AMSP considers."""
+    # All pairs of vectors over consecutive ranks in which s_p divides s_o.
     blocks = np.flatnonzero(vectors.is_block)
     p, o = (grid.ravel() for grid in np.meshgrid(blocks, blocks, indexing="ij"))
     divides = (vectors.table[o] % vectors.table[p] == 0).all(axis=1)
     p, o = p[divides], o[divides]
+
+    # Each pair appears twice: with s_g = s_p, and with s_g = s_o.
     return np.tile(p, 2), np.concatenate([p, o]), np.tile(o, 2)
 
 
 def _times(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) -> FloatArray:
+    """Return each candidate's seconds of communication per step, by the formula above."""
     p, g, o = factors
     microbatches = view.schedules[schedule].microbatches
-    unsharded, fanouts = np.zeros_like(p), np.full_like(p, len(vectors) - 1)
+    unsharded = np.zeros_like(p)
+    fanouts = np.full_like(p, len(vectors) - 1)
 
     def seconds(operation: str, inner: IntArray, outer: IntArray) -> FloatArray:
         """Return the time of a collective on the shards of `inner`, over `outer / inner`."""
         group = vectors.indices(vectors.table[outer] // vectors.table[inner])
         total = np.zeros(len(group))
         for layer in view.layers:
+            # The table has one row per distinct shard count, and one column per vector.
             volumes = view.parameter_bytes * layer.parameters / vectors.sizes
             table = collective_times(view.machine, vectors, volumes, layer.buckets, operation)
             total += layer.count * table[vectors.size_index[inner], group]
@@ -93,11 +105,13 @@ def _times(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) 
 
     sharding = 2 * seconds("all_gather", unsharded, p) + seconds("reduce_scatter", unsharded, p)
     accumulation = seconds("all_reduce", p, g)
-    sync, broadcast = seconds("all_reduce", p, fanouts), seconds("all_gather", p, o)
+    sync = seconds("all_reduce", p, fanouts)
+    broadcast = seconds("all_gather", p, o)
     return microbatches * sharding + (microbatches - 1) * accumulation + sync + broadcast
 
 
 def _memory(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) -> FloatArray:
+    """Return each candidate's bytes per device by AMSP's estimate."""
     p, g, o = (vectors.product[column] for column in factors)
     per_parameter = view.parameter_bytes / p + view.gradient_bytes / g + view.optimizer_bytes / o
     return view.parameters * per_parameter + view.schedules[schedule].activations + view.reserve

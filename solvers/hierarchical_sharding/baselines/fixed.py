@@ -1,4 +1,9 @@
-"""Baselines: the fixed shardings of DDP, ZeRO stages 1 to 3, FSDP, hpZ and MiCS (HSDP)."""
+"""Baselines: the fixed shardings of DDP, ZeRO stages 1 to 3, FSDP, hpZ and MiCS (HSDP).
+
+A sharding gives each state its number of shards at every level of the cluster, innermost first.
+The outermost level is taken to join the nodes. A baseline fixes the sharding, and only chooses a
+schedule (a micro-batch size and recomputation) with which it fits in memory.
+"""
 
 import functools
 import math
@@ -20,58 +25,71 @@ def sharding_of(name: str, fanout: tuple[int, ...]) -> Sharding:
     three levels (arXiv 2501.04266: weights over the innermost level, gradients over the node,
     optimizer over all). `SHARD_GRAD_OP` of FSDP keeps the parameters after the forward pass.
     """
-    ones, full = (1,) * len(fanout), fanout
-    node = (*fanout[:-1], 1)
-    pair = (fanout[0], *ones[1:])
-    # Of two levels, the inner one is the pair and all of them the node.
-    middle = node if len(fanout) > 2 else full
-    states = {
-        "ddp": (ones, ones, ones, ones),
-        "zero1": (ones, ones, ones, full),
-        "zero2": (ones, ones, full, full),
-        "zero3": (full, full, full, full),
-        "shard_grad_op": (full, full, full, full),
-        "hpz": (full, node, full, full),
-        "mics": (node, node, node, node),
-        "frontier_3level": (pair, pair, middle, full),
+    replicated = (1,) * len(fanout)
+    everywhere = fanout
+    in_node = (*fanout[:-1], 1)
+    innermost = (fanout[0], *replicated[1:])
+    # With only two levels, `in_node` is the innermost level, so the next wider choice is all ranks.
+    middle = in_node if len(fanout) > 2 else everywhere
+
+    parameters, secondary, gradients, optimizer = {
+        "ddp": (replicated, replicated, replicated, replicated),
+        "zero1": (replicated, replicated, replicated, everywhere),
+        "zero2": (replicated, replicated, everywhere, everywhere),
+        "zero3": (everywhere, everywhere, everywhere, everywhere),
+        "shard_grad_op": (everywhere, everywhere, everywhere, everywhere),
+        "hpz": (everywhere, in_node, everywhere, everywhere),
+        "mics": (in_node, in_node, in_node, in_node),
+        "frontier_3level": (innermost, innermost, middle, everywhere),
     }[name]
-    keep = name == "shard_grad_op" and max(full) > 1
-    p, q, g, o = states
-    return Sharding(parameters=p, secondary=q, gradients=g, optimizer=o, keep=keep)
+    return Sharding(
+        parameters=parameters,
+        secondary=secondary,
+        gradients=gradients,
+        optimizer=optimizer,
+        keep=name == "shard_grad_op" and max(fanout) > 1,
+    )
 
 
 def plan_of(view: View, name: str) -> UniformPlan:
     """Return a named plan, with the first bits allowed and the fewest micro-batches."""
     sharding = sharding_of(name, view.layers[0].fanout)
-    bits = Precisions.model_validate({c: view.bits(c)[0] for c in COLLECTIVES})
-    schedule = min(range(len(view.schedules)), key=lambda s: view.schedules[s].microbatches)
+    bits = Precisions.model_validate(
+        {collective: view.bits(collective)[0] for collective in COLLECTIVES}
+    )
+    schedule = min(range(len(view.schedules)), key=lambda index: view.schedules[index].microbatches)
     return UniformPlan(sharding=sharding.model_copy(update={"bits": bits}), schedule=schedule)
 
 
 def _within_memory(instance: HierarchicalSharding, plan: UniformPlan) -> UniformPlan:
     """Return the plan with the fastest schedule that fits, if its own does not and another does."""
     schedules = instance.view.schedules
-    headroom = evaluate(instance, plan).metrics["memory_headroom"] if len(schedules) > 1 else None
+    if len(schedules) == 1:
+        return plan
+    headroom = evaluate(instance, plan).metrics["memory_headroom"]  # `None` without a limit.
     if not isinstance(headroom, float) or headroom >= 0:
         return plan
+
+    # The activations must shrink by as much as the plan exceeds the limit.
     activation_limit = schedules[plan.schedule].activations + headroom
-    fitting = sorted(
-        (
-            schedule.microbatches,
-            schedule.microbatches * (schedule.forward + schedule.backward),
-            index,
-        )
-        for index, schedule in enumerate(schedules)
-        if schedule.activations <= activation_limit
-    )
+    fitting = []
+    for index, schedule in enumerate(schedules):
+        if schedule.activations <= activation_limit:
+            compute = schedule.microbatches * (schedule.forward + schedule.backward)
+            fitting.append((schedule.microbatches, compute, index))
+
+    # More micro-batches never send less, so they can win only with less compute.
     candidates = []
     least_compute = math.inf
-    for _, compute, index in fitting:
-        # More micro-batches never send less, so they can win only with less compute.
+    for _, compute, index in sorted(fitting):
         if compute < least_compute * (1 - TIE):
             least_compute = compute
             candidates.append(plan.model_copy(update={"schedule": index}))
-    return min(candidates, key=lambda x: evaluate(instance, x).objective.value or 0, default=plan)
+
+    def time(candidate: UniformPlan) -> float:
+        return evaluate(instance, candidate).objective.value or 0
+
+    return min(candidates, key=time, default=plan)
 
 
 def fitting_plan(instance: HierarchicalSharding, name: str) -> UniformPlan:

@@ -1,8 +1,12 @@
 """Branch-and-bound nodes of the mixed search, with their Lagrangian bounds.
 
-A branch fixes the schedule and the sizes of the shared buffers, which leaves a multiple-choice
-knapsack of per-layer shardings. Any multipliers give a valid bound in any branch (see
-`proofs/lagrangian.py`), so those found for one branch are tried in all others.
+In a mixed plan, each layer picks one option (a sharding) of its layer class. The `terms` of an
+option are its seconds in the forward pass, in the backward pass and once per step, and its bytes of
+state. A branch fixes the schedule (micro-batch size and recomputation) and the `case`, which is the
+sizes of the communication buffers that all layers share. That leaves a multiple-choice knapsack.
+
+Any Lagrange multipliers give a valid bound in any branch (see `proofs/lagrangian.py`), so those
+found for one branch are tried in all others.
 """
 
 import itertools
@@ -41,7 +45,7 @@ from planner.solvers.hierarchical_sharding.common.options import (
 from planner.solvers.hierarchical_sharding.common.skyline import skyline
 
 DOMINANCE_TOLERANCE = 1e-12
-"""Relative difference of terms that are the same up to rounding."""
+"""Relative difference within which two terms count as equal, because it is only rounding."""
 MIN_TIME_SCALE = 1e-9
 """Least time scale as a fraction of the slowest plan's time, since bounds may be zero."""
 
@@ -51,9 +55,11 @@ class Branch:
     """A schedule and buffer sizes, with the best multipliers and lower bound found so far."""
 
     schedule: int
+    """Index into `view.schedules`."""
     case: BufferSizes
     multipliers: Multipliers
     bound: float
+    """Seconds; infinite if the branch has no plan that fits."""
     is_relaxation_solved: bool = False
 
 
@@ -66,18 +72,22 @@ class Branches:
     """All branches of an instance; together they cover every mixed plan."""
 
     def __init__(self, view: View, options: Sequence[LayerOptions]) -> None:
-        self.view, self.options = view, options
+        self.view = view
+        self.options = options
+        """The options of each layer class."""
         self.uniform_bound = uniform_only_bound(view)
         """Lower bound for the frameworks with one sharding for the whole model."""
         self.pruned = [undominated(choices, DOMINANCE_TOLERANCE) for choices in options]
         """The non-dominated options of each class, which suffice for the bounds."""
         self.pool = self.pruned if view.communicators is None else list(options)
         """Candidates for the ILP; under a limit on communicators, also dominated ones."""
+
         self.all = [
             initial_branch(schedule, case)
             for schedule, case in itertools.product(range(len(view.schedules)), buffer_cases(view))
         ]
         self.share_multipliers(_initial_multipliers(self.all[0].case))
+
         self.time_scale = max(
             min(branch.bound for branch in self.all), MIN_TIME_SCALE * self._time_upper_bound()
         )
@@ -86,12 +96,12 @@ class Branches:
 
     def share_multipliers(self, multipliers: Multipliers) -> None:
         """Adopt the multipliers in every branch whose bound they raise."""
-        rows = [
+        by_schedule = [
             [_for_case(multipliers, branch.case) for branch in self._of_schedule(schedule)]
             for schedule in range(len(self.view.schedules))
         ]
-        bounds = lagrangian_bounds(self.view, self.pruned, rows)
-        candidates = itertools.chain.from_iterable(rows)
+        bounds = lagrangian_bounds(self.view, self.pruned, by_schedule)
+        candidates = itertools.chain.from_iterable(by_schedule)
         for branch, bound, duals in zip(self.all, bounds, candidates, strict=True):
             if bound > branch.bound:
                 branch.bound, branch.multipliers = bound, duals
@@ -110,18 +120,21 @@ class Branches:
         return MixedCertificate(value=value, schedules=rows)
 
     def reduced_costs(self, branch: Branch) -> list[FloatArray]:
-        """Return each option's Lagrangian cost minus the least of its class, for `pool`.
+        """Return the reduced cost in seconds of each option of `pool`, by class.
 
-        Infinite for options that the branch forbids.
+        That is the option's Lagrangian cost minus the least of its class. It is infinite for an
+        option that needs larger buffers than the branch has.
         """
-        schedule, case = self.view.schedules[branch.schedule], branch.case
-        weights, costs = term_weights(schedule, branch.multipliers), []
+        weights = term_weights(self.view.schedules[branch.schedule], branch.multipliers)
+
+        by_class = []
         for options in self.pool:
-            value = options.terms @ weights
-            allowed = case.allows(options)
-            value = np.where(allowed, value, np.inf)
-            costs.append(value - value.min() if allowed.any() else value)
-        return costs
+            is_allowed = branch.case.allows(options)
+            costs = np.where(is_allowed, options.terms @ weights, np.inf)
+            if is_allowed.any():
+                costs = costs - costs.min()
+            by_class.append(costs)
+        return by_class
 
     def _of_schedule(self, schedule: int) -> list[Branch]:
         return [branch for branch in self.all if branch.schedule == schedule]
@@ -130,25 +143,28 @@ class Branches:
         """Close the branches in which even the smallest state exceeds the memory budget."""
         if self.view.memory is None:
             return
+
         longest = self._time_upper_bound()
-        least = min_state_bytes(self.view, self.pruned)
+        smallest_state = min_state_bytes(self.view, self.pruned)
         for branch in self.all:
             schedule = self.view.schedules[branch.schedule]
-            excess = least[branch.case] - state_budget(self.view, schedule, branch.case)
+            excess = smallest_state[branch.case] - state_budget(self.view, schedule, branch.case)
             if excess > 0:
-                branch.bound, branch.is_relaxation_solved = math.inf, True
+                branch.bound = math.inf
+                branch.is_relaxation_solved = True
                 if math.isfinite(excess):
-                    # Lifts the certified bound of this branch above the time of any plan.
+                    # The Lagrangian is at least dual * excess, so this multiplier lifts the
+                    # certified bound of the branch above the time of any plan.
                     dual = 2 * longest / excess
                     branch.multipliers = branch.multipliers.model_copy(update={"memory": dual})
 
     def _time_upper_bound(self) -> float:
-        """Return a time that no plan exceeds."""
+        """Return a positive time that no plan exceeds: every layer takes its slowest option."""
         longest = 0.0
         for schedule in self.view.schedules:
             weights = term_weights(schedule, _initial_multipliers(BufferSizes(0.0, 0.0)))
             compute = schedule.microbatches * (schedule.forward + schedule.backward)
-            total = compute if self.view.is_step else 0.0
+            total = compute if self.view.minimises_step_time else 0.0
             for options in self.pruned:
                 total += options.layer.count * float((options.terms @ weights).max(initial=0.0))
             longest = max(longest, total)
@@ -159,39 +175,43 @@ def branches_of(view: View) -> Branches | None:
     """Return the branches of an instance, or `None` if there are too many or no options."""
     if why_no_mixed(view) is not None:
         return None
+
     options = all_options(view)
     branches = Branches(view, options)
-    has_plans = all(len(choices) for choices in options) or branches.uniform_bound < float("inf")
-    return branches if has_plans else None
+    has_mixed_plans = all(len(choices) for choices in options)
+    has_uniform_plan = branches.uniform_bound < math.inf
+    return branches if has_mixed_plans or has_uniform_plan else None
 
 
 def total_time(view: View, branch: Branch, terms: FloatArray) -> float:
-    """Return the objective of summed terms (of all layers) in a branch."""
+    """Return the objective in seconds of a plan of a branch, given its terms summed over layers."""
     schedule = view.schedules[branch.schedule]
-    microbatches = schedule.microbatches
-    forward, backward, once = (float(term) for term in terms[:STATE])
+    forward = float(terms[FORWARD])
+    backward = float(terms[BACKWARD])
+    once = float(terms[ONCE])
+
     if has_overlap(view):
-        longer = max(schedule.forward, forward) + max(schedule.backward, backward)
-        return microbatches * longer + once
-    return (
-        compute_term(view, schedule, _initial_multipliers(branch.case))
-        + microbatches * (forward + backward)
-        + once
-    )
+        passes = max(schedule.forward, forward) + max(schedule.backward, backward)
+        return schedule.microbatches * passes + once
+
+    compute = compute_term(view, schedule, _initial_multipliers(branch.case))
+    return compute + schedule.microbatches * (forward + backward) + once
 
 
 def branch_options(view: View, branch: Branch, options: LayerOptions) -> IntArray:
     """Return the rows of the options that are allowed and non-dominated in a branch."""
-    case, microbatches = branch.case, view.schedules[branch.schedule].microbatches
-    rows = np.flatnonzero(case.allows(options))
+    rows = np.flatnonzero(branch.case.allows(options))
     terms = options.terms[rows]
     if not has_overlap(view):
+        # Only the total time matters, and with fewer criteria more options are dominated.
+        microbatches = view.schedules[branch.schedule].microbatches
         time = microbatches * (terms[:, FORWARD] + terms[:, BACKWARD]) + terms[:, ONCE]
         terms = np.stack([time, terms[:, STATE]], axis=1)
     return rows[skyline(terms, DOMINANCE_TOLERANCE)]
 
 
 def _initial_multipliers(case: BufferSizes) -> Multipliers:
+    """Return the multipliers that ignore memory and count all communication in full."""
     return Multipliers(gather_unit=case.gather_unit, scatter_unit=case.scatter_unit, memory=0.0)
 
 

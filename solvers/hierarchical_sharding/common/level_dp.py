@@ -16,6 +16,9 @@ unsharded bytes. At level l a device receives
 bytes. The other levels enter only through (P, R), which is therefore the state:
 
     T_l[P s, R] = min over chains s of T_{l-1}[P, s R] + cost_l(P, s, R),   with T_0 = 0.
+
+After the last level R is 1, so the final table has one column, and one row per tuple S. `keep`
+means that gathered parameters stay in memory, so that the backward pass needs no all-gather.
 """
 
 import itertools
@@ -38,6 +41,7 @@ MAX_CHAINS = 100_000
 """Limit on the divisor chains, summed over the levels."""
 
 Bits = dict[str, int]
+"""The bit width of each collective."""
 
 
 def why_no_levels(view: View) -> str | None:
@@ -47,7 +51,7 @@ def why_no_levels(view: View) -> str | None:
         return "collectives do not cross the levels sequentially (training.collectives)"
     if machine.has_curves:
         return "efficiency curves make times depend on sizes (topology efficiency)"
-    if view.overlap and view.is_step:
+    if view.overlap and view.minimises_step_time:
         return "with overlap the step time is not a sum over levels (training.overlap)"
     if view.buckets is not None:
         return "latencies depend on the ZeRO stage (training.buckets)"
@@ -59,16 +63,25 @@ def why_no_levels(view: View) -> str | None:
 
 
 def _why_too_large(view: View) -> str | None:
+    """Return why the program would exceed its limits on time or memory, or `None`."""
     secondary = view.secondary and False in view.keeps
     fanout = view.layers[0].fanout
-    chains = [chain_count((children,), secondary=secondary) for children in fanout]
+
+    def chains_on(devices: int) -> int:
+        return chain_count((devices,), secondary=secondary)
+
+    # The table T_l has one row per chain of divisors of the devices below the cut after l levels,
+    # and one column per chain above it.
     cuts = range(len(fanout) + 1)
-    below = [chain_count((math.prod(fanout[:level]),), secondary=secondary) for level in cuts]
-    above = [chain_count((math.prod(fanout[level:]),), secondary=secondary) for level in cuts]
-    cells = max(a * b for a, b in zip(below, above, strict=True))
-    steps = sum(
-        below[level] * chains[level] * above[level + 1] for level in range(len(fanout))
-    ) * len({schedule.microbatches for schedule in view.schedules})
+    rows = [chains_on(math.prod(fanout[:cut])) for cut in cuts]
+    columns = [chains_on(math.prod(fanout[cut:])) for cut in cuts]
+    cells = max(rows[cut] * columns[cut] for cut in cuts)
+
+    # The program runs once for each number of micro-batches.
+    chains = [chains_on(children) for children in fanout]
+    steps = sum(rows[level] * chains[level] * columns[level + 1] for level in range(len(fanout)))
+    steps *= len({schedule.microbatches for schedule in view.schedules})
+
     if steps > MAX_TRANSITIONS or cells > MAX_TABLE_ENTRIES or sum(chains) > MAX_CHAINS:
         return f"dynamic programming would take {steps:.2g} steps and {cells:.2g} table entries"
     return None
@@ -90,9 +103,9 @@ class StepVolumes:
 
 def step_volumes(view: View, microbatches: int, keep: bool, bits: Bits) -> StepVolumes:
     """Return the volumes that each collective sends in an optimizer step, in bytes."""
-    total = view.parameters
     sent = {name: view.wire_share(bits[name]) for name in COLLECTIVES}
-    weight_bytes, gradient_bytes = view.parameter_bytes * total, view.gradient_bytes * total
+    weight_bytes = view.parameter_bytes * view.parameters
+    gradient_bytes = view.gradient_bytes * view.parameters
     return StepVolumes(
         forward=microbatches * sent["forward"] * weight_bytes,
         backward=0.0 if keep else microbatches * sent["backward"] * weight_bytes,
@@ -105,15 +118,28 @@ def step_volumes(view: View, microbatches: int, keep: bool, bits: Bits) -> StepV
 
 
 class LevelDP:
-    """The dynamic program for one number of micro-batches and one `keep` setting."""
+    """The dynamic program for one number of micro-batches and one `keep` setting.
+
+    Attributes
+    ----------
+    chains
+        For each level, its possible chains s, shape (chains, states). The columns are q, p, g, o,
+        or only p, g, o if there is no secondary copy.
+    below, above
+        The possible tuples P and R at the cut after 0, 1, 2, ... levels. They index the rows and
+        the columns of T_0, T_1, T_2, ...
+    """
 
     def __init__(self, view: View, *, microbatches: int, keep: bool) -> None:
-        self.view, self.microbatches, self.keep = view, microbatches, keep
-        self.states = 4 if view.secondary and not keep else 3
+        self.view = view
+        self.microbatches = microbatches
+        self.keep = keep
         self.fanout = view.layers[0].fanout
-        self.chains = [level_chains(children, self.states) for children in self.fanout]
-        self.below = prefix_shard_counts(self.fanout, self.chains, self.states)
-        self.above = prefix_shard_counts(self.fanout[::-1], self.chains[::-1], self.states)[::-1]
+
+        states = 4 if view.secondary and not keep else 3
+        self.chains = [level_chains(children, states) for children in self.fanout]
+        self.below = prefix_shard_counts(self.fanout, self.chains, states)
+        self.above = prefix_shard_counts(self.fanout[::-1], self.chains[::-1], states)[::-1]
 
     @property
     def shard_counts(self) -> IntArray:
@@ -140,6 +166,7 @@ class LevelDP:
         self, table: FloatArray, level: int, chain: IntArray, volumes: StepVolumes
     ) -> tuple[IntArray, FloatArray]:
         """Return the rows of the next table that a chain reaches, and their candidate times."""
+        # T[P s, R] is reached from the previous table's entry [P, s R].
         columns = self.above[level].find(self.above[level + 1].table * chain)
         rows = self.below[level + 1].find(self.below[level].table * chain)
         return rows, table[:, columns] + self._level_time(level, chain, volumes)
@@ -151,9 +178,13 @@ class LevelDP:
         efficiency = machine.efficiency[level].constant
         assert efficiency is not None
         rate = float(machine.rate[level]) * efficiency
-        p, q, g, o = (int(entry) for entry in _by_state(chain[None, :])[0])
+
+        # The degrees s are numbers. P has one entry per row, and R one per column.
+        p, q, g, o = _by_state(chain[None, :])[0].tolist()
         p_below, q_below, g_below, o_below = _by_state(self.below[level].table).T.astype(np.float64)
         p_above, _, g_above, o_above = _by_state(self.above[level + 1].table).T.astype(np.float64)
+
+        # The bytes that a device receives. `scatter` and `update` are divided by P_o further down.
         microbatch_bytes = (
             volumes.forward * (1 - 1 / p) / p_below
             + volumes.backward * (1 - 1 / q) / q_below
@@ -161,61 +192,82 @@ class LevelDP:
         )
         scatter = volumes.sync * (1 - g / o) / (g * g_above)
         update = volumes.update * (1 - p / o) / (p * p_above)
+
         buffer = volumes.sync / (o * math.prod(self.fanout[:level]) * o_above)
         all_reduce = 2 * buffer * (1 - o / children)
         all_reduce_steps = 2.0 * (children // o - 1)
         if machine.in_network[level] and children > o:
             # Up to the switch and down again, however many replicas there are.
-            all_reduce, all_reduce_steps = np.minimum(all_reduce, buffer), 2.0
-        microbatch_steps = volumes.microbatches * ((p - 1) + (0 if self.keep else q - 1) + (g - 1))
+            all_reduce = np.minimum(all_reduce, buffer)
+            all_reduce_steps = 2.0
+        received = microbatch_bytes[:, None] + (scatter + update) / o_below[:, None] + all_reduce
+
+        # A ring of k members takes k - 1 steps, and each step pays the latency.
+        backward_steps = 0 if self.keep else q - 1
+        microbatch_steps = volumes.microbatches * ((p - 1) + backward_steps + (g - 1))
         ring_steps = microbatch_steps + (o // g - 1) + (o // p - 1) + all_reduce_steps
         latency = volumes.calls * ring_steps * float(machine.latency[level])
-        received = microbatch_bytes[:, None] + (scatter + update) / o_below[:, None] + all_reduce
+
         result: FloatArray = received / rate + latency
         return result
 
     def quantisation_time(self, bits: Bits) -> FloatArray:
         """Return the seconds of the quantisation kernels, by row of `shard_counts`."""
-        view, size = self.view, self.shard_counts.T.astype(np.float64)
-        p, q, g, o = size
+        view = self.view
+        p, q, g, o = self.shard_counts.T.astype(np.float64)
         weight_bytes = view.parameter_bytes * view.parameters
         gradient_bytes = view.gradient_bytes * view.parameters
         kernel = {
             name: getattr(view.precision.kernel, name) if bits[name] < 16 else 0.0
             for name in COLLECTIVES
         }
-        devices = math.prod(self.fanout)
+
+        # A collective quantises its whole buffer, but only if it involves more than one device.
         forward = np.where(p > 1, kernel["forward"] * weight_bytes, 0.0)
         backward = 0.0 if self.keep else np.where(q > 1, kernel["backward"] * weight_bytes, 0.0)
         scatter = np.where(g > 1, kernel["gradients"] * gradient_bytes, 0.0)
+
+        # `sync` reduce-scatters one gradient shard, and sends one optimizer shard twice.
+        devices = math.prod(self.fanout)
         synced_fraction = np.where(o > g, 1 / g, 0.0) + np.where(o < devices, 2 / o, 0.0)
         sync = kernel["sync"] * gradient_bytes * synced_fraction
         update = np.where(o > p, kernel["update"] * weight_bytes / p, 0.0)
+
         result: FloatArray = self.microbatches * (forward + backward + scatter) + (sync + update)
         return result
 
     def backtrack(self, tables: list[FloatArray], row: int, bits: Bits) -> IntArray:
-        """Return the optimal degrees for a row of `shard_counts`, shape (levels, 4)."""
+        """Return the optimal degrees p, q, g, o for a row of `shard_counts`, shape (levels, 4).
+
+        `tables` is the result of `solve` for these `bits`. From the outermost level inwards, the
+        method finds the chain that attains the current table entry.
+        """
         volumes = step_volumes(self.view, self.microbatches, self.keep, bits)
-        column, path = 0, []
+        column = 0
+        path = []
         for level in reversed(range(len(self.fanout))):
             target = self.below[level + 1].table[row]
             best_time = math.inf
             for chain in self.chains[level]:
+                # The lower levels must be able to supply the rest of the target shard counts.
                 if (target % chain).any():
                     continue
-                before = target // chain
-                if not _is_chain(before, math.prod(self.fanout[:level])):
+                counts_below = target // chain
+                if not _is_chain(counts_below, math.prod(self.fanout[:level])):
                     continue
-                after = self.above[level + 1].table[column] * chain
-                previous_row = int(self.below[level].find(before[None, :])[0])
-                previous_column = int(self.above[level].find(after[None, :])[0])
+
+                counts_above = self.above[level + 1].table[column] * chain
+                previous_row = int(self.below[level].find(counts_below[None, :])[0])
+                previous_column = int(self.above[level].find(counts_above[None, :])[0])
                 cost = self._level_time(level, chain, volumes)[previous_row, column]
                 time = float(tables[level][previous_row, previous_column] + cost)
                 if time < best_time:
-                    best_time, best = time, (previous_row, previous_column, chain)
-            row, column, chain = best
-            path.append(chain)
+                    best_time = time
+                    best_chain = chain
+                    best_entry = (previous_row, previous_column)
+
+            path.append(best_chain)
+            row, column = best_entry
         return _by_state(np.array(path[::-1]))
 
 
@@ -224,23 +276,26 @@ def bit_choices(view: View) -> Iterator[Bits]:
 
     The kernel cost is the same for all widths below 16, so only the narrowest of them is tried.
     """
-    options = []
+    widths_by_collective = []
     for name in COLLECTIVES:
         allowed = view.bits(name)
-        fewest = min(allowed, key=view.wire_share)
-        kernel = float(getattr(view.precision.kernel, name))
         quantised = [bits for bits in allowed if bits < 16]
-        if kernel and quantised and 16 in allowed:
-            options.append([16, min(quantised)])
+        has_kernel_cost = getattr(view.precision.kernel, name) != 0
+        if has_kernel_cost and quantised and 16 in allowed:
+            # Whether the saved bytes outweigh the kernel depends on the plan.
+            widths_by_collective.append([16, min(quantised)])
         else:
-            options.append([fewest])
-    for choice in itertools.product(*options):
+            widths_by_collective.append([min(allowed, key=view.wire_share)])
+
+    for choice in itertools.product(*widths_by_collective):
         yield dict(zip(COLLECTIVES, choice, strict=True))
 
 
 def _by_state(chains: IntArray) -> IntArray:
-    """Return columns p, q, g, o from chains q | p | g | o, or p | g | o without second copy."""
-    return chains[:, [1, 0, 2, 3]] if chains.shape[1] == 4 else chains[:, [0, 0, 1, 2]]
+    """Return the columns of chains in the order p, q, g, o; without a secondary copy, q is p."""
+    if chains.shape[1] == 4:
+        return chains[:, [1, 0, 2, 3]]  # From q, p, g, o.
+    return chains[:, [0, 0, 1, 2]]  # From p, g, o.
 
 
 def _is_chain(shard_counts: IntArray, devices: int) -> bool:
@@ -250,24 +305,25 @@ def _is_chain(shard_counts: IntArray, devices: int) -> bool:
 
 def level_chains(children: int, states: int) -> IntArray:
     """Return every chain of divisors of a fanout, each dividing the next, shape (n, states)."""
-    chains: list[tuple[int, ...]] = [()]
-    for _ in range(states):
+    degrees = divisors(children)
+    chains: list[tuple[int, ...]] = [(degree,) for degree in degrees]
+    for _ in range(states - 1):
         chains = [
-            (*chain, divisor)
-            for chain in chains
-            for divisor in divisors(children)
-            if divisor % (chain[-1] if chain else 1) == 0
+            (*chain, degree) for chain in chains for degree in degrees if degree % chain[-1] == 0
         ]
     return np.array(chains, dtype=np.int64)
 
 
 class ShardCounts:
-    """A sorted set of tuples of shard counts: one axis of a table."""
+    """A sorted set of tuples of shard counts: one axis of a table.
+
+    It holds the distinct rows of `chains`. `sizes` lists all possible shard counts in increasing
+    order.
+    """
 
     def __init__(self, sizes: IntArray, chains: IntArray) -> None:
         self._sizes = sizes
-        keys, first = np.unique(self._keys(chains), return_index=True)
-        self._sorted = keys
+        self._sorted_keys, first = np.unique(self._keys(chains), return_index=True)
         self.table: IntArray = chains[first]
         """One row per chain, one column per state."""
 
@@ -276,9 +332,10 @@ class ShardCounts:
 
     def find(self, chains: IntArray) -> IntArray:
         """Return the row of each chain; every one must be there."""
-        return np.searchsorted(self._sorted, self._keys(chains))
+        return np.searchsorted(self._sorted_keys, self._keys(chains))
 
     def _keys(self, chains: IntArray) -> IntArray:
+        """Return one integer per chain, whose digits are the positions of its counts in `sizes`."""
         keys = np.zeros(len(chains), dtype=np.int64)
         for column in chains.T:
             keys = keys * len(self._sizes) + np.searchsorted(self._sizes, column)
@@ -286,16 +343,16 @@ class ShardCounts:
 
 
 def prefix_shard_counts(
-    fanout: Sequence[int], options: Sequence[IntArray], states: int
+    fanout: Sequence[int], chains_by_level: Sequence[IntArray], states: int
 ) -> list[ShardCounts]:
     """Return the shard counts reachable over the first 0, 1, 2, ... levels of `fanout`.
 
-    `options` holds the chains of each level. To go from the outermost level inwards, give both in
-    reverse.
+    To go from the outermost level inwards, give `fanout` and `chains_by_level` in reverse.
     """
     sizes = np.array(divisors(int(np.prod(fanout))), dtype=np.int64)
     prefixes = [ShardCounts(sizes, np.ones((1, states), dtype=np.int64))]
-    for chains in options:
+    for chains in chains_by_level:
+        # Every tuple so far times every chain of this level: shape (tuples, chains, states).
         products = prefixes[-1].table[:, None, :] * chains[None, :, :]
         prefixes.append(ShardCounts(sizes, products.reshape(-1, states)))
     return prefixes

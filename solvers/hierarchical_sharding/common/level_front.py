@@ -1,7 +1,12 @@
 """Exact Pareto front of uniform plans from the dynamic program over levels.
 
-Plans with the same shard counts need the same memory, so only the fastest of them can be on the
-front. `level_dp` finds its communication time; this module adds memory and compute per schedule.
+A uniform plan shards all layers alike. Its shard counts p, q, g and o are the total numbers of
+shards of the parameters, their secondary copy (hpZ), the gradients and the optimizer state. Plans
+with the same shard counts need the same memory, so only the fastest of them can be on the front.
+
+`level_dp` finds that plan's communication time, for one number of micro-batches and one `keep`
+setting (whether gathered parameters stay in memory for the backward pass). This module adds the
+memory and compute of each schedule. A variant is a schedule with a `keep` setting.
 """
 
 import functools
@@ -21,7 +26,7 @@ from planner.models.hierarchical_sharding.costs.uniform import Variant, variants
 from planner.models.hierarchical_sharding.hierarchy.divisors import batch_of, vectors_of
 from planner.models.hierarchical_sharding.plan import UniformPlan
 from planner.models.hierarchical_sharding.view import View
-from planner.solvers.hierarchical_sharding.common.level_dp import LevelDP, bit_choices
+from planner.solvers.hierarchical_sharding.common.level_dp import Bits, LevelDP, bit_choices
 
 
 class LevelSpace:
@@ -33,9 +38,11 @@ class LevelSpace:
 
     def front(self, stop: Callable[[], bool] = lambda: False) -> Points | None:
         """Return the Pareto front, or `None` if `stop` interrupts the search."""
+        microbatch_counts = sorted({schedule.microbatches for schedule in self.view.schedules})
+
         front = NO_POINTS
         for keep in sorted({variant.keep for variant in self.variants}):
-            for microbatches in sorted({schedule.microbatches for schedule in self.view.schedules}):
+            for microbatches in microbatch_counts:
                 program = LevelDP(self.view, microbatches=microbatches, keep=keep)
                 time = _min_communication(program, stop)
                 if time is None:
@@ -45,21 +52,22 @@ class LevelSpace:
 
     def _merge(self, front: Points, program: LevelDP, time: FloatArray) -> Points:
         """Merge a program's communication times into the front, under each matching schedule."""
-        view, keep = self.view, program.keep
+        view = self.view
+        keep = program.keep
         p, q, g, o = program.shard_counts.T.astype(np.float64)
         memory = state_bytes(view, (p, q, g, o), keep) + buffer_bytes(view, (p, q, g, o), keep)
         time = time + optimizer_seconds(view, o)
         # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
         allowed = np.where(p > 1, keep in view.keeps, not keep)
+
         for index, variant in enumerate(self.variants):
             schedule = view.schedules[variant.schedule]
             if (schedule.microbatches, variant.keep) != (program.microbatches, program.keep):
                 continue
-            compute = (
-                program.microbatches * (schedule.forward + schedule.backward)
-                if view.is_step
-                else 0.0
-            )
+
+            compute = 0.0
+            if view.minimises_step_time:
+                compute = program.microbatches * (schedule.forward + schedule.backward)
             used = memory + schedule.activations + view.reserve
             points = Points(used, time + compute, np.arange(len(time)), np.full(len(time), index))
             front = merge_front(front, points.take(allowed))
@@ -74,16 +82,22 @@ class LevelSpace:
         """Return the fastest plan with the shard counts of a row, by backtracking."""
         microbatches = self.view.schedules[variant.schedule].microbatches
         program = LevelDP(self.view, microbatches=microbatches, keep=variant.keep)
+
         best_time = np.inf
         for bits in bit_choices(self.view):
             tables = program.solve(bits)
             assert tables is not None
-            if (time := tables[-1][row, 0] + program.quantisation_time(bits)[row]) < best_time:
-                best_time, best_tables, best_bits = time, tables, bits
-        degrees = program.backtrack(best_tables, row, best_bits)
+            time = _communication(program, tables, bits)[row]
+            if time < best_time:
+                best_time = time
+                best_tables = tables
+                best_bits = bits
+        degrees = program.backtrack(best_tables, row, best_bits)  # Shape (levels, states).
+
+        # A `PlanFamily` writes the sharding of a batch, here of one plan, with its bit widths.
         vectors = vectors_of(program.fanout)
-        plan = batch_of(vectors, *vectors.indices(degrees.T)[:, None])
-        sharding = PlanFamily(self.view).sharding(plan, 0, variant.keep)
+        p, q, g, o = vectors.indices(degrees.T)[:, None]
+        sharding = PlanFamily(self.view).sharding(batch_of(vectors, p, q, g, o), 0, variant.keep)
         return UniformPlan(sharding=sharding, schedule=variant.schedule)
 
 
@@ -94,5 +108,11 @@ def _min_communication(program: LevelDP, stop: Callable[[], bool]) -> FloatArray
         tables = program.solve(bits, stop)
         if tables is None:
             return None
-        times.append(tables[-1][:, 0] + program.quantisation_time(bits))
+        times.append(_communication(program, tables, bits))
     return functools.reduce(np.minimum, times)
+
+
+def _communication(program: LevelDP, tables: list[FloatArray], bits: Bits) -> FloatArray:
+    """Return the seconds of transfers and quantisation, by tuple of shard counts."""
+    transfer_time = tables[-1][:, 0]  # The last table has a single column.
+    return transfer_time + program.quantisation_time(bits)

@@ -1,7 +1,9 @@
 """Dominance pruning of per-layer sharding options, and the size limits of the mixed search.
 
-An option is dominated if another with the same buffers is no worse in any time or in memory. Each
-batch of the enumeration is pruned before the next is built, so few options are held at once.
+In a mixed plan, each layer picks one option (a sharding) of its layer class. An option is dominated
+if another that needs the same communication buffers is no worse in any time or in memory. Each
+batch of the enumeration is pruned before the next is built, so few options are held at once. The
+limits are tuning values that bound the search's time and memory.
 """
 
 import numpy as np
@@ -33,12 +35,16 @@ MAX_BRANCHES = 20_000
 
 def why_no_mixed(view: View) -> str | None:
     """Return why there are too many options or cases, or `None`."""
-    options, branches = option_count(view), len(buffer_cases(view)) * len(view.schedules)
+    options = option_count(view)
     limit = MAX_OPTIONS if view.communicators is None else MAX_UNPRUNED_OPTIONS
     if options > limit:
         return f"the classes have {options:,} shardings, more than {limit:,}"
+
+    branches = len(buffer_cases(view)) * len(view.schedules)
     if branches > MAX_BRANCHES:
         return f"there are {branches:,} pairs of schedules and buffer sizes"
+
+    # Frameworks with one sharding for the whole model are searched by enumeration.
     return why_not_enumerable(view) if uniform_only_frameworks(view) else None
 
 
@@ -48,7 +54,7 @@ def option_count(view: View) -> int:
         return 0
     count = sum(chain_count(layer.fanout, secondary=view.secondary) for layer in view.layers)
     if True in view.keeps:
-        # `keep` excludes a secondary copy.
+        # Options that keep gathered parameters for the backward pass have no secondary copy.
         count += sum(chain_count(layer.fanout, secondary=False) for layer in view.layers)
     return count
 
@@ -59,15 +65,18 @@ def class_options(view: View, layer: Layers, *, prune: bool = True) -> LayerOpti
     # Under a limit on communicators, a dominated option may be needed because it reuses a group.
     if not prune or view.communicators is not None:
         return join_options(layer, list(batches))
-    return undominated(join_options(layer, [undominated(batch) for batch in batches]))
+
+    pruned_batches = [undominated(batch) for batch in batches]
+    return undominated(join_options(layer, pruned_batches))
 
 
 def undominated(options: LayerOptions, tolerance: float = 0.0) -> LayerOptions:
     """Return the options that no other option with the same buffers dominates."""
-    by_buffers = [np.flatnonzero(options.buffers == buffers) for buffers in BUFFER_SETS]
-    return options.take(
-        np.concatenate([rows[skyline(options.terms[rows], tolerance)] for rows in by_buffers])
-    )
+    survivors = []
+    for buffers in BUFFER_SETS:
+        rows = np.flatnonzero(options.buffers == buffers)
+        survivors.append(rows[skyline(options.terms[rows], tolerance)])
+    return options.take(np.concatenate(survivors))
 
 
 def all_options(view: View) -> tuple[LayerOptions, ...]:

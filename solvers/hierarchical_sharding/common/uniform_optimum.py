@@ -1,7 +1,9 @@
 """The optimal uniform plan and the Pareto front, by enumeration or by dynamic programming.
 
-A uniform plan has one sharding for all layers. Both algorithms are exact. The dynamic program
-scales further, but needs a time that is a sum over the levels.
+A uniform plan has one sharding for all layers. The front holds the plans that no other beats in
+both memory and time, by increasing memory. Enumeration (`PlanSpace`) and the dynamic program over
+the cluster's levels (`LevelSpace`) are both exact. The dynamic program scales further, but needs a
+time that is a sum over the levels.
 """
 
 from collections.abc import Callable
@@ -36,6 +38,7 @@ class UniformOptimum:
     best: int | None
     """Index in `front` of the fastest plan that fits; `None` if none fits."""
     space: PlanSpace | LevelSpace
+    """The algorithm that found the front, which can rebuild the plans of its points."""
 
     @property
     def time(self) -> float:
@@ -59,8 +62,9 @@ def why_no_uniform_optimum(view: View) -> str | None:
     reason = why_not_enumerable(view)
     if reason is None or not has_uniform_plans(view):
         return reason
-    levels = why_no_levels(view)
-    return None if levels is None else f"{reason}; {levels}"
+
+    dp_reason = why_no_levels(view)
+    return None if dp_reason is None else f"{reason}; {dp_reason}"
 
 
 def why_not_enumerable(view: View) -> str | None:
@@ -87,10 +91,14 @@ def find_optimum(
     if by_levels is None:
         by_levels = prefers_levels(view)
     space = LevelSpace(view) if by_levels else PlanSpace(view)
-    if (front := space.front(stop)) is None:
+    front = space.front(stop)
+    if front is None:
         return None
-    fitting = len(front.fitting(view.memory))
-    return UniformOptimum(front, fitting - 1 if fitting else None, space)
+
+    # The points that fit come first, and the last of them is the fastest.
+    fitting_count = len(front.fitting(view.memory))
+    best = fitting_count - 1 if fitting_count else None
+    return UniformOptimum(front, best, space)
 
 
 def certify(optimum: UniformOptimum) -> EnumerationCertificate:

@@ -1,15 +1,22 @@
 """Offers the ILPs to `planner.formulate`, to which users can add their own constraints.
 
-It enumerates and prices the columns of `uniform_ilp` or `mixed_ilp`, names their variables after
-the shardings, and decodes a solution into a plan.
+If all layers are sharded alike (uniform), the ILP of `uniform_ilp` has one binary variable per plan
+that fits in memory. If each layer has its own sharding (mixed), the knapsack of `mixed_ilp` counts
+the layers of each class that take each sharding, under one fixed schedule (micro-batch size and
+recomputation).
+
+This module enumerates and prices the columns of either program, names their variables after the
+shardings, and decodes a solution into a plan.
 """
 
 import math
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.hierarchical_sharding.costs.families import plan_families
 from planner.models.hierarchical_sharding.costs.options import (
@@ -24,6 +31,7 @@ from planner.models.hierarchical_sharding.costs.uniform import (
     has_uniform_plans,
     uniform_plan_count,
 )
+from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import (
     MixedPlan,
@@ -38,7 +46,7 @@ from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation, too_large
 from planner.solvers.hierarchical_sharding.common.branches import initial_branch, total_time
 from planner.solvers.hierarchical_sharding.common.options import class_options, option_count
-from planner.solvers.hierarchical_sharding.formulation.columns import class_columns
+from planner.solvers.hierarchical_sharding.formulation.columns import ClassColumns, class_columns
 from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import build_knapsack
 from planner.solvers.hierarchical_sharding.formulation.uniform_ilp import build_selection
 
@@ -49,45 +57,65 @@ _MAX_COUNTED = 2_000_000
 
 
 def _refuses(instance: HierarchicalSharding) -> str | None:
+    """Return why the instance has no ILP or one with too many variables, or `None`."""
     view = instance.view
-    if not view.mixed:
-        if not has_uniform_plans(view):
-            return f"{NO_UNIFORM}; set `policy.mixed: true`"
-        count = uniform_plan_count(view)
-        if MOST_VARIABLES < count <= _MAX_COUNTED:
-            count = sum(len(batch.fitting(view.memory)) for batch in PlanSpace(view).points())
-        return too_large(count, "merge levels, or forbid secondary copies")
+    return _why_no_mixed_model(view) if view.mixed else _why_no_uniform_model(view)
+
+
+def _why_no_uniform_model(view: View) -> str | None:
+    if not has_uniform_plans(view):
+        return f"{NO_UNIFORM}; set `policy.mixed: true`"
+
+    count = uniform_plan_count(view)
+    if MOST_VARIABLES < count <= _MAX_COUNTED:
+        # Only the plans that fit become variables, and those may be few enough.
+        count = sum(len(batch.fitting(view.memory)) for batch in PlanSpace(view).points())
+    return too_large(count, "merge levels, or forbid secondary copies")
+
+
+def _why_no_mixed_model(view: View) -> str | None:
     if not per_layer_frameworks(view):
         return "the frameworks of the policy shard all layers alike; allow another one"
-    if view.memory is not None and all(
-        state_budget(view, schedule, _NO_BUFFERS) <= 0 for schedule in view.schedules
-    ):
+    if all(_leaves_no_memory(view, schedule) for schedule in view.schedules):
         return "activations and reserve alone exceed `limits.memory`"
+
+    # A sharding has a column for each family, which is a framework with a choice of bit widths.
     per_layer = replace(view, frameworks=per_layer_frameworks(view))
     count = option_count(view) * len(plan_families(per_layer))
     return too_large(count, "merge levels or layer classes, or forbid secondary copies")
 
 
+def _leaves_no_memory(view: View, schedule: Schedule) -> bool:
+    """Return whether a schedule's activations and the reserve already fill the memory."""
+    return view.memory is not None and state_budget(view, schedule, _NO_BUFFERS) <= 0
+
+
 def _build(instance: HierarchicalSharding, around: ShardingPlan | None = None) -> Formulation:
+    """Return the instance's ILP; that of mixed plans takes its schedule from the plan `around`."""
     view = instance.view
     return _mixed_model(view, around) if view.mixed else _uniform_model(view)
 
 
 def _uniform_model(view: View) -> Formulation:
+    """Return the ILP that selects one of the uniform plans that fit."""
     space = PlanSpace(view)
     points = join_points(NO_POINTS, *(batch.fitting(view.memory) for batch in space.points()))
-    # Several frameworks may run the same plan. Like the evaluator, keep the one with least memory.
+
+    # Several frameworks may run the same plan. Like the evaluator, keep the one with least memory:
+    # it is sorted last, and so overwrites the others in the dictionary.
     points = points.take(np.argsort(-points.memory, kind="stable"))
-    plans = {plan: row for row, plan in enumerate(space.plans(points))}
-    if not plans:
+    row_of_plan = {plan: row for row, plan in enumerate(space.plans(points))}
+    if not row_of_plan:
         raise CapabilityError("no plan fits the memory and the policy; `planner solve` says why")
+    plans = list(row_of_plan)
+    points = points.take(np.array(list(row_of_plan.values())))
 
-    points = points.take(np.array(list(plans.values())))
-    unit = float(points.time.min()) or 1.0
-    program = build_selection((points.time / unit).tolist())
+    time_unit = float(points.time.min()) or 1.0
+    program = build_selection((points.time / time_unit).tolist())
 
-    picks = dict(zip(plans, program.z, strict=True))
-    chosen = {(plan.sharding, plan.schedule): pick for plan, pick in picks.items()}
+    # Besides the variables, users get the shard counts and the memory as linear expressions.
+    variable_of = dict(zip(plans, program.z, strict=True))
+    chosen = {(plan.sharding, plan.schedule): variable_of[plan] for plan in plans}
     shards = {
         state: program.of_chosen(math.prod(getattr(plan.sharding, state)) for plan in plans)
         for state in _STATES
@@ -102,77 +130,96 @@ def _uniform_model(view: View) -> Formulation:
         },
         objective=view.objective_name,
         unit="s",
-        scale=unit,
+        scale=time_unit,
         scope="every uniform sharding that fits in memory",
-        decode=lambda _: max(picks, key=lambda plan: picks[plan].varValue),
+        decode=lambda _: max(plans, key=lambda plan: variable_of[plan].varValue),
     )
 
 
 def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
+    """Return the knapsack of per-layer shardings, under the schedule of `around` or the first."""
     schedule = 0 if around is None else around.schedule
-    if schedule >= len(view.schedules) or (
-        view.memory is not None and state_budget(view, view.schedules[schedule], _NO_BUFFERS) <= 0
-    ):
+    if schedule >= len(view.schedules) or _leaves_no_memory(view, view.schedules[schedule]):
         raise CapabilityError(f"schedule {schedule} does not exist, or leaves no memory for state")
-    # A dominated sharding may become optimal under a constraint that the user adds.
-    all_classes = [class_options(view, layer, prune=False) for layer in view.layers]
-    # Several frameworks may run the same sharding.
-    row_maps = [
-        {options.sharding(index): index for index in range(len(options))} for options in all_classes
-    ]
-    rows = [np.array(list(row_of.values()), dtype=np.int64) for row_of in row_maps]
-    classes = [
-        class_columns(
-            options,
-            selected,
-            [process_groups(options, row) for row in selected if view.communicators is not None],
-        )
-        for options, selected in zip(all_classes, rows, strict=True)
-    ]
-    branch = initial_branch(schedule, _NO_BUFFERS)
-    typical = sum(
-        columns.layers * columns.terms.mean(axis=0) for columns in classes if len(columns.terms)
-    )
-    unit = total_time(view, branch, typical + np.zeros(TERMS)) or 1.0
-    taken = [options.take(selected) for options, selected in zip(all_classes, rows, strict=True)]
-    program = build_knapsack(view, branch, classes, unit, integer=True, buffer_options=taken)
 
-    layers = {
-        (layer.name, sharding): variable
-        for layer, row_of, variables in zip(view.layers, row_maps, program.x, strict=True)
-        for sharding, variable in zip(row_of, variables, strict=True)
-    }
+    # For each layer class: its distinct shardings, their options, and their columns in the ILP.
+    shardings = []
+    distinct_options = []
+    classes = []
+    for layer in view.layers:
+        # A dominated sharding may become optimal under a constraint that the user adds.
+        options = class_options(view, layer, prune=False)
+        # Several frameworks may run the same sharding, which needs only one column.
+        row_of_sharding = {options.sharding(row): row for row in range(len(options))}
+        rows = np.array(list(row_of_sharding.values()), dtype=np.int64)
+
+        groups = []
+        if view.communicators is not None:
+            groups = [process_groups(options, row) for row in rows]
+        shardings.append(list(row_of_sharding))
+        distinct_options.append(options.take(rows))
+        classes.append(class_columns(options, rows, groups))
+
+    # The buffer sizes are variables here, so the branch reserves no memory for them.
+    branch = initial_branch(schedule, _NO_BUFFERS)
+    time_unit = total_time(view, branch, _average_terms(classes)) or 1.0
+    program = build_knapsack(
+        view, branch, classes, time_unit, integer=True, buffer_options=distinct_options
+    )
+
+    layer_counts = {}
+    for layer, class_shardings, variables in zip(view.layers, shardings, program.x, strict=True):
+        for sharding, variable in zip(class_shardings, variables, strict=True):
+            layer_counts[layer.name, sharding] = variable
 
     def decode(_: object) -> MixedPlan:
-        shares = [
-            Share(layer=name, count=count, sharding=sharding)
-            for (name, sharding), variable in layers.items()
-            if (count := round(variable.varValue))
-        ]
+        shares = []
+        for (name, sharding), variable in layer_counts.items():
+            count = round(variable.varValue)
+            if count:
+                shares.append(Share(layer=name, count=count, sharding=sharding))
         return MixedPlan(shares=tuple(shares), schedule=schedule)
 
-    limits = []
-    if len(view.schedules) > 1:
-        limits.append(f" with the schedule `{view.schedules[schedule].name}`")
-    if "any" not in view.frameworks and len(per_layer_frameworks(view)) < len(view.frameworks):
-        limits.append(f" under {', '.join(per_layer_frameworks(view))}")
+    restrictions = _restrictions(view, schedule)
     return Formulation(
         library="pulp",
         model=program.problem,
-        variables=name_variables({"layers": layers}, _variable_suffix),
+        variables=name_variables({"layers": layer_counts}, _variable_suffix),
         objective=view.objective_name,
         unit="s",
-        scale=unit,
-        accuracy="restriction" if limits else "exact",
-        scope=f"every per-layer sharding{''.join(limits)}",
+        scale=time_unit,
+        accuracy="restriction" if restrictions else "exact",
+        scope=f"every per-layer sharding{restrictions}",
         decode=decode,
     )
+
+
+def _average_terms(classes: Sequence[ClassColumns]) -> FloatArray:
+    """Return the total times and bytes if every layer had the mean costs of its class."""
+    total = np.zeros(TERMS)
+    for columns in classes:
+        if len(columns.terms):
+            total += columns.layers * columns.terms.mean(axis=0)
+    return total
+
+
+def _restrictions(view: View, schedule: int) -> str:
+    """Return in words how the knapsack is narrower than the instance; empty if it is not."""
+    text = ""
+    if len(view.schedules) > 1:
+        text += f" with the schedule `{view.schedules[schedule].name}`"
+
+    frameworks = per_layer_frameworks(view)
+    if "any" not in view.frameworks and len(frameworks) < len(view.frameworks):
+        text += f" under {', '.join(frameworks)}"
+    return text
 
 
 def _variable_suffix(key: Any) -> str:
     """Return a sharding as `p8x1_s8x1_g8x1_o8x4`: parameters, secondary, gradients, optimizer."""
     if not isinstance(key, Sharding):
         return str(key)
+
     states = {"p": key.parameters, "s": key.secondary, "g": key.gradients, "o": key.optimizer}
     words = [letter + "x".join(map(str, shards)) for letter, shards in states.items()]
     if key.keep:

@@ -1,4 +1,9 @@
-"""Columns of the knapsack: the options that become variables, and their values in a solution."""
+"""Columns of the knapsack: the options that become variables, and their values in a solution.
+
+An option is a sharding that a layer may take, and its variable counts the layers that do. Its four
+`terms` are one layer's seconds in the forward pass, in the backward pass and once per step, and its
+bytes of state.
+"""
 
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
@@ -15,8 +20,9 @@ class ClassColumns:
     """The options of one layer class that become variables."""
 
     layers: int
+    """Number of layers in the class."""
     terms: FloatArray
-    """Their rows of `LayerOptions.terms`."""
+    """The options' costs, shape (options, 4)."""
     groups: Sequence[frozenset[Hashable]]
     """Groups of more than one device by option; empty where their number is not limited."""
 

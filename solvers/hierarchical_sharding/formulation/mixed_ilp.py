@@ -33,6 +33,10 @@ Minimise    F + B + sum o[c,j] x[c,j]
 
 `planner.formulate` builds all seven. In the search, each `Branch` fixes G and R, so 6 and 7 are
 left out, and `minimise_memory` then breaks ties.
+
+An option is a sharding j. Its `terms` are f, b, o and m, in the columns FORWARD, BACKWARD, ONCE and
+STATE. A gather unit is a set of parameters that is all-gathered at once. Rows in bytes are scaled
+so that the memory budget counts as `ROW_SCALE`, which makes the solver's tolerance a relative one.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -76,6 +80,7 @@ class KnapsackProgram:
     classes: Sequence[ClassColumns]
     unit: float
     problem: Any
+    """The `pulp.LpProblem`."""
     x: list[list[Any]]
     """The variables, by class and option."""
     time: Any = field(init=False)
@@ -148,7 +153,7 @@ def _add_pass(program: KnapsackProgram) -> Any:
     factor = schedule.microbatches / program.unit
     if not has_overlap(program.view):
         # F and B are sums, which need neither variables nor rows.
-        compute = schedule.forward + schedule.backward if program.view.is_step else 0.0
+        compute = schedule.forward + schedule.backward if program.view.minimises_step_time else 0.0
         communication = _term_sum(program, FORWARD, factor) + _term_sum(program, BACKWARD, factor)
         return communication + compute * factor
 
@@ -199,7 +204,11 @@ def _add_buffer(
     options: Sequence[LayerOptions],
     needs: Sequence[BufferSizes],
 ) -> None:
-    """Add a buffer to the memory row; a class with an option of this `flag` needs its size."""
+    """Add constraint 6 or 7, and the buffer's variable to the memory row.
+
+    `flag` marks the options that use the buffer. `options` and `needs` have one entry per class:
+    its options, and the buffer size that it needs if any of its layers takes a marked option.
+    """
     from pulp import lpSum
 
     problem = program.problem
@@ -208,6 +217,7 @@ def _add_buffer(
     problem.get_constraint_by_name("memory").addInPlace(buffer)
 
     for index, (choices, case) in enumerate(zip(options, needs, strict=True)):
+        # The buffer's bytes are the amount by which it reduces the budget.
         size = budget - state_budget(program.view, program.schedule, case)
         users = lpSum(program.x[index][row] for row in np.flatnonzero(choices.buffers & flag))
         is_needed = problem.add_variable(f"needs_{name}_{index}", cat="Binary")
@@ -218,6 +228,8 @@ def _add_buffer(
 def minimise_memory(program: KnapsackProgram, time: float) -> None:
     """Switch to the second objective: least memory within `time` seconds."""
     program.problem += ROW_SCALE * program.time <= scaled_time_limit(time, program.unit), "time"
+
+    # Dividing by the largest state that a class can have keeps the objective near 1.
     largest = max(
         float(columns.terms[:, STATE].max()) * columns.layers for columns in program.classes
     )
@@ -241,10 +253,9 @@ def _term_sum(program: KnapsackProgram, term: int, factor: float) -> Any:
     """Return `factor` times one cost term, summed over all layers, as an expression."""
     from pulp import LpAffineExpression
 
-    pairs = [
-        (variable, float(value) * factor)
-        for columns, variables in zip(program.classes, program.x, strict=True)
-        for variable, value in zip(variables, columns.terms[:, term], strict=True)
-        if value
-    ]
-    return LpAffineExpression(pairs)
+    coefficients = []
+    for columns, variables in zip(program.classes, program.x, strict=True):
+        for variable, value in zip(variables, columns.terms[:, term], strict=True):
+            if value:
+                coefficients.append((variable, float(value) * factor))
+    return LpAffineExpression(coefficients)

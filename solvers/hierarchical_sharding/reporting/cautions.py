@@ -1,4 +1,9 @@
-"""Pre-launch checks of a plan: misaligned quantised shards, and useless secondary copies (hpZ)."""
+"""Pre-launch checks of a plan: misaligned quantised shards, and useless secondary copies (hpZ).
+
+A secondary copy is a second, more local sharding of the parameters for the backward pass. A plan
+has none if `secondary` equals `parameters`. A `Share` is some layers of one class with their
+sharding. `CAUTIONS` documents the codes, each with its meaning and an example.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -6,11 +11,10 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
-from planner.models.hierarchical_sharding.frameworks.rules import active_collectives
-from planner.models.hierarchical_sharding.hierarchy.divisors import as_batch, vectors_of
+from planner.models.hierarchical_sharding.frameworks.rules import sent_bits
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, Share, UniformPlan
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, Layers
+from planner.models.hierarchical_sharding.view import TIE, Layers
 
 CAUTIONS = {
     "quantised-length": (
@@ -51,20 +55,21 @@ def cautions(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Cautio
 
 
 def _misaligned_shards(layer: Layers, share: Share) -> Iterator[Caution]:
-    s = share.sharding
-    active = active_collectives(
-        vectors_of(layer.fanout), as_batch(vectors_of(layer.fanout), s), s.keep
-    )
+    """Yield a caution for each quantised collective whose shard length is not aligned."""
+    sharding = share.sharding
+    # The sharding at the finer end of each collective.
     degrees = {
-        "forward": s.parameters,
-        "backward": s.secondary,
-        "gradients": s.gradients,
-        "sync": s.optimizer,
-        "update": s.optimizer,
+        "forward": sharding.parameters,
+        "backward": sharding.secondary,
+        "gradients": sharding.gradients,
+        "sync": sharding.optimizer,
+        "update": sharding.optimizer,
     }
-    for name in COLLECTIVES:
-        bits, shards = int(getattr(s.bits, name)), int(np.prod(degrees[name]))
-        if bits == 16 or not active[name][0] or (layer.parameters / shards) % ALIGNMENT == 0:
+
+    for name, bits in sent_bits(layer.fanout, sharding).items():
+        shards = int(np.prod(degrees[name]))
+        is_aligned = (layer.parameters / shards) % ALIGNMENT == 0
+        if bits == 16 or is_aligned:
             continue
         yield Caution(
             "quantised-length",
@@ -75,8 +80,10 @@ def _misaligned_shards(layer: Layers, share: Share) -> Iterator[Caution]:
 
 
 def _copy_on_one_level(layer: Layers, share: Share) -> Iterator[Caution]:
-    s = share.sharding
-    if s.secondary != s.parameters and sum(children > 1 for children in layer.fanout) == 1:
+    """Yield a caution if there is a secondary copy although no level is faster than another."""
+    has_copy = share.sharding.secondary != share.sharding.parameters
+    levels_in_use = [children for children in layer.fanout if children > 1]
+    if has_copy and len(levels_in_use) == 1:
         yield Caution(
             "copy-one-level",
             f"`{layer.name}` has a secondary parameter copy, but all devices are on one level: "
@@ -88,14 +95,14 @@ def _dominated_copy(instance: HierarchicalSharding, plan: ShardingPlan) -> Itera
     """Compare with the plan that has only one parameter copy, sharded like the secondary."""
     if not isinstance(plan, UniformPlan) or plan.sharding.secondary == plan.sharding.parameters:
         return
-    narrow = plan.sharding.model_copy(update={"parameters": plan.sharding.secondary})
-    other = evaluate(instance, plan.model_copy(update={"sharding": narrow}))
-    (time, memory), (new_time, new_memory) = (
-        [objective.value for objective in evaluation.objectives]
-        for evaluation in (evaluate(instance, plan), other)
-    )
+
+    single_copy = plan.sharding.model_copy(update={"parameters": plan.sharding.secondary})
+    alternative = evaluate(instance, plan.model_copy(update={"sharding": single_copy}))
+    time, memory = (objective.value for objective in evaluate(instance, plan).objectives)
+    new_time, new_memory = (objective.value for objective in alternative.objectives)
     if time is None or memory is None or new_time is None or new_memory is None:
         return
+
     if new_time <= time * (1 + TIE) and new_memory <= memory * (1 + TIE):
         vector = ", ".join(str(entry) for entry in plan.sharding.secondary)
         yield Caution(

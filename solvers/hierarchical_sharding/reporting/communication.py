@@ -1,4 +1,9 @@
-"""Table of the collectives of an optimizer step, with their bytes, times and process groups."""
+"""Table of the collectives of an optimizer step, with their bytes, times and process groups.
+
+The rows are the collectives that the evaluator counts for a plan. Each runs in many process groups
+at once, which together partition the ranks. Collectives with the same partition refer to the same
+entry of `CollectiveTable.groups`. A child unit of a level is one of its members, such as a node.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -35,7 +40,9 @@ class CollectiveRow:
     layers: int
     """How many layers of the class run it, one after the other."""
     collective: str
+    """A key of `WHEN`."""
     operation: str
+    """`all_gather`, `reduce_scatter` or `all_reduce`."""
     when: str
     times: int
     """How often per step the layers run it: micro-batches, or once."""
@@ -64,6 +71,7 @@ class RankPartition:
     """A partition of the ranks into process groups of equal size."""
 
     used_by: tuple[str, ...]
+    """The collectives that run in these groups."""
     size: int
     count: int
     ranks: IntArray
@@ -84,9 +92,11 @@ def collective_table(instance: HierarchicalSharding, plan: ShardingPlan) -> Coll
     The times of the rows add up to the communication time of the plan.
     """
     view = instance.view
-    accumulator, layers = CostAccumulator(view), {layer.name: layer for layer in view.layers}
+    accumulator = CostAccumulator(view)
+    layers = {layer.name: layer for layer in view.layers}
     for share in shares_of(view, plan):
         accumulator.add(layers[share.layer], share.count, share.sharding)
+
     calls = sorted(accumulator.total.calls, key=lambda call: list(WHEN).index(call.collective))
     indices, groups = _groups(calls)
     microbatches = view.schedules[plan.schedule].microbatches
@@ -121,20 +131,27 @@ def _row(call: CollectiveCall, partition: int, microbatches: int) -> CollectiveR
 
 def _groups(calls: Sequence[CollectiveCall]) -> tuple[list[int], tuple[RankPartition, ...]]:
     """Return the index of each call's partition, and the distinct partitions."""
-    partitions: dict[bytes, tuple[list[str], IntArray]] = {}
-    keys = []
+    index_of_key: dict[bytes, int] = {}
+    distinct_ranks: list[IntArray] = []
+    used_by: list[list[str]] = []
+    indices = []
     for call in calls:
+        # The same groups may be numbered in another order, so they are sorted by their first rank.
         ranks = rank_lists(call.label)
-        # The same groups may be numbered in another order.
         ranks = ranks[np.argsort(ranks[:, 0])]
         key = f"{ranks.shape}".encode() + ranks.tobytes()
-        keys.append(key)
-        users = partitions.setdefault(key, ([], ranks))[0]
-        if call.collective not in users:
-            users.append(call.collective)
-    order = list(partitions)
-    groups = tuple(
-        RankPartition(tuple(users), ranks.shape[1], ranks.shape[0], ranks)
-        for users, ranks in partitions.values()
-    )
-    return [order.index(key) for key in keys], groups
+
+        if key not in index_of_key:
+            index_of_key[key] = len(distinct_ranks)
+            distinct_ranks.append(ranks)
+            used_by.append([])
+        index = index_of_key[key]
+        indices.append(index)
+        if call.collective not in used_by[index]:
+            used_by[index].append(call.collective)
+
+    partitions = []
+    for collectives, ranks in zip(used_by, distinct_ranks, strict=True):
+        count, size = ranks.shape
+        partitions.append(RankPartition(tuple(collectives), size, count, ranks))
+    return indices, tuple(partitions)

@@ -1,4 +1,13 @@
-"""The decision of a sharding: which state is sharded how widely, against FSDP or ZeRO."""
+"""The opening of an answer: which state is sharded how widely, compared with FSDP or ZeRO.
+
+`headline` words the decision, chooses the baselines to compare with, and adds remarks, such as that
+a simpler standard plan is almost as fast. `figures` gives the short form for tables of many cases.
+
+A plan's shares are its sets of equally sharded layers. A secondary copy (hpZ) is a second, more
+local sharding of the parameters for the backward pass. `EXPORTED` maps the frameworks for which the
+planner writes configuration files to their display names. An `Aside` is a detail that the short
+answer leaves out.
+"""
 
 import math
 from dataclasses import replace
@@ -28,6 +37,7 @@ NEGLIGIBLE = 0.01
 """Relative time difference within which a standard plan is suggested."""
 MAX_COMPARED = 5_000_000
 """Up to this many plans, finding the unrestricted optimum takes under a second."""
+# The standard shardings by method name, in the order in which they are recognised or suggested.
 _NAMES = {
     "ddp": "DDP",
     "zero1": "ZeRO-1",
@@ -37,6 +47,7 @@ _NAMES = {
     "hpz": "ZeRO-3 with a secondary parameter shard (ZeRO++ hpZ)",
     "mics": "hybrid sharding (HSDP, MiCS)",
 }
+# The standard shardings with which a plan is compared if no framework is recommended.
 _BASELINES = {
     "ddp": "DDP",
     "zero1": "ZeRO-1",
@@ -51,7 +62,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     view = instance.view
     shares = shares_of(view, plan)
     shardings = {share.sharding for share in shares}
-    frameworks = _frameworks(instance, plan) if view.counts_frameworks else []
+    frameworks = _frameworks(instance, plan) if view.counts_framework_memory else []
     baselines = [
         Baseline(name=words, method=method, plan=partial(fitting_plan, instance, method))
         for method, words in _BASELINES.items()
@@ -59,16 +70,19 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     ]
 
     decision = _decision(view, shardings)
-    remark = reason = ""
+    remark = ""
+    reason = ""  # Shown if there is no baseline to compare with.
     details = {"settings": _settings(instance, plan), "memory": _memory(view, outcome)}
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"
-        zero3 = [baseline for baseline in baselines if baseline.method == "zero3"]
-        baselines = zero3
-        # A step that is priced without overlap, as DeepSpeed's, would be unfair to FSDP2.
+
+        # Compare with tuned FSDP, or else with plain ZeRO-3. FSDP is left out if the step is priced
+        # for another framework that overlaps nothing (DeepSpeed), which would be unfair to it.
+        baselines = [baseline for baseline in baselines if baseline.method == "zero3"]
         if "fsdp2" in view.frameworks or not view.exposes_fsdp:
-            baselines = _tuned_fsdp(instance, plan) or zero3
-            reason = "" if baselines else "no plain FSDP or HSDP is faster"
+            baselines = _tuned_fsdp(instance, plan) or baselines
+            if not baselines:
+                reason = "no plain FSDP or HSDP is faster"
         remark = _simpler_remark(instance, shardings, outcome.value)
         details["frameworks"] = _unrestricted_gain(view, _time_without_margin(instance, plan))
     elif has_no_framework(view, shares):
@@ -76,8 +90,9 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         remark = _runnable_remark(view)
 
     gain = "{difference} than {baseline}"
-    if not view.is_step:
+    if not view.minimises_step_time:
         gain = "communication is {difference} than with {baseline}"
+
     return Headline(
         decision=decision,
         reason=reason,
@@ -87,7 +102,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         remark=remark,
         bound_note=_bound_note(view),
         details=[(label, text) for label, text in details.items() if text],
-        exports=[each.replace("_", "-") for each in frameworks] or None,
+        exports=[framework.replace("_", "-") for framework in frameworks] or None,
     )
 
 
@@ -126,23 +141,28 @@ def _decision(view: View, shardings: set[Sharding]) -> str:
 
 def _frameworks(instance: HierarchicalSharding, plan: ShardingPlan) -> list[str]:
     """Return the frameworks with an export that run the plan within the memory, preferred first."""
-    view, terms = instance.view, memory_terms(evaluate(instance, plan))
-    extra = overheads(view, shares_of(view, plan), terms)
-    return [
-        name for name in EXPORTED if name in extra and fits(view, sum(terms.values()), extra[name])
-    ]
+    view = instance.view
+    terms = memory_terms(evaluate(instance, plan))
+    planned = sum(terms.values())
+    overhead = overheads(view, shares_of(view, plan), terms)  # Of the frameworks that run the plan.
+    return [name for name in EXPORTED if name in overhead and fits(view, planned, overhead[name])]
 
 
 def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Baseline]:
-    """Return what is run without a planner: ZeRO-3 or HSDP, at its best group and batch size."""
+    """Return plain FSDP or HSDP at its best group and micro-batch size, as the only baseline.
+
+    That is what users run without a planner. The list is empty if no such plan fits, or if it is
+    the given plan.
+    """
     view = instance.view
-    best = framework_optimum(replace(view, mixed=False, secondary=False, keeps=(False,)), "fsdp2")
+    plain_view = replace(view, mixed=False, secondary=False, keeps=(False,))
+    best = framework_optimum(plain_view, "fsdp2")  # A text says why there is no plan.
     if isinstance(best, str) or best.plan == plan:
         return []
 
     name = "the best plain FSDP or HSDP"
     if "fsdp2" not in view.frameworks:
-        # It has the buffers and the time of FSDP2, not those of the instance's frameworks.
+        # The baseline is evaluated with FSDP2's costs, not those of the instance's frameworks.
         name += " in FSDP2"
         policy = instance.policy.model_copy(update={"frameworks": ("fsdp2",)})
         instance = instance.model_copy(update={"policy": policy})
@@ -162,18 +182,19 @@ def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
 
 
 def _memory(view: View, outcome: Outcome) -> str:
-    """Return the peak memory, unless the table of the comparison has it."""
-    if not view.is_step:
+    """Return the peak memory; empty for the communication objective, whose table shows it."""
+    if not view.minimises_step_time:
         return ""
     return f"{readable(outcome.metrics['memory'], MEMORY)} at the peak"
 
 
 def _runnable_remark(view: View) -> str:
-    """Return the best that a framework reaches, for a plan that none of them runs."""
+    """Return a sentence on the fastest plan that any exported framework runs."""
     optima = {words: framework_optimum(view, name) for name, words in EXPORTED.items()}
     times = {words: best.time for words, best in optima.items() if not isinstance(best, str)}
     if not times:
         return "No supported framework runs a uniform plan that fits."
+
     name = min(times, key=times.__getitem__)
     time = readable(times[name], DURATION)
     return f"The best plan that a supported framework runs takes {time} per step ({name})."
@@ -187,16 +208,20 @@ def _simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time:
     for method, words in _NAMES.items():
         standard = fitting_plan(instance, method)
         evaluation = evaluate(instance, standard)
-        if (
-            not evaluation.violations
-            and abs((evaluation.objective.value or 0) - time) <= NEGLIGIBLE * time
-        ):
+        is_as_fast = abs((evaluation.objective.value or 0) - time) <= NEGLIGIBLE * time
+        if evaluation.violations or not is_as_fast:
+            continue
+
+        # If the plan is itself a form of hpZ or HSDP, the standard one is not simpler.
+        uses_hpz = any(sharding.secondary != sharding.parameters for sharding in chosen)
+        is_hsdp = all(sharding.secondary == sharding.optimizer for sharding in chosen)
+        if method == "hpz" and uses_hpz:
+            claim = f"Standard hpZ, {math.prod(standard.sharding.secondary):,}-way, is"
+        elif method == "mics" and is_hsdp:
+            claim = f"Standard HSDP, {math.prod(standard.sharding.parameters):,}-way, is"
+        else:
             claim = f"{words} is simpler and"
-            if method == "hpz" and any(x.secondary != x.parameters for x in chosen):
-                claim = f"Standard hpZ, {math.prod(standard.sharding.secondary):,}-way, is"
-            elif method == "mics" and all(x.secondary == x.optimizer for x in chosen):
-                claim = f"Standard HSDP, {math.prod(standard.sharding.parameters):,}-way, is"
-            return f"{claim} within {100 * NEGLIGIBLE:g} %: `--method {method}`."
+        return f"{claim} within {100 * NEGLIGIBLE:g} %: `--method {method}`."
     return ""
 
 
@@ -207,7 +232,7 @@ def _time_without_margin(instance: HierarchicalSharding, plan: ShardingPlan) -> 
 
 
 def _unrestricted_gain(view: View, time: float) -> str:
-    """Return what the optimum gains without the restriction to frameworks."""
+    """Return a sentence on whether a plan that needs custom code would beat `time` seconds."""
     unrestricted = replace(view, frameworks=("any",))
     if view.mixed or uniform_plan_count(unrestricted) > MAX_COMPARED:
         return Aside("`policy.frameworks: [any]` also tries shardings that need custom code.")
@@ -233,22 +258,40 @@ def _standard_name(view: View, shardings: set[Sharding]) -> str | None:
 
 def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome) -> Figures:
     """Return the throughput, and the sharding's name or its degrees."""
-    view, metrics = instance.view, outcome.metrics
-    first, *others = {share.sharding for share in shares_of(view, plan)}
-    ways = (math.prod(x) for x in (first.parameters, first.gradients, first.optimizer))
-    short = "params/grads/opt {}/{}/{}-way".format(*ways)
-    if first.secondary != first.parameters:
-        short += f", hpZ over {math.prod(first.secondary)}"
-    if name := _standard_name(view, {first}):
-        short = _BASELINES.get(name, name).removeprefix("plain ")
-    short = f"{len(others) + 1} shardings" if others else short
-    if not view.is_step:
-        return Figures(plan=short, figures=[outcome.objective, "memory"], second="memory")
-    return throughput(short, outcome, _tokens(instance, outcome), metrics["devices"], "memory")
+    view = instance.view
+    label = _short_label(view, {share.sharding for share in shares_of(view, plan)})
+    if not view.minimises_step_time:
+        return Figures(plan=label, figures=[outcome.objective, "memory"], second="memory")
+
+    devices = outcome.metrics["devices"]
+    return throughput(label, outcome, _tokens(instance, outcome), devices, "memory")
+
+
+def _short_label(view: View, shardings: set[Sharding]) -> str:
+    """Return a plan in a few words, such as `ZeRO-2` or `params/grads/opt 8/8/64-way`."""
+    if len(shardings) > 1:
+        return f"{len(shardings)} shardings"
+    if name := _standard_name(view, shardings):
+        return _BASELINES.get(name, name).removeprefix("plain ")
+
+    (sharding,) = shardings
+    states = (sharding.parameters, sharding.gradients, sharding.optimizer)
+    label = "params/grads/opt {}/{}/{}-way".format(*map(math.prod, states))
+    if sharding.secondary != sharding.parameters:
+        label += f", hpZ over {math.prod(sharding.secondary)}"
+    return label
 
 
 def _tokens(instance: HierarchicalSharding, outcome: Outcome) -> float | None:
     """Return the tokens per second, if whole steps are timed and the sequence length is given."""
     sequence = given_at(instance._written or {}, "job.sequence")
-    samples = outcome.metrics.get("samples_per_second") if instance.view.is_step else None
-    return samples * TypeAdapter(Count).validate_python(sequence) if samples and sequence else None
+    samples = (
+        outcome.metrics.get("samples_per_second") if instance.view.minimises_step_time else None
+    )
+    if not samples or not sequence:
+        return None
+
+    # The length is as the user wrote it, which may be a text.
+    tokens_per_sample = TypeAdapter(Count).validate_python(sequence)
+    tokens: float = samples * tokens_per_sample
+    return tokens

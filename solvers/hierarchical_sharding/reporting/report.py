@@ -1,4 +1,10 @@
-"""Assembles the JSON report on a plan: collectives, memory, alternatives and framework support."""
+"""Assembles the JSON report on a plan: collectives, memory, alternatives and framework support.
+
+The alternatives are the Pareto front of memory and time, and the runners-up, which are almost as
+fast as the optimum. Both hold only uniform plans, which shard all layers alike. A verdict says
+whether a framework runs the plan, or else which plan it would run instead. For comparison, the
+report also gives the memory by the formulas of the ZeRO paper and of DeepSpeed's estimator.
+"""
 
 from collections.abc import Mapping
 from dataclasses import asdict
@@ -31,40 +37,51 @@ STATES = ("parameters", "secondary", "gradients", "optimizer")
 def report(instance: HierarchicalSharding, plan: ShardingPlan) -> Mapping[str, Any]:
     """Return groups, collectives, memory, front, runners-up and verdicts; times in s, sizes in B.
 
-    Empty for a malformed plan. Lists of ranks are arrays of shape (groups,
-    members); vectors have one entry per level, innermost first.
+    The report is empty for a malformed plan. Lists of ranks are arrays of shape (groups, members).
+    Vectors give a state's number of shards at each level, innermost first.
     """
     evaluation = evaluate(instance, plan)
     time, memory = (objective.value for objective in evaluation.objectives)
     if time is None or memory is None:
         return {}
+
     table = collective_table(instance, plan)
+    groups = [
+        {
+            "used_by": list(group.used_by),
+            "size": group.size,
+            "count": group.count,
+            "ranks": group.ranks,
+        }
+        for group in table.groups
+    ]
+    times = {name: value for name, value in evaluation.metrics.items() if name.endswith("_time")}
     return {
         "levels": list(instance.view.machine.names),
         "fanouts": list(instance.view.machine.fanout),
         "states": [_states(instance.view, share) for share in shares_of(instance.view, plan)],
         "collectives": [asdict(row) for row in table.rows],
-        "groups": [
-            {"used_by": list(g.used_by), "size": g.size, "count": g.count, "ranks": g.ranks}
-            for g in table.groups
-        ],
-        "time": {k: v for k, v in evaluation.metrics.items() if k.endswith("_time")},
+        "groups": groups,
+        "time": times,
         "memory": _memory(instance.view, evaluation),
         **_alternatives(instance.view, time, memory),
-        "frameworks": [verdict_values(v, instance.view) for v in verdicts(instance, plan)],
+        "frameworks": [
+            verdict_values(verdict, instance.view) for verdict in verdicts(instance, plan)
+        ],
         "cautions": [asdict(caution) for caution in cautions(instance, plan)],
     }
 
 
 def plan_values(plan: UniformPlan, view: View) -> dict[str, Any]:
     """Return a uniform plan as plain values: vectors, keep, schedule, micro-batches, bits."""
-    s, schedule = plan.sharding, view.schedules[plan.schedule]
+    sharding = plan.sharding
+    schedule = view.schedules[plan.schedule]
     return {
-        **{state: list(getattr(s, state)) for state in STATES},
-        "keep": s.keep,
+        **{state: list(getattr(sharding, state)) for state in STATES},
+        "keep": sharding.keep,
         "schedule": schedule.name,
         "microbatches": schedule.microbatches,
-        "bits": {name: getattr(s.bits, name) for name in COLLECTIVES},
+        "bits": {name: getattr(sharding.bits, name) for name in COLLECTIVES},
     }
 
 
@@ -129,6 +146,8 @@ def _alternatives(view: View, time: float, memory: float) -> dict[str, Any]:
     front = [_candidate_values(candidate, view) for candidate in alternatives.front]
     if alternatives.near is None:
         return {"front": front, "runner_ups": None, "front_note": why_not_enumerable(view)}
+
+    # The plan is no runner-up of itself, so it leaves both the list and the total count.
     others = [candidate for candidate in alternatives.near if is_other(candidate)]
     count = alternatives.near_count - (len(alternatives.near) - len(others))
     return {
@@ -147,31 +166,34 @@ def _candidate_values(candidate: Candidate, view: View) -> dict[str, Any]:
 
 
 def memory_by_stage(view: View) -> Mapping[str, float]:
-    """Return bytes per device by ZeRO stage: 16-bit state and K bytes of optimizer per parameter.
+    """Return the bytes of state per device at each ZeRO stage, by the formulas of the paper.
 
-    ZeRO (arXiv 1910.02054, section 5): with w_p = w_g = 2 and K = 12 that is 16 bytes a parameter,
-    of which stage 1 splits the optimizer's, stage 2 the gradients', stage 3 all.
+    See arXiv 1910.02054, section 5. Stage 1 shards the optimizer state, stage 2 also the gradients,
+    and stage 3 also the weights.
     """
-    total, devices = view.parameters, view.machine.devices
-    p, g, o = view.parameter_bytes, view.gradient_bytes, view.optimizer_bytes
+    parameters = view.parameters
+    devices = view.machine.devices
+    weight, gradient, optimizer = view.parameter_bytes, view.gradient_bytes, view.optimizer_bytes
     return {
-        "stage_0": (p + g + o) * total,
-        "stage_1": (p + g + o / devices) * total,
-        "stage_2": (p + (g + o) / devices) * total,
-        "stage_3": (p + g + o) * total / devices,
+        "stage_0": (weight + gradient + optimizer) * parameters,
+        "stage_1": (weight + gradient + optimizer / devices) * parameters,
+        "stage_2": (weight + (gradient + optimizer) / devices) * parameters,
+        "stage_3": (weight + gradient + optimizer) * parameters / devices,
     }
 
 
 def deepspeed_estimate(view: View) -> Mapping[str, float]:
     """Return bytes per device by the estimator in DeepSpeed's code, without offloading.
 
-    Stage 2: 2 Psi + 18 Psi / N; stage 3: 4 bytes per parameter of the largest layer and 18 Psi / N
-    (`estimate_zero2_model_states_mem_needs`, `estimate_zero3_model_states_mem_needs`). Its
-    documentation prints stage 2 as 4 Psi + 16 Psi / N. Gradients count in fp32, hence 18.
+    The formulas are those of `estimate_zero2_model_states_mem_needs` and
+    `estimate_zero3_model_states_mem_needs`. They count gradients in fp32, which gives 18 sharded
+    bytes per parameter. For Psi parameters on N devices, DeepSpeed's documentation instead prints
+    stage 2 as 4 Psi + 16 Psi / N.
     """
-    total, devices = view.parameters, view.machine.devices
-    largest = max(layer.unit for layer in view.layers)
+    parameters = view.parameters
+    devices = view.machine.devices
+    largest_layer = max(layer.unit for layer in view.layers)
     return {
-        "stage_2": 2 * total + 18 * total / devices,
-        "stage_3": 4 * largest + 18 * total / devices,
+        "stage_2": 2 * parameters + 18 * parameters / devices,
+        "stage_3": 4 * largest_layer + 18 * parameters / devices,
     }

@@ -1,4 +1,9 @@
-"""The Pareto front of uniform plans and the near-optimal alternatives, from one enumeration."""
+"""The Pareto front of uniform plans and the near-optimal alternatives, from one enumeration.
+
+A uniform plan shards all layers alike. The front holds the plans that no other beats in both memory
+and time, whether or not they fit. The runners-up are the plans that fit in memory and are almost as
+fast as the optimum. Values within the relative tolerance `TIE` count as equal.
+"""
 
 from dataclasses import dataclass
 
@@ -59,21 +64,29 @@ def landscape(view: View) -> Alternatives | None:
         return None
     if why_not_enumerable(view) is not None:
         return _front_by_dp(view)
-    space, front, pool, best = PlanSpace(view), NO_POINTS, [NO_POINTS], np.inf
+
+    space = PlanSpace(view)
+    front = NO_POINTS
+    best_time = np.inf
+    near_batches = [NO_POINTS]
     for points in space.points():
         front = merge_front(front, points)
         fitting = points.fitting(view.memory)
-        best = float(fitting.time.min(initial=best))
-        pool.append(fitting.take(fitting.time <= best * (1 + MAX_SLOWDOWN) * (1 + TIE)))
-    near = _distinct(join_points(*pool), best)
-    listed = near.take(slice(MAX_LISTED + 1))
+        best_time = float(fitting.time.min(initial=best_time))
+        near_batches.append(_near(fitting, best_time))
+
+    # Early batches were compared with a slower best time, so they are filtered again.
+    near = _distinct(_near(join_points(*near_batches), best_time))
+    listed = near.take(slice(MAX_LISTED + 1))  # The optimum, and its runners-up.
     return Alternatives(_candidates(space, front), _candidates(space, listed), len(near))
 
 
 def _front_by_dp(view: View) -> Alternatives | None:
+    """Return only the front, by dynamic programming, for plans that are too many to enumerate."""
     optimum = find_optimum(view)
     if optimum is None:
         return None
+
     points = zip(optimum.front.memory.tolist(), optimum.front.time.tolist(), strict=True)
     front = tuple(
         Candidate(memory, time, optimum.plan(index) if index == optimum.best else None)
@@ -82,12 +95,19 @@ def _front_by_dp(view: View) -> Alternatives | None:
     return Alternatives(front, None, 0)
 
 
-def _distinct(points: Points, best: float) -> Points:
-    """Return one row for each pair of time and memory among those near the best time."""
-    points = points.take(np.flatnonzero(points.time <= best * (1 + MAX_SLOWDOWN) * (1 + TIE)))
-    time, memory = _tolerant_ranks(points.time), _tolerant_ranks(points.memory)
-    order = np.lexsort((points.variant, points.plan, memory, time))
-    pairs = np.stack([time[order], memory[order]], axis=1)
+def _near(points: Points, best_time: float) -> Points:
+    """Return the points that are slower than `best_time` by at most `MAX_SLOWDOWN`."""
+    return points.take(points.time <= best_time * (1 + MAX_SLOWDOWN) * (1 + TIE))
+
+
+def _distinct(points: Points) -> Points:
+    """Return the first enumerated point of each pair of time and memory, sorted by those two."""
+    time_rank = _tolerant_ranks(points.time)
+    memory_rank = _tolerant_ranks(points.memory)
+    # `lexsort` sorts by its last key first.
+    order = np.lexsort((points.variant, points.plan, memory_rank, time_rank))
+
+    pairs = np.stack([time_rank[order], memory_rank[order]], axis=1)
     is_first = np.ones(len(order), dtype=bool)
     is_first[1:] = (pairs[1:] != pairs[:-1]).any(axis=1)
     return points.take(order[is_first])
@@ -97,10 +117,11 @@ def _tolerant_ranks(values: FloatArray) -> IntArray:
     """Return dense ranks, in which neighbouring values within `TIE` share a rank."""
     order = np.argsort(values, kind="stable")
     ordered = values[order]
-    steps = np.zeros(len(values), dtype=np.int64)
-    steps[1:] = ordered[1:] > ordered[:-1] * (1 + TIE)
+    starts_rank = np.zeros(len(values), dtype=bool)
+    starts_rank[1:] = ordered[1:] > ordered[:-1] * (1 + TIE)
+
     ranks = np.empty(len(values), dtype=np.int64)
-    ranks[order] = np.cumsum(steps)
+    ranks[order] = np.cumsum(starts_rank)
     return ranks
 
 

@@ -1,4 +1,9 @@
-"""Framework compatibility: whether each framework runs a plan, or else its best alternative."""
+"""Framework compatibility: whether each framework runs a plan, or else its best alternative.
+
+If a framework cannot express a plan, the instance is solved again with only that framework and one
+sharding for all layers (a uniform plan). The result is the framework's "nearest" plan, and the
+verdict gives the time and memory that it loses against the original.
+"""
 
 from dataclasses import dataclass, replace
 from typing import NamedTuple
@@ -69,9 +74,8 @@ def verdicts(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Verdic
 def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) -> Verdict:
     """Return whether a framework can run a plan, and the nearest plan that it can.
 
-    The nearest plan is the optimum of the instance among the plans of the framework: fastest
-    within the memory limit, smallest among equals, with the bits and kept gathers of the policy.
-    Raises `ValueError` for a malformed plan.
+    The nearest plan is the framework's fastest within the memory limit and the rest of the policy.
+    Ties go to the least memory. Raises `ValueError` for a malformed plan.
     """
     return _verdict(instance, framework, plan, evaluate(instance, plan))
 
@@ -80,29 +84,33 @@ def _verdict(
     instance: HierarchicalSharding, framework: str, plan: ShardingPlan, evaluation: Evaluation
 ) -> Verdict:
     view = instance.view
-    own_time, own_memory = _costs(evaluation)
+    original_time, original_memory = _costs(evaluation)
+
     refused = refusal(view, framework, shares_of(view, plan))
     if refused is not None:
-        other = framework_optimum(view, framework)
-        if isinstance(other, str):
-            return Verdict(framework, refused, None, other)
-        plan = other.plan
+        substitute = framework_optimum(view, framework)
+        if isinstance(substitute, str):
+            return Verdict(framework, refused, nearest=None, reason=substitute)
+        plan = substitute.plan
         evaluation = evaluate(instance, plan)
+
+    # From here on, `plan` is the one that the framework would run.
     time, memory = _costs(evaluation)
     extra = peak_memory.overhead(view, framework, shares_of(view, plan), memory_terms(evaluation))
     nearest = Nearest(
         plan=plan,
         time=time,
         memory=memory,
-        lost_time=time - own_time,
-        lost_memory=memory - own_memory,
+        lost_time=time - original_time,
+        lost_memory=memory - original_memory,
         overhead=extra,
         fits=None if extra is None else peak_memory.fits(view, memory, extra),
     )
-    return Verdict(framework, refused, nearest, None)
+    return Verdict(framework, refused, nearest, reason=None)
 
 
 def _costs(evaluation: Evaluation) -> tuple[float, float]:
+    """Return the seconds and the bytes per device of an evaluated plan."""
     time, memory = (objective.value for objective in evaluation.objectives)
     if time is None or memory is None:
         raise ValueError("the plan does not match the cluster")
@@ -113,6 +121,7 @@ def framework_optimum(view: View, framework: str) -> TimedPlan | str:
     """Return a framework's fastest uniform plan that fits and its time, or why there is none."""
     if not has_uniform_plans(view):
         return "layer classes are replicated over different devices"
+
     optimum = find_optimum(replace(view, frameworks=(framework,)))
     assert optimum is not None
     if optimum.best is None:

@@ -1,7 +1,11 @@
 """Attaches certificates to plans, and builds the answers for infeasible instances.
 
+A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. The
+policy is the user's restrictions on the plans, such as the allowed frameworks.
+
 Every method reports the strongest bound available: the enumerated uniform optimum or, if mixed
-plans are allowed, the Lagrangian bound; failing that, the all-reduce bound.
+plans are allowed, the Lagrangian bound. Failing that, it reports the all-reduce bound, by which no
+plan communicates less than one all-reduce of the gradients.
 """
 
 from typing import Any
@@ -48,7 +52,7 @@ DP_SOLVER_NAME = "tables over totals"
 
 
 def memory_infeasibility(view: View) -> Answer | None:
-    """Return the proof that nothing fits the memory, or `None` if something does."""
+    """Return the proof that no sharding fits in memory, or `None` if one may."""
     if not is_too_big(view):
         return None
     proof = MemoryCertificate(smallest=smallest_memory(view).total)
@@ -56,13 +60,17 @@ def memory_infeasibility(view: View) -> Answer | None:
 
 
 def policy_infeasibility(view: View, smallest: float | None) -> Answer:
-    """Return the proof that no allowed plan fits, given their least memory."""
+    """Return the proof that no allowed plan fits.
+
+    `smallest` is the least memory of such a plan in bytes, or `None` if there is no allowed plan.
+    """
+    reasons = policy_reasons(view, smallest)
     if not view.mixed and why_not_verifiable(view) is not None:
-        return Answer(
-            infeasible=True, solver=DP_SOLVER_NAME, reasons=policy_reasons(view, smallest)
-        )
+        # The plans are too many to check, so the result is reported without a certificate.
+        return Answer(infeasible=True, solver=DP_SOLVER_NAME, reasons=reasons)
+
     proof = PolicyCertificate(smallest=smallest)
-    return Answer(infeasible=True, certificate=proof, reasons=policy_reasons(view, smallest))
+    return Answer(infeasible=True, certificate=proof, reasons=reasons)
 
 
 def why_no_exact_search(view: View) -> str | None:
@@ -78,8 +86,11 @@ def smallest_allowed(view: View) -> float | None:
     """
     if view.mixed:
         return min_allowed_memory(view)
+
     optimum = find_optimum(view)
-    return float(optimum.front.memory[0]) if optimum is not None and len(optimum.front) else None
+    if optimum is None or not len(optimum.front):
+        return None
+    return float(optimum.front.memory[0])  # The Pareto front is sorted by memory.
 
 
 def excluded_by_policy(view: View) -> Answer | None:
@@ -92,17 +103,24 @@ def excluded_by_policy(view: View) -> Answer | None:
 
 def strongest_bound(view: View, run: Run) -> dict[str, Any]:
     """Return the fields of an `Answer` that hold the strongest available bound."""
-    if not view.mixed and why_no_uniform_optimum(view) is None:
+    if view.mixed:
+        proof = lagrangian_certificate(view, run)
+        if proof is not None:
+            return {"certificate": proof}
+    elif why_no_uniform_optimum(view) is None:
         optimum = find_optimum(view, lambda: run.stopping() is not None)
         if optimum is not None and optimum.best is not None:
             return optimality_proof(view, optimum)
-    if view.mixed and (proof := lagrangian_certificate(view, run)) is not None:
-        return {"certificate": proof}
+
     return {"certificate": all_reduce_certificate(view)}
 
 
 def optimality_proof(view: View, optimum: UniformOptimum) -> dict[str, Any]:
-    """Return the front as a certificate or, if too large to verify, a solver-reported bound."""
+    """Return the fields of an `Answer` that bound the time by the uniform optimum.
+
+    The certificate is the Pareto front. If the plans are too many to verify it, the optimum is
+    only reported as the solver's bound.
+    """
     if why_not_verifiable(view) is None:
         return {"certificate": certify(optimum)}
     return {
@@ -123,7 +141,9 @@ def lagrangian_certificate(view: View, run: Run) -> ShardingCertificate | None:
     branches = branches_of(view)
     if branches is None:
         return None
-    if min(tighten_lowest_bound(branches, run).bound, branches.uniform_bound) == float("inf"):
+
+    weakest = tighten_lowest_bound(branches, run)
+    if min(weakest.bound, branches.uniform_bound) == float("inf"):
         return None
     return branches.certificate()
 
@@ -131,8 +151,12 @@ def lagrangian_certificate(view: View, run: Run) -> ShardingCertificate | None:
 def fallback_answer(instance: HierarchicalSharding, run: Run) -> Answer:
     """Handle the case that no uniform plan fits: prove infeasibility, or use `smallest_plan`."""
     view = instance.view
-    if run.stopping() is None and (infeasible := excluded_by_policy(view)) is not None:
-        return infeasible
+    if run.stopping() is None:
+        infeasible = excluded_by_policy(view)
+        if infeasible is not None:
+            return infeasible
+
+    # `smallest_plan` does not count the process groups of all layers together.
     if view.mixed and why_no_exact_search(view) is None and view.communicators is None:
         note = "No uniform plan that was tried fits; this is the mixed plan with the least memory."
         return certified_answer(instance, run, smallest_plan(view), note)
@@ -141,16 +165,20 @@ def fallback_answer(instance: HierarchicalSharding, run: Run) -> Answer:
 
 def smallest_plan(view: View) -> MixedPlan:
     """Return the allowed mixed plan of least memory; every class must have an option."""
+    # All layers share the communication buffers, so their sizes are chosen first.
     options = all_options(view)
-    states = min_state_bytes(view, options)
-    case = min(states, key=lambda sizes: states[sizes] + sizes.memory(view))
+    state_by_buffers = min_state_bytes(view, options)
+    buffers = min(state_by_buffers, key=lambda sizes: state_by_buffers[sizes] + sizes.memory(view))
+
+    # Each layer class then takes its smallest sharding that needs no larger buffers.
     shares = []
     for choices in options:
-        state = np.where(case.allows(choices), choices.terms[:, STATE], np.inf)
+        state = np.where(buffers.allows(choices), choices.terms[:, STATE], np.inf)
         sharding = choices.sharding(int(state.argmin()))
         shares.append(Share(layer=choices.layer.name, count=choices.layer.count, sharding=sharding))
-    smallest = min(view.schedules, key=lambda schedule: schedule.activations)
-    return MixedPlan(shares=tuple(shares), schedule=view.schedules.index(smallest))
+
+    leanest = min(view.schedules, key=lambda schedule: schedule.activations)
+    return MixedPlan(shares=tuple(shares), schedule=view.schedules.index(leanest))
 
 
 def certified_answer(

@@ -1,4 +1,9 @@
-"""LP relaxation of the knapsack, whose duals are the Lagrange multipliers of mixed plans."""
+"""LP relaxation of the knapsack, whose duals are the Lagrange multipliers of mixed plans.
+
+A mixed plan gives each layer its own sharding. A branch fixes the schedule and the buffer sizes,
+which leaves a multiple-choice knapsack. The duals of its memory row and, with overlap, of its two
+pass rows give the best Lagrangian bound of that branch.
+"""
 
 from planner.models.hierarchical_sharding.proofs.lagrangian import has_overlap, state_budget
 from planner.solvers.contract import Run
@@ -20,29 +25,37 @@ def solve_relaxation(branches: Branches, branch: Branch, run: Run) -> None:
         class_columns(options, branch_options(view, branch, options), ())
         for options in branches.pruned
     ]
-    unit = max(branch.bound, branches.time_scale)
-    program = build_knapsack(view, branch, classes, unit, integer=False)
+    time_unit = max(branch.bound, branches.time_scale)
+    program = build_knapsack(view, branch, classes, time_unit, integer=False)
     branch.is_relaxation_solved = True
     outcome = solve_pulp(program.problem, run=run)
     if outcome.duals is None:
         return
+
     rows = [row.name for row in program.problem.constraints()]
     duals = dict(zip(rows, outcome.duals.tolist(), strict=True))
     multipliers = {}
     if view.memory is not None:
+        # Undo the scaling of the row and of the objective, to get seconds per byte.
         budget = state_budget(view, view.schedules[branch.schedule], branch.case)
-        dual = -duals["memory"] * ROW_SCALE / budget * unit
+        dual = -duals["memory"] * ROW_SCALE / budget * time_unit
         multipliers["memory"] = max(0.0, dual)
     if has_overlap(view):
         for name in ("forward", "backward"):
             multipliers[name] = min(1.0, max(0.0, duals[f"pass_{name}"]))
+
     branches.share_multipliers(branch.multipliers.model_copy(update=multipliers))
 
 
 def tighten_lowest_bound(branches: Branches, run: Run) -> Branch:
-    """Solve relaxations until the branch with the lowest bound has its own; return it."""
-    while (branch := branches.lowest()).bound < float("inf") and run.stopping() is None:
+    """Solve relaxations until the lowest bound is that of a solved one; return that branch.
+
+    The loop also ends if all branches are infeasible, or if the run has to stop.
+    """
+    branch = branches.lowest()
+    while branch.bound < float("inf") and run.stopping() is None:
         if branch.is_relaxation_solved:
             break
         solve_relaxation(branches, branch, run)
+        branch = branches.lowest()
     return branch

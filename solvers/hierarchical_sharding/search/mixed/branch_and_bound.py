@@ -1,7 +1,8 @@
 """Best-first branch and bound for mixed plans, in which each layer has its own sharding.
 
-The best uniform plan is the first incumbent. There is one branch per schedule and size of the
-shared buffers. The branch with the lowest Lagrangian bound is first tightened by its LP relaxation
+The best uniform plan, which shards all layers alike, is the first incumbent. There is one branch
+per schedule (micro-batch size and recomputation) and size of the communication buffers that all
+layers share. The branch with the lowest Lagrangian bound is first tightened by its LP relaxation
 and, if it is still the lowest, solved as a multiple-choice knapsack ILP.
 """
 
@@ -48,37 +49,48 @@ class MixedIncumbent:
     """Solver-reported lower bound in seconds; `None` if there is no feasible plan."""
     stopped_by: StopReason | None = None
     backends: Mapping[str, str] = field(default_factory=dict)
+    """The versions of the solvers that ran, by name."""
 
 
 def branch_and_bound(
     branches: Branches, best: MixedIncumbent, run: Run, backend: str
 ) -> MixedIncumbent:
     """Improve `best` until it is optimal or the run has to stop."""
-    open_branches = {id(branch): branch for branch in branches.all}
     branch_run = copy.copy(run)
     branch_run.budget = dataclasses.replace(run.budget, gap=run.budget.gap * BRANCH_GAP_SHARE)
+
+    open_branches = {id(branch): branch for branch in branches.all}
     closed_bounds: list[float] = []
     while open_branches:
         branch = min(open_branches.values(), key=lambda node: node.bound)
         if best.time is not None and branch.bound >= best.time * (1 - branch_run.budget.gap):
             break
-        if branch.bound == float("inf") or (reason := run.stopping()) is not None:
-            best.stopped_by = None if branch.bound == float("inf") else reason
+        if branch.bound == float("inf"):
+            best.stopped_by = None  # No open branch has a plan that fits.
             break
+        if (reason := run.stopping()) is not None:
+            best.stopped_by = reason
+            break
+
         if not branch.is_relaxation_solved:
+            # This may raise the bounds of all branches, so the lowest is chosen again.
             solve_relaxation(branches, branch, run)
             continue
+
         result = solve_branch(branches, branch, best.time, branch_run, backend)
         del open_branches[id(branch)]
         closed_bounds.append(result.bound)
         best.backends = {**best.backends, **result.backends}
         best.stopped_by = result.stopped_by or best.stopped_by
+
         if result.time is not None and (best.time is None or result.time < best.time):
             best.plan, best.time = result.plan, result.time
             incumbent = Answer(plan=best.plan, objective=best.time)
             run.report("mixed plans", answer=incumbent, bound=branch.bound)
-    bounds = [*closed_bounds, *(branch.bound for branch in open_branches.values())]
-    lowest = min(branches.uniform_bound, *bounds)
+
+    # `uniform_bound` covers the frameworks that cannot shard layers differently.
+    open_bounds = [branch.bound for branch in open_branches.values()]
+    lowest = min(branches.uniform_bound, *closed_bounds, *open_bounds)
     if best.time is not None:
         lowest = min(lowest, best.time)
     best.bound = None if lowest == float("inf") else lowest
@@ -99,26 +111,30 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     view = instance.view
     if (infeasible := memory_infeasibility(view)) is not None:
         return infeasible
+
     backend = str(run.options.get("backend", "highs"))
     solver = SOLVER_NAMES.get(backend, backend)
     branches = branches_of(view)
     if branches is None:
         return _infeasible_answer(view, MixedIncumbent(), solver)
+
     start = _uniform_incumbent(view, run)
     if start.plan is not None:
         run.report("uniform plans", answer=Answer(plan=start.plan, objective=start.time))
     best = branch_and_bound(branches, copy.copy(start), run, backend)
     if best.plan is None and best.bound is None:
         return _infeasible_answer(view, best, solver)
+
     # The ILP leaves out a framework's buffers: reserve them and search again until the plan fits.
-    while view.counts_frameworks and best.plan is not None:
-        if not (evaluation := evaluate(instance, best.plan)).violations:
+    while view.counts_framework_memory and best.plan is not None:
+        evaluation = evaluate(instance, best.plan)
+        if not evaluation.violations:
             break
-        tighter = dataclasses.replace(
-            view, reserve=view.reserve + memory_terms(evaluation)["framework"]
-        )
+        framework_bytes = memory_terms(evaluation)["framework"]
+        tighter = dataclasses.replace(view, reserve=view.reserve + framework_bytes)
         tighter_branches = Branches(tighter, all_options(view))
         best.plan = branch_and_bound(tighter_branches, copy.copy(start), run, backend).plan
+
     value = None if best.plan is None else evaluate(instance, best.plan).objective.value
     return Answer(
         plan=best.plan,
@@ -136,14 +152,19 @@ def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
     view = instance.view
     if refuses(instance) is not None or memory_infeasibility(view) is not None:
         return
+
     plan = _uniform_incumbent(view, run.part(seconds=INITIAL_SECONDS)).plan
-    if plan is None and view.communicators is None and all(map(len, all_options(view))):
-        plan = smallest_plan(view)
+    if plan is None and view.communicators is None:
+        every_class_has_options = all(len(options) for options in all_options(view))
+        if every_class_has_options:
+            plan = smallest_plan(view)
     if plan is None:
         return
+
     evaluation = evaluate(instance, plan)
     if evaluation.violations:
         return
+
     proof = all_reduce_certificate(view)
     note = "This is the initial plan, found with little or no search."
     answer = Answer(
@@ -156,16 +177,19 @@ def _infeasible_answer(view: View, best: MixedIncumbent, solver: str) -> Answer:
     """Return infeasibility: certified, or solver-reported if due to `limits.communicators`."""
     if (infeasible := excluded_by_policy(view)) is not None:
         return infeasible
-    fitting, more = "", ""
+
+    fitting = ""
+    other_limit = ""
     if view.memory is not None:
-        fitting, more = " that fits the memory", " or limits.memory"
+        fitting = " that fits the memory"
+        other_limit = " or limits.memory"
     reason = Reason(
         code="policy-excludes",
         constraint="limits.communicators",
         where=str(view.communicators),
         message=(
             f"{solver} reports that no plan{fitting} uses at most {view.communicators} distinct "
-            f"groups (not independently verified). Raise limits.communicators{more}"
+            f"groups (not independently verified). Raise limits.communicators{other_limit}"
         ),
     )
     return Answer(infeasible=True, solver=solver, backends=best.backends, reasons=(reason,))
@@ -175,6 +199,7 @@ def _uniform_incumbent(view: View, run: Run) -> MixedIncumbent:
     """Return the best uniform plan, if the uniform plans are few enough to enumerate."""
     if why_not_enumerable(view) is not None:
         return MixedIncumbent()
+
     optimum = find_optimum(view, lambda: run.stopping() is not None)
     if optimum is None or optimum.best is None:
         return MixedIncumbent()

@@ -1,19 +1,21 @@
 """Solves the knapsack of one branch by a core ILP and reduced-cost fixing.
 
-A plan that uses an option of reduced cost r takes at least the branch's Lagrangian bound plus r. A
-first ILP over the options of least reduced cost (the core; Balas and Zemel 1980) finds a good
-incumbent. If a gap remains, a second ILP includes the options that could still improve on it.
+Each layer picks one option (a sharding) of its layer class, for the least time within the memory
+budget. A branch fixes the schedule and the buffer sizes, and has a Lagrangian bound.
+
+A plan that uses an option of reduced cost r takes at least that bound plus r. A first ILP over the
+options of least reduced cost (the core; Balas and Zemel 1980) finds a good incumbent. If a gap
+remains, a second ILP includes the options that could still improve on it.
 """
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import IntArray
 from planner.models.hierarchical_sharding.costs.options import STATE, LayerOptions, process_groups
 from planner.models.hierarchical_sharding.plan import MixedPlan, Share
-from planner.models.hierarchical_sharding.proofs.lagrangian import state_budget
 from planner.models.hierarchical_sharding.view import TIE
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.engines.outcome import Status
@@ -35,9 +37,9 @@ from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import (
 )
 
 CORE_COLUMNS = 24
-"""Options of all classes together in the first ILP."""
+"""Options of all classes together in the first ILP; a tuning value."""
 MAX_COLUMNS = 6_000
-"""Limit on the options of the second ILP; those of least reduced cost are kept."""
+"""Limit on the options of the second ILP; a tuning value. Those of least reduced cost are kept."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,15 +59,14 @@ def solve_branch(
 ) -> BranchResult:
     """Return the bound of a branch, and its best plan if that beats `cutoff` seconds."""
     core = _solve_restricted(branches, branch, cutoff, run, backend, CORE_COLUMNS)
-    times = [time for time in (cutoff, core.time) if time is not None]
-    if times and core.bound >= min(times) * (1 - run.budget.gap):
+    best_time = min((time for time in (cutoff, core.time) if time is not None), default=None)
+    if best_time is not None and core.bound >= best_time * (1 - run.budget.gap):
         return core
-    result = _solve_restricted(
-        branches, branch, min(times, default=None), run, backend, MAX_COLUMNS
-    )
-    if core.time is not None and (result.time is None or core.time <= result.time):
-        return replace(result, time=core.time, plan=core.plan)
-    return result
+
+    wider = _solve_restricted(branches, branch, best_time, run, backend, MAX_COLUMNS)
+    if core.time is not None and (wider.time is None or core.time <= wider.time):
+        return replace(wider, time=core.time, plan=core.plan)
+    return wider
 
 
 def _solve_restricted(
@@ -80,34 +81,42 @@ def _solve_restricted(
     from planner.solvers.engines.pulp_engine import solve_pulp
 
     view = branches.view
-    chosen, omitted = _select_options(branches, branch, cutoff, max_columns)
-    classes = [
-        class_columns(
-            options, rows, _groups(options, rows, is_limited=view.communicators is not None)
-        )
-        for options, rows in zip(branches.pool, chosen, strict=True)
-    ]
+    selected, omitted_cost = _select_options(branches, branch, cutoff, max_columns)
+    classes = []
+    for options, rows in zip(branches.pool, selected, strict=True):
+        groups = []
+        if view.communicators is not None:
+            groups = [process_groups(options, row) for row in rows.tolist()]
+        classes.append(class_columns(options, rows, groups))
+
     time_scale = max(branch.bound, branches.time_scale)
     program = build_knapsack(view, branch, classes, time_scale, integer=True)
     outcome = solve_pulp(program.problem, run=run, backend=backend)
-    omitted_bound, bound = branch.bound + omitted, branch.bound
+
+    # A plan either lies within this ILP, or it uses an omitted option and pays its reduced cost.
+    omitted_bound = branch.bound + omitted_cost
+    bound = branch.bound
     if outcome.status is Status.INFEASIBLE:
         bound = omitted_bound
     elif outcome.bound is not None:
-        bound = max(bound, min(outcome.bound * time_scale * (1 - TIE), omitted_bound))
+        ilp_bound = outcome.bound * time_scale * (1 - TIE)
+        bound = max(bound, min(ilp_bound, omitted_bound))
     result = BranchResult(bound=bound, stopped_by=outcome.stopped_by, backends=outcome.backends)
     if not outcome.has_solution:
         return result
+
     counts = layer_counts(program.x)
     if outcome.status is Status.OPTIMAL:
         counts = _break_tie_by_memory(program, counts, run, backend)
+
+    # Within its tolerances, the solver may return counts that slightly exceed the memory.
     totals = total_terms(program.classes, counts)
-    if not _fits(branches, branch, totals):
+    if view.memory is not None and float(totals[STATE]) > program.budget():
         return result
     return replace(
         result,
         time=total_time(view, branch, totals),
-        plan=_plan(branches.pool, chosen, counts, branch.schedule),
+        plan=_plan(branches.pool, selected, counts, branch.schedule),
     )
 
 
@@ -126,55 +135,59 @@ def _break_tie_by_memory(
     minimise_memory(program, time(counts))
     if not solve_pulp(program.problem, run=run, backend=backend).has_solution:
         return counts
+
     smaller = layer_counts(program.x)
     is_smaller = memory(smaller) < memory(counts)
     return smaller if is_smaller and time(smaller) <= time(counts) * (1 + TIE) else counts
 
 
-def _groups(
-    options: LayerOptions, rows: IntArray, *, is_limited: bool
-) -> list[frozenset[Hashable]]:
-    return [process_groups(options, row) for row in rows.tolist()] if is_limited else []
-
-
-def _fits(branches: Branches, branch: Branch, totals: FloatArray) -> bool:
-    view = branches.view
-    if view.memory is None:
-        return True
-    return float(totals[STATE]) <= state_budget(view, view.schedules[branch.schedule], branch.case)
-
-
 def _select_options(
     branches: Branches, branch: Branch, cutoff: float | None, max_columns: int
 ) -> tuple[list[IntArray], float]:
-    """Return the options that may beat `cutoff`, and a bound on the others' reduced costs."""
+    """Select the options that may beat `cutoff` seconds, and at most about `max_columns` of them.
+
+    Returns
+    -------
+    selected
+        For each class, the rows of its selected options in `branches.pool`.
+    omitted_cost
+        A lower bound on the reduced cost of every useful option that was not selected.
+    """
     view = branches.view
-    slack = np.inf if cutoff is None else max(cutoff - branch.bound, 0.0) * (1 + TIE) + cutoff * TIE
     costs = branches.reduced_costs(branch)
-    rows = [np.flatnonzero(np.isfinite(cost) & (cost <= slack)) for cost in costs]
-    if view.communicators is None:
-        useful = [branch_options(view, branch, options) for options in branches.pool]
-        rows = [np.intersect1d(row, kept) for row, kept in zip(rows, useful, strict=True)]
-    ranked = np.sort(np.concatenate([cost[row] for cost, row in zip(costs, rows, strict=True)]))
+
+    # An option can beat the cutoff only if its reduced cost is within the gap to the bound.
+    slack = np.inf
+    if cutoff is not None:
+        slack = max(cutoff - branch.bound, 0.0) * (1 + TIE) + cutoff * TIE
+
+    candidates = []
+    for options, cost in zip(branches.pool, costs, strict=True):
+        rows = np.flatnonzero(np.isfinite(cost) & (cost <= slack))
+        # Dominated options are of no use, unless they help to meet a limit on process groups.
+        if view.communicators is None:
+            rows = np.intersect1d(rows, branch_options(view, branch, options))
+        candidates.append(rows)
+
+    candidate_costs = [cost[rows] for cost, rows in zip(costs, candidates, strict=True)]
+    ranked = np.sort(np.concatenate(candidate_costs))
     if len(ranked) <= max_columns:
-        return rows, slack
+        return candidates, slack
+
+    # Too many are left. Keep the cheapest, including all that tie at the limit.
     limit = float(ranked[max_columns])
-    return [row[cost[row] <= limit] for cost, row in zip(costs, rows, strict=True)], limit
+    selected = [rows[cost <= limit] for rows, cost in zip(candidates, candidate_costs, strict=True)]
+    return selected, limit
 
 
 def _plan(
-    options: list[LayerOptions],
-    chosen: list[IntArray],
-    counts: list[IntArray],
-    schedule: int,
+    pool: list[LayerOptions], selected: list[IntArray], counts: list[IntArray], schedule: int
 ) -> MixedPlan:
-    shares = [
-        Share(
-            layer=choices.layer.name,
-            count=int(count[column]),
-            sharding=choices.sharding(int(rows[column])),
-        )
-        for choices, rows, count in zip(options, chosen, counts, strict=True)
-        for column in np.flatnonzero(count).tolist()
-    ]
+    """Return the plan in which `counts[c][k]` layers of class c take option `selected[c][k]`."""
+    shares = []
+    for options, rows, class_counts in zip(pool, selected, counts, strict=True):
+        for column in np.flatnonzero(class_counts).tolist():
+            sharding = options.sharding(int(rows[column]))
+            count = int(class_counts[column])
+            shares.append(Share(layer=options.layer.name, count=count, sharding=sharding))
     return MixedPlan(shares=tuple(shares), schedule=schedule)

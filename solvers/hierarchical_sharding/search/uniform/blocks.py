@@ -1,7 +1,12 @@
 """Heuristic: enumeration of only those uniform plans that shard over consecutive ranks.
 
-Such block plans fill each level before using the next, so they are few on any machine. They serve
-as the initial solution of the exact methods, and as the fallback where none of those applies.
+A uniform plan shards all layers alike. Block plans fill each level of the cluster before using the
+next, so they are few on any machine. They serve as the initial solution of the exact methods, and
+as the fallback where none of those applies.
+
+A chain is one choice of sharding degrees for the parameters, their secondary copy (hpZ), the
+gradients and the optimizer state. Each chain is priced in every variant, which is a schedule, a
+`keep` setting and a framework.
 """
 
 from dataclasses import replace
@@ -43,6 +48,7 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     view = instance.view
     if (infeasible := memory_infeasibility(view)) is not None:
         return infeasible
+
     result = _best_block_plan(view, run)
     if result.plan is None:
         return fallback_answer(instance, run)
@@ -56,10 +62,9 @@ def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
     view = instance.view
     if why_no_single_sharding(instance) is not None or memory_infeasibility(view) is not None:
         return
-    result, proof = (
-        _best_block_plan(view, run.part(seconds=INITIAL_SECONDS)),
-        all_reduce_certificate(view),
-    )
+
+    result = _best_block_plan(view, run.part(seconds=INITIAL_SECONDS))
+    proof = all_reduce_certificate(view)
     if result.plan is not None:
         note = "This is the initial plan, found with little or no search."
         answer = replace(result, certificate=proof, stopped_by=None, notes=(note,))
@@ -67,23 +72,37 @@ def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
 
 
 def _best_block_plan(view: View, run: Run) -> Answer:
-    """Return the fastest plan that fits; the first batch is searched even without time."""
+    """Return the fastest block plan that fits, or an empty answer if none was found.
+
+    The first batch of chains is searched in all variants even if the time is up.
+    """
     chains = _block_chains(vectors_of(view.layers[0].fanout), secondary=view.secondary)
     space = PlanSpace(view, lambda: split_batch(chains, BATCH_SIZE))
-    front, stopped_by = NO_POINTS, None
+
+    front = NO_POINTS
+    stopped_by = None
     for step, points in enumerate(space.points()):
         is_first_batch = step < len(space.variants)
-        if not is_first_batch and (stopped_by := run.stopping()) is not None:
-            break
+        if not is_first_batch:
+            stopped_by = run.stopping()
+            if stopped_by is not None:
+                break
         front = merge_front(front, points)
-    if not len(best := front.fitting(view.memory).take(slice(-1, None))):
+
+    # The Pareto front is sorted by increasing memory, so its last point that fits is the fastest.
+    fitting = front.fitting(view.memory)
+    if not len(fitting):
         return Answer()
+    best = fitting.take(slice(-1, None))
     return Answer(plan=space.plans(best)[0], objective=best.time.item(), stopped_by=stopped_by)
 
 
 def _block_chains(vectors: DegreeVectors, *, secondary: bool) -> PlanBatch:
     """Return up to `MAX_CHAINS` shardings over consecutive ranks."""
     plans = block_plans(vectors)
-    order = np.argsort(-plans.optimizer, kind="stable")
-    is_allowed = secondary | (plans.secondary == plans.parameters)
-    return plans.take(order[is_allowed[order]][:MAX_CHAINS])
+    if not secondary:
+        plans = plans.take(plans.secondary == plans.parameters)
+
+    # Among blocks, a higher index means more shards.
+    most_sharded_first = np.argsort(-plans.optimizer, kind="stable")
+    return plans.take(most_sharded_first[:MAX_CHAINS])

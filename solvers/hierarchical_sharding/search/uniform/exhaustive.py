@@ -51,19 +51,26 @@ def uniform(instance: HierarchicalSharding, run: Run) -> Answer:
 def _solve(
     instance: HierarchicalSharding, run: Run, refused: str | None, *, by_levels: bool | None
 ) -> Answer:
+    """Return the uniform optimum with its proof, or the proof that no plan fits.
+
+    `refused` is why the method does not apply, or `None`. `by_levels` is `False` to enumerate, and
+    `None` to let `find_optimum` choose between enumeration and dynamic programming.
+    """
     if refused is not None:
         raise CapabilityError(refused)
     view = instance.view
     if (infeasible := memory_infeasibility(view)) is not None:
         return infeasible
+
     optimum = find_optimum(view, lambda: run.stopping() is not None, by_levels=by_levels)
     if optimum is None:
         return Answer(stopped_by=run.stopping())
-    if optimum.best is None and view.mixed:
-        return fallback_answer(instance, run)
+
     if optimum.best is None:
-        return policy_infeasibility(
-            view, float(optimum.front.memory[0]) if len(optimum.front) else None
-        )
+        if view.mixed:
+            return fallback_answer(instance, run)  # A plan with per-layer shardings may still fit.
+        smallest = float(optimum.front.memory[0]) if len(optimum.front) else None
+        return policy_infeasibility(view, smallest)
+
     proof = strongest_bound(view, run) if view.mixed else optimality_proof(view, optimum)
     return Answer(plan=optimum.plan(optimum.best), objective=optimum.time, **proof)
