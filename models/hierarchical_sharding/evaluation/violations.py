@@ -125,8 +125,9 @@ def _sharding_violations(layer: Layers, sharding: Sharding, index: int) -> Itera
             yield Violation(code="shards-chain", constraint=f"plan.{state}", where=where)
         previous = vector
 
-    may_keep = max(sharding.parameters) > 1 and sharding.secondary == sharding.parameters
-    if sharding.keep and not may_keep:
+    is_replicated = max(sharding.parameters) == 1
+    has_copy = sharding.secondary != sharding.parameters
+    if sharding.keep and (is_replicated or has_copy):
         where = f"{label}: `keep` needs sharded parameters and no secondary copy"
         yield Violation(code="keep-pointless", constraint="plan.keep", where=where)
 

@@ -136,10 +136,8 @@ def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> It
     if view.machine.uplinks:
         yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
 
-    is_estimated = instance.training.batch and not instance._is_written(
-        "training.batch.activations"
-    )
-    if not is_estimated:
+    # Activations are estimated only for a `batch` in which the user has not written them.
+    if not instance.training.batch or instance._is_written("training.batch.activations"):
         return
     framework = given_at(written, "job.framework")
     has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))

@@ -11,10 +11,7 @@ from planner.models.topologies.hierarchy import NamedCluster, Torus
 def node_counts(
     instance: Fields, *, counts: tuple[Count, ...] = ()
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield a label and the changed fields for each number of outermost units, such as nodes.
-
-    The numbers are `counts`, or by default the powers of two up to twice the present number.
-    """
+    """Set the outermost fanout to `counts`, or to powers of two up to twice its value."""
     topology = instance.topology
     machine = topology.machine() if isinstance(topology, NamedCluster) else topology
     *inner, current = (

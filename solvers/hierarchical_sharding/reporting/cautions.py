@@ -80,7 +80,7 @@ def _misaligned_shards(layer: Layers, share: Share) -> Iterator[Caution]:
 
 
 def _copy_on_one_level(layer: Layers, share: Share) -> Iterator[Caution]:
-    """Yield a caution if there is a secondary copy although no level is faster than another."""
+    """Yield a caution if there is a secondary copy although all devices are on one level."""
     has_copy = share.sharding.secondary != share.sharding.parameters
     levels_in_use = [children for children in layer.fanout if children > 1]
     if has_copy and len(levels_in_use) == 1:
