@@ -17,7 +17,10 @@ def node_counts(
     *inner, current = (
         machine.axes if isinstance(machine, Torus) else [level.fanout for level in machine.levels]
     )
-    for count in dict.fromkeys(counts or (2**n for n in range(1, current.bit_length() + 1))):
+    if not counts:
+        counts = tuple(2**exponent for exponent in range(1, current.bit_length() + 1))
+
+    for count in dict.fromkeys(counts):
         if isinstance(topology, NamedCluster):
             yield str(count), {"topology.fanouts": [*inner, count]}
         elif isinstance(topology, Torus):
