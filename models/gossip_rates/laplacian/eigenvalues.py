@@ -7,7 +7,12 @@
 - Clustered eigenvalues are separated by spectrum slicing: the negative pivots of L - s I count the
   eigenvalues below s (Sylvester's law of inertia), and inverse iteration refines the vector.
 
-`ends` (m, 2) holds the nodes of each edge, and `rate` (m,) its weight.
+The graph has n nodes. `ends` (m, 2) holds the nodes of each edge, and `rate` (m,) its weight. The
+Fiedler value lambda_2 is the second smallest eigenvalue of L. The smallest is 0 and belongs to the
+constant vector, which the iterations remove by subtracting the mean.
+
+The Chebyshev polynomial is called the filter. It damps the eigenvalues above a cutoff and amplifies
+those below it. The iteration limits and filter settings are tuning values.
 """
 
 from typing import Any
@@ -36,15 +41,18 @@ LOG_AMPLIFICATION = 3.0
 MIN_CUTOFF_RATIO = 1.5
 """Minimum ratio of the cutoff to the lowest positive eigenvalue."""
 FILTER_ROUNDING = 1e-10
-"""Relative error of a filter; an iteration cannot ask for less."""
+"""Relative rounding error of the filter, and so the tightest tolerance of an iteration on it."""
 EXTRA_LANCZOS_VECTORS = 60
+"""Size of the Lanczos basis, beyond two vectors per wanted eigenvalue."""
 FILTER_RESTARTS = 12
 """Restarts after which a filter of higher degree is faster."""
 
 BRACKET_TOLERANCE = 1e-10
 """Relative width of the bracket at which spectrum slicing stops."""
-MAX_SHIFTS, SHIFT_STEPS = 60, 12
-"""Shifts at most, and steps of inverse iteration with each."""
+MAX_SHIFTS = 60
+"""Limit on the factorisations of L - s I."""
+SHIFT_STEPS = 12
+"""Steps of inverse iteration with each shift below lambda_2."""
 
 
 def fiedler(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[float, FloatArray]:
@@ -55,13 +63,18 @@ def fiedler(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[float, FloatA
     used = rate > 0
     if components(nodes, ends[used]).max() > 0:
         return 0.0, np.zeros(nodes)
+
     if nodes <= DENSE_SOLVE_NODES:
         from scipy.linalg import eigh
 
         values, vectors = eigh(dense_laplacian(nodes, ends, rate), subset_by_index=[0, 1])
         return float(values[1]), vectors[:, 1]
+
     ends, rate = ends[rate != 0], rate[rate != 0]
-    vector = lowest_vectors(nodes, ends, rate, 1, 1e-12)[1][:, 0]
+    _, lowest = lowest_vectors(nodes, ends, rate, count=1, tolerance=1e-12)
+    vector = lowest[:, 0]
+
+    # The eigenvalue is the Rayleigh quotient x^T L x of the unit vector.
     difference = vector[ends[:, 0]] - vector[ends[:, 1]]
     return float(rate @ difference**2), vector
 
@@ -69,7 +82,7 @@ def fiedler(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[float, FloatA
 def lowest_vectors(
     nodes: int, ends: IntArray, rate: FloatArray, count: int, tolerance: float
 ) -> tuple[FloatArray, FloatArray]:
-    """Return the smallest positive eigenvalues, ascending, and unit eigenvectors (n, count).
+    """Return the `count` smallest positive eigenvalues, ascending, and unit vectors (n, count).
 
     The graph must be connected. `tolerance` is the relative tolerance of the Lanczos iteration. If
     the eigenvalues are clustered, only one pair is returned.
@@ -77,45 +90,53 @@ def lowest_vectors(
     from scipy.sparse.linalg import ArpackNoConvergence, LinearOperator, eigsh
 
     scale = float(rate.max())
+
+    # Where a factorisation is expensive, try the Chebyshev filter first.
     fills_in = has_heavy_fill(nodes, ends[rate > 0])
     if fills_in or len(ends) > DENSE_DEGREE * nodes:
         probes = PROBE_STEPS if fills_in else PROBE_STEPS[:1]
         matrix = laplacian(nodes, ends, rate / scale).tocsr()
         eigenpairs = lowest_pairs(matrix, count, tolerance, probes)
         if eigenpairs is not None:
-            return eigenpairs[0] * scale, eigenpairs[1]
+            values, vectors = eigenpairs
+            return values * scale, vectors
+
+    # The largest eigenvalues of L^+ are the reciprocals of the wanted ones.
     start = np.random.default_rng(0).standard_normal(nodes)
     start -= start.mean()
-    apply = laplacian_solver(nodes, ends, rate / scale)
-    operator = LinearOperator((nodes, nodes), matvec=apply, dtype=np.float64)
+    solve = laplacian_solver(nodes, ends, rate / scale)
+    operator = LinearOperator((nodes, nodes), matvec=solve, dtype=np.float64)
     try:
-        values, vectors = eigsh(
+        reciprocals, vectors = eigsh(
             operator, k=count, which="LA", v0=start, tol=tolerance, maxiter=MAX_RESTARTS
         )
     except ArpackNoConvergence:
-        values, vectors = _clustered_eigenpair(
-            laplacian(nodes, ends, rate / scale), apply(apply(start))
-        )
-    order = np.argsort(-values)
+        # Two steps of inverse iteration give spectrum slicing its first vector.
+        matrix = laplacian(nodes, ends, rate / scale)
+        reciprocals, vectors = _clustered_eigenpair(matrix, solve(solve(start)))
+
+    order = np.argsort(-reciprocals)
     vectors = vectors[:, order] - vectors[:, order].mean(axis=0)
-    return scale / values[order], vectors / np.linalg.norm(vectors, axis=0)
+    return scale / reciprocals[order], vectors / np.linalg.norm(vectors, axis=0)
 
 
-def _clustered_eigenpair(matrix: Any, vector: FloatArray) -> tuple[FloatArray, FloatArray]:
-    """Return the largest eigenvalue of the inverse alone, (1,), and its vector (n, 1)."""
-    eigenpairs = bracket_fiedler(matrix.tocsc(), vector)
-    if eigenpairs is None:
+def _clustered_eigenpair(matrix: Any, start: FloatArray) -> tuple[FloatArray, FloatArray]:
+    """Return 1 / lambda_2, shape (1,), and its eigenvector (n, 1), by spectrum slicing."""
+    eigenpair = bracket_fiedler(matrix.tocsc(), start)
+    if eigenpair is None:
         raise ArithmeticError("the second eigenvalue cannot be separated from its neighbours")
-    return 1 / np.array([eigenpairs[0]]), eigenpairs[1][:, None]
+
+    value, vector = eigenpair
+    return 1 / np.array([value]), vector[:, None]
 
 
 def lowest_pairs(
     matrix: Any, count: int, tolerance: float, probes: tuple[int, ...] = PROBE_STEPS
 ) -> tuple[FloatArray, FloatArray] | None:
-    """Return the smallest positive eigenvalues, ascending, and their vectors (n, count).
+    """Return the smallest positive eigenvalues and their vectors (n, count), without factorising.
 
-    `matrix` is the sparse Laplacian of a connected network. Its constant vector is left out; `None`
-    if no filter is sharp enough for the iteration to converge.
+    `matrix` is the sparse Laplacian of a connected network. Each of the `probes` allows a sharper
+    filter than the one before. Returns `None` if the iteration converges with none of them.
     """
     for probe in probes:
         eigenpairs = _chebyshev_lanczos(matrix, count, tolerance, probe)
@@ -133,27 +154,25 @@ def _chebyshev_lanczos(
     nodes = matrix.shape[0]
     start = np.random.default_rng(0).standard_normal(nodes)
     start -= start.mean()
+
+    # By Gershgorin's theorem, no eigenvalue exceeds twice the largest weighted degree.
     upper = 2 * float(matrix.diagonal().max())
     cutoff = _filter_cutoff(matrix, start, count, probe)
     if not 0 < cutoff < upper:
         return None
-    degree = int(
-        np.clip(
-            LOG_AMPLIFICATION / np.arccosh((upper + cutoff) / (upper - cutoff)),
-            MIN_FILTER_DEGREE,
-            probe,
-        )
-    )
+
+    # At the eigenvalue 0, the filter has the value cosh(degree * growth).
+    growth = np.arccosh((upper + cutoff) / (upper - cutoff))
+    degree = int(np.clip(LOG_AMPLIFICATION / growth, MIN_FILTER_DEGREE, probe))
 
     def apply(vector: FloatArray) -> FloatArray:
         # Three-term recurrence of the Chebyshev polynomial, which damps [cutoff, upper].
         vector = vector - vector.mean()
-        previous, current = vector, _chebyshev_argument(matrix, vector, cutoff, upper)
+        previous = vector
+        current = _chebyshev_argument(matrix, vector, cutoff, upper)
         for _ in range(degree - 1):
-            previous, current = (
-                current,
-                2 * _chebyshev_argument(matrix, current, cutoff, upper) - previous,
-            )
+            following = 2 * _chebyshev_argument(matrix, current, cutoff, upper) - previous
+            previous, current = current, following
         result: FloatArray = current - current.mean()
         return result
 
@@ -171,6 +190,7 @@ def _chebyshev_lanczos(
         )
     except ArpackNoConvergence:
         return None
+
     # Rayleigh-Ritz projection recovers the eigenvalues of L itself.
     vectors = np.linalg.qr(vectors - vectors.mean(axis=0))[0]
     values, rotation = np.linalg.eigh(vectors.T @ (matrix @ vectors))
@@ -178,6 +198,7 @@ def _chebyshev_lanczos(
 
 
 def _chebyshev_argument(matrix: Any, vector: FloatArray, cutoff: float, upper: float) -> FloatArray:
+    """Multiply by L, shifted and scaled so that the eigenvalues [cutoff, upper] map to [1, -1]."""
     result: FloatArray = ((upper + cutoff) * vector - 2 * (matrix @ vector)) / (upper - cutoff)
     return result
 
@@ -190,21 +211,28 @@ def _filter_cutoff(matrix: Any, start: FloatArray, count: int, steps: int) -> fl
     """
     from scipy.linalg import eigh_tridiagonal
 
-    current, previous, beta = start / np.linalg.norm(start), np.zeros_like(start), 0.0
-    diagonal, off_diagonal = list[float](), list[float]()
+    # The Lanczos recurrence builds a tridiagonal matrix, whose eigenvalues are the Ritz values.
+    current = start / np.linalg.norm(start)
+    previous = np.zeros_like(start)
+    beta = 0.0
+    diagonal: list[float] = []
+    off_diagonal: list[float] = []
     for _ in range(steps):
         following = matrix @ current - beta * previous
         alpha = float(current @ following)
         following -= alpha * current
         following -= following.mean()
         diagonal.append(alpha)
+
         beta = float(np.linalg.norm(following))
-        if beta <= 1e-12 * abs(alpha):
+        if beta <= 1e-12 * abs(alpha):  # The Krylov space is exhausted.
             break
         off_diagonal.append(beta)
         previous, current = current, following / beta
-    values = eigh_tridiagonal(diagonal, off_diagonal[: len(diagonal) - 1], eigvals_only=True)
-    return max(float(values[min(count, len(values) - 1)]), MIN_CUTOFF_RATIO * float(values[0]))
+
+    ritz_values = eigh_tridiagonal(diagonal, off_diagonal[: len(diagonal) - 1], eigvals_only=True)
+    first_unwanted = float(ritz_values[min(count, len(ritz_values) - 1)])
+    return max(first_unwanted, MIN_CUTOFF_RATIO * float(ritz_values[0]))
 
 
 def bracket_fiedler(matrix: Any, vector: FloatArray) -> tuple[float, FloatArray] | None:
@@ -217,20 +245,29 @@ def bracket_fiedler(matrix: Any, vector: FloatArray) -> tuple[float, FloatArray]
 
     identity = sparse.eye_array(matrix.shape[0], format="csc")
     vector = _centred_unit(vector)
-    low, high = 0.0, float(vector @ (matrix @ vector))
-    share = 0.5
+
+    # lambda_2 lies in [low, high], since the Rayleigh quotient of a centred vector is above it.
+    low = 0.0
+    high = float(vector @ (matrix @ vector))
+    share = 0.5  # How far the next shift lies below `high`, as a share of the bracket.
     for _ in range(MAX_SHIFTS):
         if high - low <= BRACKET_TOLERANCE * high:
             break
+
         shift = high - share * (high - low)
         factors = sparse_lu(matrix - shift * identity)
         if not np.array_equal(factors.perm_r, factors.perm_c):
             return None
-        if int((factors.U.diagonal() < 0).sum()) > 1:
-            high, share = shift, 0.5
+
+        eigenvalues_below = int((factors.U.diagonal() < 0).sum())
+        if eigenvalues_below > 1:
+            high = shift
+            share = 0.5
             continue
+
         # The shift is below lambda_2: try the next one closer to the Rayleigh quotient.
-        low, share = shift, max(share / 8, 1e-3)
+        low = shift
+        share = max(share / 8, 1e-3)
         for _ in range(SHIFT_STEPS):
             vector = _centred_unit(factors.solve(vector))
         high = min(high, float(vector @ (matrix @ vector)))

@@ -1,7 +1,11 @@
 """Incidence matrix, Laplacian L and pseudo-inverse L^+ of a weighted graph, sparse and dense.
 
-The graph has n nodes and m edges. `ends` (m, 2) holds the nodes i, j of each edge, `rate` (m,) its
-weight, and b_e = e_i - e_j is its incidence vector.
+The graph has n nodes and m edges. `ends` (m, 2) holds the nodes i, j of each edge, and `rate` (m,)
+its weight. With the incidence vectors b_e = e_i - e_j, the Laplacian is L = sum rate_e b_e b_e^T.
+A shape such as (..., m) allows leading axes, for a stack of weightings of the same graph.
+
+L is singular, because it maps constant vectors to zero. To ground a node is to delete its row and
+column, which makes the Laplacian of a connected graph positive definite.
 """
 
 import math
@@ -13,13 +17,13 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.selected_inverse import sparse_lu
 
 DENSE_SOLVE_NODES = 600
-"""Size up to which dense linear algebra is used."""
+"""Number of nodes up to which dense linear algebra is used; a tuning value."""
 DENSE_DEGREE = 6
-"""Edges per node above which a large Laplacian is multiplied with rather than factorised."""
+"""Edges per node above which sparse factorisation is avoided; a tuning value."""
 PYTHON_COMPONENTS_SIZE = 400
 """Nodes plus edges up to which union-find in Python is faster than building a sparse matrix."""
 BLOCK_ENTRIES = 4_000_000
-"""Entries of a table of edges by nodes that are held at a time."""
+"""Entries of an (edges, nodes) array that are computed at a time, to limit memory."""
 
 
 def incidence(nodes: int, ends: IntArray) -> Any:
@@ -46,25 +50,33 @@ def node_sums(nodes: int, ends: IntArray, values: FloatArray) -> FloatArray:
 
 def sums_by_index(index: IntArray, values: FloatArray, size: int) -> FloatArray:
     """Return `np.bincount` along the last axis of `values`, shape (..., size)."""
-    batch = values.shape[:-1]
-    if batch:
-        index = (size * np.arange(math.prod(batch))[:, None] + index).ravel()
-    sums = np.bincount(index, values.ravel(), size * math.prod(batch))
-    return np.asarray(sums, dtype=np.float64).reshape(*batch, size)
+    batch_shape = values.shape[:-1]
+    batch_size = math.prod(batch_shape)
+    if batch_shape:
+        # Each member of the stack gets its own range of bins, so that one call sums them all.
+        index = (size * np.arange(batch_size)[:, None] + index).ravel()
+
+    sums = np.bincount(index, values.ravel(), size * batch_size)
+    return np.asarray(sums, dtype=np.float64).reshape(*batch_shape, size)
 
 
 def dense_laplacian(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     """Return the Laplacian of rates (..., m) as an array, shape (..., n, n)."""
+    # L_ij = L_ji = -rate_e, at position i n + j of the flattened matrix.
     i, j = ends.T
     flat_index = np.concatenate([i * nodes + j, j * nodes + i])
-    flat = sums_by_index(flat_index, -1.0 * np.concatenate([rate, rate], axis=-1), nodes * nodes)
+    off_diagonal = -1.0 * np.concatenate([rate, rate], axis=-1)
+    flat = sums_by_index(flat_index, off_diagonal, nodes * nodes)
+
+    # Every (n + 1)-th position lies on the diagonal, which holds the weighted degrees.
     flat[..., :: nodes + 1] += node_sums(nodes, ends, rate)
     return flat.reshape(*rate.shape[:-1], nodes, nodes)
 
 
 def components(nodes: int, ends: IntArray) -> IntArray:
-    """Return the number of the connected component of each node, shape (n,)."""
+    """Return the connected component of each node, (n,); all are 0 if the graph is connected."""
     if nodes + len(ends) <= PYTHON_COMPONENTS_SIZE:
+        # Union by size: all nodes of a component share one list of its members.
         members = [[node] for node in range(nodes)]
         for a, b in ends.tolist():
             if members[a] is not members[b]:
@@ -72,10 +84,11 @@ def components(nodes: int, ends: IntArray) -> IntArray:
                 large += small
                 for node in small:
                     members[node] = large
-        number: dict[int, int] = {}
-        return np.array(
-            [number.setdefault(component[0], len(number)) for component in members], dtype=np.int64
-        )
+
+        # The first member identifies a component. Components are numbered as they first appear.
+        number_of: dict[int, int] = {}
+        numbers = [number_of.setdefault(component[0], len(number_of)) for component in members]
+        return np.array(numbers, dtype=np.int64)
 
     from scipy import sparse
     from scipy.sparse import csgraph
@@ -88,13 +101,15 @@ def components(nodes: int, ends: IntArray) -> IntArray:
 
 def laplacian_solver(nodes: int, ends: IntArray, rate: FloatArray) -> Any:
     """Return a function that applies L^+ to a vector (n,) or to columns (n, k)."""
-    return grounded_solver(sparse_lu(laplacian(nodes, ends, rate).tocsc()[:-1, :-1]))
+    grounded = laplacian(nodes, ends, rate).tocsc()[:-1, :-1]
+    return grounded_solver(sparse_lu(grounded))
 
 
 def grounded_solver(factors: Any) -> Any:
     """Return a function that applies L^+, given the factors of L with its last node grounded.
 
-    Grounding adds a constant, which is projected out. Complex factors give the real part.
+    The grounded solution differs from L^+ rhs by a constant, so its mean is subtracted. Of a
+    solution with complex factors, the real part is returned.
     """
 
     def apply(rhs: FloatArray) -> FloatArray:
@@ -108,15 +123,22 @@ def grounded_solver(factors: Any) -> Any:
 
 
 def pseudo_inverse(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
-    """Return L^+ of rates (..., m), shape (..., n, n); the network is connected."""
+    """Return L^+ of rates (..., m) that connect the graph, shape (..., n, n).
+
+    For any s > 0, L^+ = (L + s 11^T / n)^-1 - 11^T / (s n).
+    """
     from scipy.linalg import cho_factor, cho_solve
 
-    # The constant vector gets the mean rate as its eigenvalue, so that nothing is badly scaled.
+    # s becomes the eigenvalue of the constant vector. The mean rate keeps the matrix well scaled.
     scale = rate.mean(axis=-1)[..., None, None]
     matrix = dense_laplacian(nodes, ends, rate) + scale / nodes
-    inverse: FloatArray = (
-        np.linalg.inv(matrix) if rate.ndim > 1 else cho_solve(cho_factor(matrix), np.eye(nodes))
-    )
+
+    inverse: FloatArray
+    if rate.ndim > 1:
+        inverse = np.linalg.inv(matrix)
+    else:
+        inverse = cho_solve(cho_factor(matrix), np.eye(nodes))
+
     inverse -= 1 / (scale * nodes)
     return inverse
 
@@ -128,28 +150,33 @@ def edge_forms(matrix: FloatArray, ends: IntArray) -> FloatArray:
 
 
 def edge_gram(matrix: FloatArray, ends: IntArray) -> FloatArray:
-    """Return b_e^T A b_k for all pairs of edges, shape (m, m)."""
+    """Return b_e^T A b_k for all pairs of edges, shape (m, m), where A is `matrix`."""
     i, j = ends.T
-    rows = matrix[i] - matrix[j]
-    table: FloatArray = rows[:, i] - rows[:, j]
-    return table
+    by_edge = matrix[i] - matrix[j]  # b_e^T A, shape (m, n)
+    gram: FloatArray = by_edge[:, i] - by_edge[:, j]
+    return gram
 
 
 def coupling(
     matrix: FloatArray, ends: IntArray, weights: FloatArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return sum_e w_e (b_e^T A b_k)^2, rounded upwards, and b_k^T A b_k of every edge k, (m,).
+    """Return sum_e w_e (b_e^T A b_k)^2, rounded up, and b_k^T A b_k of every edge k, (m,) each.
 
-    The sum is x^T L(w) x with x = A b_k, so that no table of all pairs of edges is needed.
+    A is the symmetric `matrix` (n, n), and w the `weights` (m,). With the potentials x = A b_k, the
+    sum equals x^T L(w) x, so the (m, m) array of all pairs of edges is not needed.
     """
     i, j = ends.T
-    weighted, total = dense_laplacian(len(matrix), ends, weights), np.empty(len(ends))
-    error = 4 * len(matrix) * np.finfo(np.float64).eps * float(weighted.diagonal().max())
-    size = max(1, BLOCK_ENTRIES // len(matrix))
-    for first in range(0, len(ends), size):
-        block = slice(first, first + size)
-        rows = matrix[i[block]] - matrix[j[block]]
-        total[block] = np.einsum("ek,ek->e", rows @ weighted, rows) + error * (rows * rows).max(
-            axis=1
-        )
-    return total, edge_forms(matrix, ends)
+    weight_laplacian = dense_laplacian(len(matrix), ends, weights)
+    max_degree = float(weight_laplacian.diagonal().max())
+    # The rounding error allowed for in x^T L(w) x, per unit of the largest x_i^2.
+    unit_error = 4 * len(matrix) * np.finfo(np.float64).eps * max_degree
+
+    sums = np.empty(len(ends))
+    block_size = max(1, BLOCK_ENTRIES // len(matrix))
+    for first in range(0, len(ends), block_size):
+        block = slice(first, first + block_size)
+        potentials = matrix[i[block]] - matrix[j[block]]  # (edges of the block, n)
+        energy = np.einsum("ek,ek->e", potentials @ weight_laplacian, potentials)
+        sums[block] = energy + unit_error * (potentials * potentials).max(axis=1)
+
+    return sums, edge_forms(matrix, ends)

@@ -1,4 +1,9 @@
-"""The spectrum of a mixing matrix W = I - L(w), and the Metropolis weights of a network."""
+"""The spectrum of a mixing matrix W = I - L(w), and the Metropolis weights of a network.
+
+Synchronous averaging repeats x <- W x. L(w) is the Laplacian of a graph with n nodes, whose edges
+`ends` (m, 2) have the weights w. W keeps the mean of x, and multiplies the error along each other
+eigenvector by its eigenvalue.
+"""
 
 import bisect
 import math
@@ -12,6 +17,8 @@ from planner.models.gossip_rates.laplacian.matrices import dense_laplacian, lapl
 
 FULL_SPECTRUM_NODES = 1_500
 """Size up to which all eigenvalues take less than half a second."""
+TARGET_ERROR = 1e-6
+"""The relative mean squared error at which the workers agree."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,8 +26,9 @@ class Spectrum:
     """Convergence of x <- W x, from the eigenvalues of W other than that of the constant vector."""
 
     smallest: float
+    """The smallest eigenvalue."""
     radius: float
-    """The convergence factor per round."""
+    """The largest absolute eigenvalue, which is the convergence factor per round."""
     rounds: int | None
     """Rounds to a mean squared error of 1e-6 from random states; above `FULL_SPECTRUM_NODES`, from
     the worst state. `None` if the error does not fall."""
@@ -32,24 +40,35 @@ def error_matrix(nodes: int, ends: IntArray, weight: FloatArray) -> FloatArray:
 
 
 def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = False) -> Spectrum:
-    """Return the spectrum of I - L(weight); by Lanczos iteration if large, unless `dense`."""
+    """Return the spectrum of I - L(weight).
+
+    Of a large graph with non-negative weights, only the two extreme eigenvalues are computed, by
+    Lanczos iteration, unless `dense` is set.
+    """
     from scipy.linalg import eigvalsh
     from scipy.sparse.linalg import eigsh
 
     if dense or nodes <= FULL_SPECTRUM_NODES or (weight < 0).any():
         values = eigvalsh(error_matrix(nodes, ends, weight))
+        # The error matrix maps the constant vector to zero.
         values = np.delete(values, np.abs(values).argmin())
     else:
         # The largest eigenvalues of paths and grids are too clustered for a tight tolerance.
         start = np.random.default_rng(0).standard_normal(nodes)
         highest, _ = eigsh(laplacian(nodes, ends, weight), k=1, which="LA", v0=start, tol=1e-4)
-        values = 1 - np.array([highest[0], fiedler(nodes, ends, weight)[0]])
+        connectivity, _ = fiedler(nodes, ends, weight)
+        values = 1 - np.array([highest[0], connectivity])
+
     rounding = 4 * nodes * math.ulp(1.0)
     values[np.abs(values) <= rounding] = 0.0
-    radius, rounds = float(np.abs(values).max()), None
+    radius = float(np.abs(values).max())
+
+    rounds = None
     if radius < 1 - rounding:
+        # After t rounds, the mean squared error is the mean of decay^t. Bisection finds the first
+        # t that meets the target.
         decay = values**2 if nodes <= FULL_SPECTRUM_NODES else np.array([radius**2])
-        rounds = bisect.bisect(range(2**62), False, key=lambda t: np.mean(decay**t) <= 1e-6)
+        rounds = bisect.bisect(range(2**62), False, key=lambda t: np.mean(decay**t) <= TARGET_ERROR)
     return Spectrum(float(values[0]), radius, rounds)
 
 

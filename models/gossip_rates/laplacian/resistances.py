@@ -1,11 +1,19 @@
 """Effective resistances b_e^T L^+ b_e of a weighted graph, tr L^+, and their derivatives.
 
-L is the Laplacian with edge weights `rate` (m,), and b_e the incidence vector of edge e, whose
-nodes are in `ends` (m, 2). The sensitivity of an edge is -d tr L^+ / d rate_e = |L^+ b_e|^2.
+The graph has n nodes and m edges. L is its Laplacian with the edge weights `rate` (m,), and b_e the
+incidence vector of edge e, whose nodes are in `ends` (m, 2). The sensitivity of an edge is
+-d tr L^+ / d rate_e = |L^+ b_e|^2.
 
-Small graphs use the dense pseudo-inverse, trees a closed form, and symmetric graphs one solve per
-orbit. Other graphs use selected inversion of the grounded Laplacian, with derivatives by the
-complex-step method (Squire and Trapp 1998).
+The method depends on the graph:
+
+- Small graphs use the dense pseudo-inverse L^+. Trees have closed forms for the trace.
+- Symmetric graphs whose sparse factors would fill in use one solve per orbit of equivalent edges.
+- Other graphs ground their last node, that is, delete its row and column from L. The inverse Z of
+  that matrix gives the resistance Z_ii + Z_jj - 2 Z_ij of edge (i, j). Selected inversion computes
+  just these entries from the sparse factors.
+
+Derivatives of Z come from the complex-step method (Squire and Trapp 1998): for a tiny h, the
+inverse of L + i h M is Z - i h Z M Z, so its imaginary part holds the derivative along M.
 """
 
 import contextlib
@@ -34,10 +42,11 @@ from planner.models.gossip_rates.laplacian.selected_inverse import (
 MAX_DENSE_SENSITIVITY_NODES = 2_000
 """Nodes up to which the sensitivities come from the whole inverse."""
 MAX_COLUMN_SOLVE_NODES = 4_000
-"""Nodes up to which one solve for each, which is more exact, takes about a second."""
+"""Nodes up to which one solve per node takes about a second. It beats complex steps in accuracy."""
 BLOCK_ENTRIES = 4_000_000
-"""Entries of columns that are solved for at a time."""
+"""Entries of L^+ that are computed at a time, to limit memory."""
 COMPLEX_STEP = 1e-30
+"""The step h, so small that terms in h^2 vanish in double precision."""
 SOLVE_BATCH = 256
 """Right-hand sides per sparse solve."""
 SENSITIVITY_MARGIN = 1e-8
@@ -54,89 +63,105 @@ long, narrow graphs."""
 def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     """Return the effective resistance b_e^T L^+ b_e of every edge, shape (m,).
 
-    Raises `ValueError` for rates that leave the network disconnected.
+    Edges may have a rate of zero. Raises `ValueError` if the others do not connect the network.
     """
     if components(nodes, ends[rate > 0]).max() > 0:
         raise ValueError("the network is disconnected")
-    if nodes <= DENSE_SOLVE_NODES or (
-        nodes <= 4 * DENSE_SOLVE_NODES and len(ends) > DENSE_DEGREE * nodes
-    ):
+
+    is_dense_graph = len(ends) > DENSE_DEGREE * nodes
+    max_dense_nodes = 4 * DENSE_SOLVE_NODES if is_dense_graph else DENSE_SOLVE_NODES
+    if nodes <= max_dense_nodes:
         return edge_forms(pseudo_inverse(nodes, ends, rate), ends)
+
     if has_heavy_fill(nodes, ends):
         by_orbit = symmetries.resistances(laplacian(nodes, ends, rate), ends, rate)
         if by_orbit is not None:
             return by_orbit
-    used, resistance = rate > 0, np.empty(len(ends))
-    selected = _by_selected_inversion(nodes, ends[used], rate[used])
+
+    # Selected inversion covers only the non-zeros of L, which are the edges of positive rate.
+    resistance = np.empty(len(ends))
+    is_done = rate > 0
+    selected = _by_selected_inversion(nodes, ends[is_done], rate[is_done])
     if selected is None:
-        used = np.zeros(len(ends), dtype=bool)
+        is_done = np.zeros(len(ends), dtype=bool)
     else:
-        resistance[used] = selected
-    if not used.all():
-        resistance[~used] = _by_solving(nodes, ends[~used], laplacian_solver(nodes, ends, rate))
+        resistance[is_done] = selected
+
+    if not is_done.all():
+        solve = laplacian_solver(nodes, ends, rate)
+        resistance[~is_done] = _by_solving(nodes, ends[~is_done], solve)
     return resistance
 
 
 def _by_selected_inversion(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray | None:
-    """Return the resistances of edges with a rate, from entries of the inverse alone, (m,)."""
-    # The last node is grounded, so its row and column of the inverse are zero.
+    """Return the resistances (m,) of edges of positive rate; `None` if the factorisation fails."""
     factors = factorise(laplacian(nodes, ends, rate).tocsc()[:-1, :-1])
     if factors is None:
         return None
+
+    # Z_ii and Z_ij count as zero at the grounded node.
     ungrounded = (ends < nodes - 1).all(axis=1)
-    diagonal, entry = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
+    diagonal, off_diagonal = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
     diagonal = np.append(diagonal, 0.0)
     resistance: FloatArray = diagonal[ends].sum(axis=1)
-    resistance[ungrounded] -= 2 * entry
+    resistance[ungrounded] -= 2 * off_diagonal
     return resistance
 
 
 def _by_solving(nodes: int, ends: IntArray, solve: Any) -> FloatArray:
-    """Return b_e^T L^+ b_e of any pairs of nodes, one solve for each, (k,)."""
-    (i, j), resistance = ends.T, np.empty(len(ends))
+    """Return the resistances (k,) between any pairs of nodes; `solve` applies L^+ to columns."""
+    i, j = ends.T
+    resistance = np.empty(len(ends))
     for first in range(0, len(ends), SOLVE_BATCH):
         block = np.arange(first, min(first + SOLVE_BATCH, len(ends)))
         column = np.arange(len(block))
-        columns = np.zeros((nodes, len(block)))
-        columns[i[block], column], columns[j[block], column] = 1, -1
-        potential = solve(columns)
+        current = np.zeros((nodes, len(block)))
+        current[i[block], column] = 1
+        current[j[block], column] = -1
+
+        potential = solve(current)
         resistance[block] = potential[i[block], column] - potential[j[block], column]
     return resistance
 
 
 def inverse_trace(nodes: int, ends: IntArray, rate: FloatArray) -> float:
-    """Return tr L^+ of rates that connect the network, the total resistance over n.
-
-    With one node grounded and Z the inverse of what is left, it is tr Z - 1^T Z 1 / n.
-    """
+    """Return tr L^+ of rates that connect the network: the sum of all pairs' resistances over n."""
     ends, rate = ends[rate > 0], rate[rate > 0]
-    if len(ends) == nodes - 1:
+    is_tree = len(ends) == nodes - 1
+    if is_tree:
         return float((_separated_pairs(nodes, ends) / rate).sum()) / nodes
+
     if has_heavy_fill(nodes, ends):
         by_orbit = symmetries.trace(laplacian(nodes, ends, rate), ends, rate)
         if by_orbit is not None:
             return by_orbit
+
     if nodes > DENSE_SOLVE_NODES:
         scale = float(rate.mean())
         factors = factorise(laplacian(nodes, ends, rate / scale).tocsc()[:-1, :-1])
         if factors is not None:
-            none = np.zeros(0, dtype=np.int64)
-            diagonal, _ = selected_inverse(factors, none, none)
+            # tr L^+ = tr Z - 1^T Z 1 / n.
+            no_pairs = np.zeros(0, dtype=np.int64)
+            diagonal, _ = selected_inverse(factors, no_pairs, no_pairs)
             entry_sum = float((factors.solve(np.ones(nodes - 1))).sum())
             return (float(diagonal.sum()) - entry_sum / nodes) / scale
-    return trace_sensitivities(nodes, ends, rate)[0]
+
+    trace, _ = trace_sensitivities(nodes, ends, rate)
+    return trace
 
 
 def trace_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[float, FloatArray]:
-    """Return tr L^+ and the sensitivity |L^+ b_k|^2 of every edge, shape (m,).
+    """Return tr L^+ and the sensitivity |L^+ b_e|^2 of every edge, shape (m,).
 
     All rates are positive, and they connect the network. In large networks the sensitivities are
     rounded upwards.
     """
-    if len(ends) == nodes - 1:
-        # In a tree, a unit current across an edge raises the potential of one side by 1 / rate.
+    is_tree = len(ends) == nodes - 1
+    if is_tree:
+        # A unit current across an edge raises the potential of one side by 1 / rate.
         pairs = _separated_pairs(nodes, ends)
         return float((pairs / rate).sum()) / nodes, pairs / nodes / rate**2
+
     fills_in = has_heavy_fill(nodes, ends)
     if fills_in:
         matrix = laplacian(nodes, ends, rate)
@@ -144,23 +169,33 @@ def trace_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[f
         sensitivity = symmetries.sensitivities(matrix, ends, rate)
         if orbit_trace is not None and sensitivity is not None:
             return orbit_trace, sensitivity
-    if nodes <= MAX_DENSE_SENSITIVITY_NODES or (
-        nodes <= 4 * MAX_DENSE_SENSITIVITY_NODES and fills_in
-    ):
+
+    max_dense_nodes = 4 * MAX_DENSE_SENSITIVITY_NODES if fills_in else MAX_DENSE_SENSITIVITY_NODES
+    if nodes <= max_dense_nodes:
         inverse = pseudo_inverse(nodes, ends, rate)
         return float(np.trace(inverse)), _squared_differences(inverse.T, ends)
+
     if nodes > MAX_COLUMN_SOLVE_NODES:
         return complex_step_sensitivities(nodes, ends, rate)
-    solve, trace, square = laplacian_solver(nodes, ends, rate), 0.0, np.zeros(len(ends))
-    size = max(1, BLOCK_ENTRIES // nodes)
-    for first in range(0, nodes, size):
-        node = np.arange(first, min(first + size, nodes))
-        unit = np.zeros((nodes, len(node)))
-        unit[node, node - first] = 1.0
-        column = solve(unit)
-        trace += float(column[node, node - first].sum())
-        square += _squared_differences(column.T, ends)
-    return trace, square
+    return _column_sensitivities(nodes, ends, rate)
+
+
+def _column_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[float, FloatArray]:
+    """Return tr L^+ and the sensitivities, by solving for the columns of L^+ in blocks."""
+    solve = laplacian_solver(nodes, ends, rate)
+    trace = 0.0
+    sensitivity = np.zeros(len(ends))
+
+    block_size = max(1, BLOCK_ENTRIES // nodes)
+    for first in range(0, nodes, block_size):
+        block = np.arange(first, min(first + block_size, nodes))
+        unit_vectors = np.zeros((nodes, len(block)))
+        unit_vectors[block, block - first] = 1.0
+
+        columns = solve(unit_vectors)
+        trace += float(columns[block, block - first].sum())
+        sensitivity += _squared_differences(columns.T, ends)
+    return trace, sensitivity
 
 
 def complex_step_sensitivities(
@@ -168,9 +203,8 @@ def complex_step_sensitivities(
 ) -> tuple[float, FloatArray]:
     """Return tr L^+ and the sensitivities, rounded up, from one selected inversion.
 
-    With Z the inverse of the grounded Laplacian, (L + i h I)^-1 = Z - i h Z^2 + O(h^2). For z = Z
-    b, |L^+ b|^2 = |z|^2 - (1^T z)^2 / n. The rate-weighted sensitivities must sum to the trace,
-    which measures the rounding error.
+    The grounded L + i h I has the inverse Z - i h Z^2, and the sensitivity of an edge is
+    |L^+ b|^2 = b^T Z^2 b - (1^T Z b)^2 / n.
     """
     from scipy import sparse
 
@@ -179,37 +213,43 @@ def complex_step_sensitivities(
     factors = factorise(matrix + 1j * COMPLEX_STEP * sparse.eye_array(nodes - 1, format="csc"))
     if factors is None:
         raise ArithmeticError("the rates span too wide a range to factorise the Laplacian")
+
+    # The real parts give tr L^+ = tr Z - 1^T Z 1 / n.
     ungrounded = (ends < nodes - 1).all(axis=1)
-    diagonal, entry = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
+    diagonal, off_diagonal = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
     row_sums = np.append(factors.solve(np.ones(nodes - 1, dtype=complex)).real, 0.0)
     trace = float(diagonal.real.sum()) - float(row_sums.sum()) / nodes
-    end_sum = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)[ends].sum(axis=1)
-    sensitivity = end_sum - (row_sums[ends[:, 0]] - row_sums[ends[:, 1]]) ** 2 / nodes
-    sensitivity[ungrounded] += 2 * entry.imag / COMPLEX_STEP
-    is_inaccurate = (
-        abs(float(sensitivity @ rate) / scale - trace) > TRACE_IDENTITY_TOLERANCE * trace
-    )
-    safety = 16 * float(rate.max() / rate.min()) if is_inaccurate else 1.0
-    return trace / scale, (
-        (1 + SENSITIVITY_MARGIN) * sensitivity + safety * ROUNDING * end_sum
-    ) / scale**2
+
+    # The imaginary parts give b^T Z^2 b = (Z^2)_ii + (Z^2)_jj - 2 (Z^2)_ij.
+    diagonal_sum = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)[ends].sum(axis=1)
+    sensitivity = diagonal_sum - (row_sums[ends[:, 0]] - row_sums[ends[:, 1]]) ** 2 / nodes
+    sensitivity[ungrounded] += 2 * off_diagonal.imag / COMPLEX_STEP
+
+    # Exactly, sum_e rate_e sensitivity_e = tr L^+. A deviation reveals large rounding errors.
+    deviation = abs(float(sensitivity @ rate) / scale - trace)
+    safety_factor = 1.0
+    if deviation > TRACE_IDENTITY_TOLERANCE * trace:
+        safety_factor = 16 * float(rate.max() / rate.min())
+
+    rounded_up = (1 + SENSITIVITY_MARGIN) * sensitivity + safety_factor * ROUNDING * diagonal_sum
+    return trace / scale, rounded_up / scale**2
 
 
 def complex_step_factors(
     nodes: int, ends: IntArray, rate: FloatArray, weight: FloatArray
 ) -> Factors:
-    """Return the factors of L(rate + i h weight), the last node grounded.
+    """Return the factors of the grounded Laplacian with the edge weights rate + i h weight.
 
-    The largest rate is 1, and the weights sum to 1. Raises `ArithmeticError` for rates too far
-    apart.
+    The caller scales the largest rate to 1, and the sum of `weight` (m,) to 1. Raises
+    `ArithmeticError` if the rates are too far apart.
     """
     factors = None
     if rate.min() > ROUNDING:
         # SuperLU raises this error for a zero pivot.
         with contextlib.suppress(RuntimeError):
-            factors = factorise(
-                laplacian(nodes, ends, rate + 1j * COMPLEX_STEP * weight).tocsc()[:-1, :-1]
-            )
+            matrix = laplacian(nodes, ends, rate + 1j * COMPLEX_STEP * weight)
+            factors = factorise(matrix.tocsc()[:-1, :-1])
+
     if factors is None or not (factors.pivot.real > 0).all():
         raise ArithmeticError("the rates span too wide a range to factorise the Laplacian")
     return factors
@@ -218,43 +258,54 @@ def complex_step_factors(
 def selected_coupling(
     factors: Factors, ends: IntArray, rate: FloatArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return sum_e w_e G_ek^2, rounded up, and G_kk, rounded down, for G = B^T L^+ B, (m,) each.
+    """Return each edge k's coupling sum_e w_e G_ek^2, rounded up, and resistance, rounded down.
 
-    `factors` are those of `complex_step_factors`. Their inverse is Z - i h Z L(w) Z, so that one
-    selected inversion gives both (Squire, Trapp 1998). Raises `ArithmeticError` where too few
-    digits hold.
+    G_ek = b_e^T L^+ b_k, so G_kk is the resistance. `factors` come from `complex_step_factors` with
+    the weights w. Their inverse is Z - i h Z L(w) Z, so the complex resistance of edge k is
+    G_kk - i h sum_e w_e G_ek^2. Raises `ArithmeticError` if rounding errors cannot be bounded.
     """
     nodes = len(factors.permutation) + 1
     ungrounded = (ends < nodes - 1).all(axis=1)
-    diagonal, entry = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
-    end_sum = np.append(diagonal, 0.0)[ends].sum(axis=1)
-    resistance = end_sum.copy()
-    resistance[ungrounded] -= 2 * entry
-    # Rounding a pivot acts as a leak from its node to the ground. All leaks change the inverse by a
-    # relative eps sum_i L_ii Z_ii. Differences of its entries then suffer cancellation.
-    leak, cancellation = ROUNDING * float(rate @ end_sum.real), ROUNDING * np.sqrt(nodes)
-    if not 0 < leak < MAX_INVERSE_ERROR:
+    diagonal, off_diagonal = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
+    diagonal_sum = np.append(diagonal, 0.0)[ends].sum(axis=1)  # Z_ii + Z_jj
+    resistance = diagonal_sum.copy()
+    resistance[ungrounded] -= 2 * off_diagonal
+
+    # The rest bounds two rounding errors. First, a rounded pivot acts as a small conductance, a
+    # leak, from its node to the ground. All leaks change Z by a relative eps sum_i L_ii Z_ii.
+    leak_error = ROUNDING * float(rate @ diagonal_sum.real)
+    if not 0 < leak_error < MAX_INVERSE_ERROR:
         raise ArithmeticError("the rates span too wide a range to compute resistances")
-    # Imaginary parts are sums of those of the factors times real entries, which cancel as well.
+
+    # Second, Z_ii + Z_jj - 2 Z_ij suffers cancellation, in proportion to Z_ii + Z_jj.
+    cancellation = ROUNDING * np.sqrt(nodes)
+    cancellation_error = cancellation * diagonal_sum.real
+    min_resistance = (1 - leak_error) * resistance.real - cancellation_error
+    max_resistance = (1 + 2 * leak_error) * resistance.real + cancellation_error
+
+    # The imaginary parts cancel too. They are sums of real entries of the inverse times imaginary
+    # parts of the factors, which `reduceat` adds up for each column.
     imaginary_scale = abs(factors.pivot.imag) / factors.pivot.real
     imaginary_scale += np.add.reduceat(abs(factors.lower.data.imag), factors.lower.indptr[:-1])
-    square = (
-        cancellation * (abs(end_sum.imag) + imaginary_scale.max() * end_sum.real) - resistance.imag
-    ) / COMPLEX_STEP
-    # No potential of a unit current exceeds the resistance. That bounds the leaked currents: first
-    # those of the weights, then those of the rates, which shift the potentials.
-    upper = (1 + 2 * leak) * resistance.real + cancellation * end_sum.real
-    square += ROUNDING * (2 + float(abs(factors.pivot.imag).sum()) / COMPLEX_STEP) * upper**2
-    drift = 2 * ROUNDING * float(rate @ np.sqrt(abs(end_sum.imag) / COMPLEX_STEP))
-    square = (np.sqrt(np.maximum(square, 0.0)) + drift * upper) ** 2
-    return square, (1 - leak) * resistance.real - cancellation * end_sum.real
+    imaginary_operands = abs(diagonal_sum.imag) + imaginary_scale.max() * diagonal_sum.real
+    coupling = (cancellation * imaginary_operands - resistance.imag) / COMPLEX_STEP
+
+    # No potential of a unit current exceeds the resistance, which thus bounds the leaked currents.
+    # Leaks in the weights w add to the coupling.
+    weight_leak = ROUNDING * (2 + float(abs(factors.pivot.imag).sum()) / COMPLEX_STEP)
+    coupling += weight_leak * max_resistance**2
+
+    # Leaks in the rates shift the potentials, and so add to the square root of the coupling.
+    rate_leak = 2 * ROUNDING * float(rate @ np.sqrt(abs(diagonal_sum.imag) / COMPLEX_STEP))
+    coupling = (np.sqrt(np.maximum(coupling, 0.0)) + rate_leak * max_resistance) ** 2
+    return coupling, min_resistance
 
 
-def _squared_differences(rows: FloatArray, ends: IntArray) -> FloatArray:
-    """Return the sum over rows of the squared difference between the ends of each edge, (m,)."""
+def _squared_differences(vectors: FloatArray, ends: IntArray) -> FloatArray:
+    """Return the sum of (x_i - x_j)^2 over the `vectors` x (k, n), for each edge (i, j), (m,)."""
     total = np.zeros(len(ends))
-    for row in rows:
-        difference = row[ends[:, 0]] - row[ends[:, 1]]
+    for vector in vectors:
+        difference = vector[ends[:, 0]] - vector[ends[:, 1]]
         total += difference * difference
     return total
 
@@ -267,10 +318,14 @@ def _separated_pairs(nodes: int, ends: IntArray) -> FloatArray:
     i, j = ends.T
     graph = sparse.csr_array((np.ones(len(ends)), (i, j)), shape=(nodes, nodes))
     order, parent = csgraph.breadth_first_order(graph, 0, directed=False)
-    up: list[int] = parent.tolist()
+
+    # In reverse breadth-first order, without the root, children come before their parents.
+    parent_of: list[int] = parent.tolist()
     subtree_size = [1.0] * nodes
     for node in order[:0:-1].tolist():
-        subtree_size[up[node]] += subtree_size[node]
-    side = np.array(subtree_size)[np.where(parent[j] == i, j, i)]
+        subtree_size[parent_of[node]] += subtree_size[node]
+
+    child = np.where(parent[j] == i, j, i)
+    side = np.array(subtree_size)[child]
     pairs: FloatArray = side * (nodes - side)
     return pairs

@@ -1,9 +1,15 @@
 """Supernodal selected inversion: entries of a sparse matrix's inverse on its factor's pattern.
 
-Given the factors L D L^T, the inverse satisfies Z = L^-T D^-1 + Z (I - L), which yields its entries
-on the pattern of L from the last column backwards (Takahashi, Fagan and Chin 1973). Consecutive
-columns with the same pattern form a supernode, whose non-zero rows are its front. The elimination
-tree is traversed from the root, batching fronts of equal depth and shape.
+A symmetric n x n matrix is factorised as L D L^T. Consecutive columns of L with the same pattern
+form a supernode S. Their non-zero rows are its front, which consists of S and the rows R below it.
+With the multipliers M = L_RS L_SS^-1, the inverse Z satisfies (Takahashi, Fagan and Chin 1973)
+
+    Z_RS = -Z_RR M,    Z_SS = (L_SS D_S L_SS^T)^-1 - M^T Z_RS.
+
+The parent of S in the elimination tree is the supernode of the first row of R. Its front contains
+all of R, and so supplies Z_RR. The tree is therefore traversed level by level from the roots. The
+dense blocks of Z on the fronts of one level are stored in one flat buffer, and fronts of equal
+shape are processed as a batch.
 
 The same holds for complex symmetric matrices, whose transposes are not conjugated.
 """
@@ -22,7 +28,7 @@ DENSE_ROW_FACTOR = 10.0
 LAPACK_MIN_WIDTH = 200
 """Supernode width from which LAPACK's triangular routines are faster."""
 BLOCK_ENTRIES = 2_000_000
-"""Entries of fronts that are worked out at a time."""
+"""Entries of fronts that are computed at a time, to limit memory."""
 UNDERFLOW_RISK = 1e-100
 """Entries of a factor below which their products may have underflowed."""
 
@@ -32,8 +38,9 @@ class Factors:
     """L D L^T of a symmetric matrix whose rows and columns were reordered."""
 
     lower: Any
-    """Unit lower triangle, sorted sparse columns."""
+    """The unit lower triangle L, in CSC format with sorted row indices."""
     pivot: FloatArray
+    """The diagonal of D, shape (n,)."""
     permutation: IntArray
     """New number of each row."""
     solve: Any
@@ -45,6 +52,7 @@ def factorise(matrix: Any) -> Factors | None:
     lu = sparse_lu(matrix)
     if not np.array_equal(lu.perm_r, lu.perm_c):
         return None
+
     lower = lu.L.tocsc()
     lower.sort_indices()
     if abs(lower.data).min() < UNDERFLOW_RISK:
@@ -53,29 +61,34 @@ def factorise(matrix: Any) -> Factors | None:
 
 
 def _with_all_fill(lower: Any) -> Any:
-    """Return a triangle with explicit zeros where fill has underflowed, which SciPy leaves out.
+    """Return L with explicit zeros where fill-in has underflowed, which SciPy leaves out.
 
-    The inverse is read there all the same: the rows of a column have to be among its parent's.
+    Selected inversion needs the rows below a column's diagonal to be among those of its parent.
     """
-    count = lower.shape[0]
-    rows = np.split(lower.indices, lower.indptr[1:-1])
-    for column_rows in rows:
-        if len(column_rows) > 2:
-            rows[column_rows[1]] = np.union1d(rows[column_rows[1]], column_rows[1:])
-    size = [len(column_rows) for column_rows in rows]
-    row = np.concatenate(rows)
-    base = np.arange(count) * count
-    known = np.repeat(base, np.diff(lower.indptr)) + lower.indices
-    data = np.zeros(len(row), lower.dtype)
-    data[np.searchsorted(np.repeat(base, size) + row, known)] = lower.data
-    return type(lower)((data, row, np.cumsum([0, *size])), shape=lower.shape)
+    # A column's first row is its diagonal. Its second row is its parent, which inherits the rest.
+    columns = lower.shape[0]
+    patterns = np.split(lower.indices, lower.indptr[1:-1])
+    for pattern in patterns:
+        if len(pattern) > 2:
+            parent = pattern[1]
+            patterns[parent] = np.union1d(patterns[parent], pattern[1:])
+    sizes = [len(pattern) for pattern in patterns]
+    indices = np.concatenate(patterns)
+
+    # Copy the stored values into the larger pattern, matching them by the key column * n + row.
+    column_key = np.arange(columns) * columns
+    old_keys = np.repeat(column_key, np.diff(lower.indptr)) + lower.indices
+    new_keys = np.repeat(column_key, sizes) + indices
+    data = np.zeros(len(indices), lower.dtype)
+    data[np.searchsorted(new_keys, old_keys)] = lower.data
+    return type(lower)((data, indices, np.cumsum([0, *sizes])), shape=lower.shape)
 
 
 def sparse_lu(matrix: Any) -> Any:
-    """Return SuperLU's factors of a sparse positive definite matrix, in an order of little fill.
+    """Return SuperLU's factors of a sparse positive definite matrix, ordered for little fill-in.
 
-    Minimum degree fills in least, but looks through the whole row of a hub for each neighbour that
-    it takes out; column minimum degree sets such rows aside (Davis, Gilbert, Larimore, Ng 2004).
+    The minimum degree ordering fills in least, but scans the whole row of a hub whenever it
+    eliminates a neighbour. COLAMD sets such dense rows aside (Davis, Gilbert, Larimore, Ng 2004).
     """
     from scipy.sparse.linalg import splu
 
@@ -89,34 +102,47 @@ def sparse_lu(matrix: Any) -> Any:
 def selected_inverse(
     factors: Factors, first: IntArray, second: IntArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return the diagonal of the inverse, (n,), and its entries at pairs of rows, (k,).
+    """Return the diagonal of the inverse Z, (n,), and the entries Z[first, second], (k,).
 
-    Raises `KeyError` for a pair that is not in the pattern of the factors.
+    All indices refer to the matrix before reordering. Raises `KeyError` for an entry that is not
+    in the pattern of the factors.
     """
-    permutation, fronts = factors.permutation, _fronts(factors.lower)
-    low = np.minimum(permutation[first], permutation[second])
-    high = np.maximum(permutation[first], permutation[second])
-    owner = fronts.owner[low]
-    row = fronts.find(owner, high)
-    if (row < 0).any():
+    permutation = factors.permutation
+    fronts = _fronts(factors.lower)
+
+    # Locate each requested entry in the lower triangle, and then in the buffer of its tree level.
+    column = np.minimum(permutation[first], permutation[second])
+    row = np.maximum(permutation[first], permutation[second])
+    owner = fronts.owner[column]
+    front_row = fronts.find(owner, row)
+    if (front_row < 0).any():
         raise KeyError("a pair outside the pattern")
-    # Position of each requested entry in the buffer of its tree level.
-    flat_index = fronts.offset[owner] + row * fronts.size[owner] + low - fronts.start[owner]
-    order = np.argsort(fronts.depth[owner], kind="stable")
-    ends = np.searchsorted(fronts.depth[owner][order], np.arange(fronts.depth.max() + 2))
+    front_column = column - fronts.start[owner]
+    flat_index = fronts.offset[owner] + front_row * fronts.size[owner] + front_column
+
+    # Group the requests by level, as each buffer is discarded once the next one is complete.
+    by_level = np.argsort(fronts.depth[owner], kind="stable")
+    level_start = np.searchsorted(fronts.depth[owner][by_level], np.arange(fronts.depth.max() + 2))
+
     dtype = factors.lower.dtype
-    diagonal, entry, level = (np.empty(size, dtype) for size in (len(permutation), len(first), 0))
-    for depth, groups in enumerate(fronts.by_depth()):
-        parent_level, level = level, np.empty(int(fronts.level_entries[depth]), dtype)
-        for group in groups:
-            inverse = _front_inverses(factors, fronts, group, parent_level)
-            offset = fronts.offset[group[0]]
+    diagonal = np.empty(len(permutation), dtype)
+    entries = np.empty(len(first), dtype)
+    level = np.empty(0, dtype)
+    for depth, batches in enumerate(fronts.by_depth()):
+        parent_level = level
+        level = np.empty(int(fronts.level_entries[depth]), dtype)
+        for batch in batches:
+            inverse = _front_inverses(factors, fronts, batch, parent_level)
+            offset = fronts.offset[batch[0]]
             level[offset : offset + inverse.size] = inverse.ravel()
-            column = np.arange(fronts.width[group[0]])
-            diagonal[fronts.start[group][:, None] + column] = inverse[:, column, column]
-        requested = order[ends[depth] : ends[depth + 1]]
-        entry[requested] = level[flat_index[requested]]
-    return diagonal[permutation], entry
+
+            local = np.arange(fronts.width[batch[0]])
+            diagonal[fronts.start[batch][:, None] + local] = inverse[:, local, local]
+
+        requested = by_level[level_start[depth] : level_start[depth + 1]]
+        entries[requested] = level[flat_index[requested]]
+
+    return diagonal[permutation], entries
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,154 +158,192 @@ class _Fronts:
     parent: IntArray
     """Parent in the elimination tree, or -1 for a root."""
     depth: IntArray
+    """Level in the tree; 0 for a root."""
     offset: IntArray
-    """Where its block begins among those of its depth."""
+    """Where the front's size x size block of Z begins in the buffer of its level."""
     level_entries: IntArray
-    """Entries of all blocks of each depth."""
+    """Length of the buffer of each level."""
     order: IntArray
-    """Supernodes by depth, width and size."""
+    """The supernodes, sorted by depth, width and size."""
     owner: IntArray
     """Supernode of each column, (n,)."""
-    first: IntArray
-    """Where each front begins in `key`."""
+    key_start: IntArray
+    """Where the rows of the front begin in `key` and `row_in_parent`."""
     key: IntArray
-    """Supernode times n plus row, of all rows of all fronts, ascending."""
+    """The ascending search keys supernode * n + row, for all rows of all fronts."""
     row_in_parent: IntArray
-    """Place in the front of the parent, of all rows of all fronts; -1 for own columns."""
+    """For the same rows, their position in the parent's front; -1 for the rows of S."""
 
-    def find(self, node: IntArray, row: IntArray) -> IntArray:
-        """Return the place of rows in the fronts of supernodes, -1 where they are not in them."""
-        return _row_positions(self.key, self.first, len(self.owner), node, row)
+    def find(self, supernode: IntArray, row: IntArray) -> IntArray:
+        """Return the position of each row in the front of its supernode, or -1 if it is absent."""
+        return _row_positions(self.key, self.key_start, len(self.owner), supernode, row)
 
     def by_depth(self) -> Iterator[list[IntArray]]:
-        """Yield for each depth, the roots first, lists of supernodes of one shape."""
+        """Yield the batches of each level, roots first. A batch has supernodes of one shape."""
+        # Split `order` into runs of equal depth, width and size.
         shape = np.stack([self.depth, self.width, self.size])[:, self.order]
-        change = np.flatnonzero((shape[:, 1:] != shape[:, :-1]).any(axis=0)) + 1
-        cut = [0, *change.tolist(), len(self.order)]
-        current_depth, groups = 0, list[IntArray]()
-        for a, b in itertools.pairwise(cut):
-            depth, size = int(shape[0, a]), int(shape[2, a])
+        depths, _, sizes = shape
+        changes = np.flatnonzero((shape[:, 1:] != shape[:, :-1]).any(axis=0)) + 1
+        run_bounds = [0, *changes.tolist(), len(self.order)]
+
+        current_depth = 0
+        batches: list[IntArray] = []
+        for begin, end in itertools.pairwise(run_bounds):
+            depth = int(depths[begin])
             if depth > current_depth:
-                yield groups
-                current_depth, groups = depth, []
-            step = max(1, BLOCK_ENTRIES // (size * size))
-            groups += [self.order[offset : min(offset + step, b)] for offset in range(a, b, step)]
-        yield groups
+                yield batches
+                current_depth = depth
+                batches = []
+
+            size = int(sizes[begin])
+            batch_size = max(1, BLOCK_ENTRIES // (size * size))
+            for first in range(begin, end, batch_size):
+                batches.append(self.order[first : min(first + batch_size, end)])
+        yield batches
 
 
 def _front_inverses(
-    factors: Factors, fronts: _Fronts, group: IntArray, parent_level: FloatArray
+    factors: Factors, fronts: _Fronts, batch: IntArray, parent_level: FloatArray
 ) -> FloatArray:
-    """Return the inverse on the fronts of supernodes of one shape, (count, size, size).
+    """Return Z on the fronts of a batch of supernodes, shape (count, size, size).
 
-    `parent_level` is the flat buffer with the inverses of the previous tree level.
+    `parent_level` is the flat buffer of the previous tree level.
     """
-    width, size = int(fronts.width[group[0]]), int(fronts.size[group[0]])
-    start, pointer = fronts.start[group], factors.lower.indptr
-    block = np.zeros((len(group), size, width), factors.lower.dtype)
+    width = int(fronts.width[batch[0]])
+    size = int(fronts.size[batch[0]])
+    start = fronts.start[batch]
+
+    # Gather the supernodes' columns of L into dense blocks: L_SS above L_RS.
+    indptr = factors.lower.indptr
+    block = np.zeros((len(batch), size, width), factors.lower.dtype)
     for column in range(width):
-        entry = pointer[start + column][:, None] + np.arange(size - column)
+        entry = indptr[start + column][:, None] + np.arange(size - column)
         block[:, column:, column] = factors.lower.data[entry]
     pivot = factors.pivot[start[:, None] + np.arange(width)]
+
+    # Compute M, and the inverse of the diagonal block L_SS D_S L_SS^T.
     if width == 1:
-        multipliers, inner = block[:, 1:], 1 / pivot[:, :, None]
+        multipliers = block[:, 1:]
+        block_inverse = 1 / pivot[:, :, None]
     else:
-        corner, inner = _invert_diagonal_blocks(block[:, :width], pivot)
-        multipliers = block[:, width:] @ corner
-    if size == width:
-        return np.asarray(inner)
-    parent = fronts.parent[group]
-    place = fronts.row_in_parent[fronts.first[group][:, None] + np.arange(width, size)]
-    offset = fronts.offset[parent][:, None] + place * fronts.size[parent][:, None]
-    trailing = parent_level[offset[:, :, None] + place[:, None, :]]
-    off_diagonal = -trailing @ multipliers
-    inverse = np.empty((len(group), size, size), block.dtype)
-    inverse[:, width:, width:] = trailing
-    inverse[:, width:, :width] = off_diagonal
-    inverse[:, :width, width:] = off_diagonal.transpose(0, 2, 1)
-    inverse[:, :width, :width] = inner - multipliers.transpose(0, 2, 1) @ off_diagonal
+        triangle_inverse, block_inverse = _invert_diagonal_blocks(block[:, :width], pivot)
+        multipliers = block[:, width:] @ triangle_inverse
+    if size == width:  # A root has no rows R.
+        return np.asarray(block_inverse)
+
+    # Gather Z_RR from the blocks of the parents.
+    parent = fronts.parent[batch]
+    position = fronts.row_in_parent[fronts.key_start[batch][:, None] + np.arange(width, size)]
+    row_offset = fronts.offset[parent][:, None] + position * fronts.size[parent][:, None]
+    z_rr = parent_level[row_offset[:, :, None] + position[:, None, :]]
+
+    z_rs = -z_rr @ multipliers
+    inverse = np.empty((len(batch), size, size), block.dtype)
+    inverse[:, width:, width:] = z_rr
+    inverse[:, width:, :width] = z_rs
+    inverse[:, :width, width:] = z_rs.transpose(0, 2, 1)
+    inverse[:, :width, :width] = block_inverse - multipliers.transpose(0, 2, 1) @ z_rs
     return inverse
 
 
 def _invert_diagonal_blocks(block: FloatArray, pivot: FloatArray) -> tuple[FloatArray, FloatArray]:
-    """Return the inverses of unit lower triangles, and those of L D L^T, (count, width, width)."""
+    """Return L^-1 and (L D L^T)^-1 for a stack of unit lower triangles L, (count, width, width)."""
     count, width = block.shape[:2]
     if count > 1 or width < LAPACK_MIN_WIDTH or np.iscomplexobj(block):
-        corner: Any = np.linalg.inv(block)
-        return corner, np.asarray((corner.transpose(0, 2, 1) / pivot[:, None, :]) @ corner)
-    # Exploiting the triangular structure is six times faster on a large block.
+        inverses: Any = np.linalg.inv(block)
+        return inverses, np.asarray((inverses.transpose(0, 2, 1) / pivot[:, None, :]) @ inverses)
+
+    # Exploiting the triangular structure is six times faster on a large block. `dtrtri` inverts a
+    # triangle, and `dlauum` returns the lower half of T^T T for a triangle T.
     from scipy.linalg.lapack import dlauum, dtrtri
 
-    triangle = dtrtri(np.asfortranarray(block[0]), lower=1, unitdiag=1)[0]
-    half: FloatArray = np.tril(dlauum(triangle / np.sqrt(pivot[0])[:, None], lower=1)[0])
-    inner: FloatArray = half + np.tril(half, -1).T
-    return triangle[None], inner[None]
+    triangle_inverse = dtrtri(np.asfortranarray(block[0]), lower=1, unitdiag=1)[0]
+    half: FloatArray = np.tril(dlauum(triangle_inverse / np.sqrt(pivot[0])[:, None], lower=1)[0])
+    block_inverse: FloatArray = half + np.tril(half, -1).T
+    return triangle_inverse[None], block_inverse[None]
 
 
 def _fronts(lower: Any) -> _Fronts:
-    """Return the supernodes of a unit lower triangle with sorted columns."""
-    count, bound = lower.shape[0], _supernodes(lower)
-    start, width = bound[:-1], np.diff(bound)
-    pointer = lower.indptr.astype(np.int64)
-    size = np.diff(pointer)[start]
-    node = np.repeat(np.arange(len(start)), size)
-    first = np.concatenate([[0], np.cumsum(size)])
-    inside = np.arange(first[-1]) - first[node]
-    row = lower.indices[pointer[start][node] + inside].astype(np.int64)
-    key = node * count + row
+    """Return the supernodal elimination tree of a unit lower triangle with sorted row indices."""
+    columns = lower.shape[0]
+    bounds = _supernodes(lower)
+    start = bounds[:-1]
+    width = np.diff(bounds)
     owner = np.repeat(np.arange(len(start)), width)
+
+    # A front has the rows of its supernode's first column. List those of all fronts in one array.
+    indptr = lower.indptr.astype(np.int64)
+    size = np.diff(indptr)[start]
+    key_start = np.concatenate([[0], np.cumsum(size)])
+    supernode = np.repeat(np.arange(len(start)), size)
+    position = np.arange(key_start[-1]) - key_start[supernode]
+    row = lower.indices[indptr[start][supernode] + position].astype(np.int64)
+    key = supernode * columns + row
+
+    # The first row of R determines the parent, in whose front all rows of R are looked up.
     has_parent = size > width
     parent = np.full(len(start), -1, dtype=np.int64)
-    parent[has_parent] = owner[row[(first[:-1] + width)[has_parent]]]
+    parent[has_parent] = owner[row[(key_start[:-1] + width)[has_parent]]]
+    is_below = position >= width[supernode]
     row_in_parent = np.full(len(row), -1, dtype=np.int64)
-    outer = inside >= width[node]
-    row_in_parent[outer] = _row_positions(key, first, count, parent[node[outer]], row[outer])
+    row_in_parent[is_below] = _row_positions(
+        key, key_start, columns, parent[supernode[is_below]], row[is_below]
+    )
+
+    # Lay out the buffer of each level so that blocks of equal shape are adjacent.
     depth = _depths(parent)
     order = np.lexsort((size, width, depth))
-    area = (size * size)[order]
+    block_entries = (size * size)[order]
     level_entries = np.bincount(depth, size * size).astype(np.int64)
-    before = np.concatenate([[0], np.cumsum(level_entries)[:-1]])
+    level_start = np.concatenate([[0], np.cumsum(level_entries)[:-1]])
     offset = np.empty(len(start), dtype=np.int64)
-    offset[order] = np.cumsum(area) - area - before[depth[order]]
+    offset[order] = np.cumsum(block_entries) - block_entries - level_start[depth[order]]
+
     return _Fronts(
-        start,
-        width,
-        size,
-        parent,
-        depth,
-        offset,
-        level_entries,
-        order,
-        owner,
-        first[:-1],
-        key,
-        row_in_parent,
+        start=start,
+        width=width,
+        size=size,
+        parent=parent,
+        depth=depth,
+        offset=offset,
+        level_entries=level_entries,
+        order=order,
+        owner=owner,
+        key_start=key_start[:-1],
+        key=key,
+        row_in_parent=row_in_parent,
     )
 
 
 def _row_positions(
-    key: IntArray, first: IntArray, count: int, node: IntArray, row: IntArray
+    key: IntArray, key_start: IntArray, columns: int, supernode: IntArray, row: IntArray
 ) -> IntArray:
-    wanted = node * count + row
-    position = np.minimum(np.searchsorted(key, wanted), len(key) - 1)
-    return np.where(key[position] == wanted, position - first[node], -1)
+    """Return each row's position in the front of its supernode, or -1, by binary search."""
+    wanted = supernode * columns + row
+    index = np.minimum(np.searchsorted(key, wanted), len(key) - 1)
+    return np.where(key[index] == wanted, index - key_start[supernode], -1)
 
 
 def _depths(parent: IntArray) -> IntArray:
     """Return how far each supernode is from its root; parents come after their children."""
-    up, depth = parent.tolist(), [0] * len(parent)
-    for node in range(len(up) - 1, -1, -1):
-        if up[node] >= 0:
-            depth[node] = depth[up[node]] + 1
+    parent_of = parent.tolist()
+    depth = [0] * len(parent)
+    for node in reversed(range(len(parent))):
+        if parent_of[node] >= 0:
+            depth[node] = depth[parent_of[node]] + 1
     return np.array(depth, dtype=np.int64)
 
 
 def _supernodes(lower: Any) -> IntArray:
-    """Return where runs of columns with one pattern begin, and the number of columns last."""
-    pointer, size = lower.indptr, np.diff(lower.indptr)
-    count = len(size)
-    following = np.full(count, -1, dtype=np.int64)
-    full = np.flatnonzero(size > 1)
-    following[full] = lower.indices[pointer[full] + 1]
-    joined = (following[:-1] == np.arange(1, count)) & (size[:-1] == size[1:] + 1)
-    return np.concatenate([[0], np.flatnonzero(~joined) + 1, [count]]).astype(np.int64)
+    """Return the first column of each supernode, followed by the number of columns."""
+    size = np.diff(lower.indptr)
+    columns = len(size)
+
+    # The parent of a column is its first row below the diagonal.
+    parent = np.full(columns, -1, dtype=np.int64)
+    with_parent = np.flatnonzero(size > 1)
+    parent[with_parent] = lower.indices[lower.indptr[with_parent] + 1]
+
+    # A column has the pattern of the next one if that is its parent and has just one row fewer.
+    joins_next = (parent[:-1] == np.arange(1, columns)) & (size[:-1] == size[1:] + 1)
+    return np.concatenate([[0], np.flatnonzero(~joins_next) + 1, [columns]]).astype(np.int64)

@@ -1,17 +1,23 @@
 """Graph automorphisms by individualisation-refinement, and resistances from one solve per orbit.
 
-Edges in one orbit have the same effective resistance. A few conjugate gradient solves thus replace
-a factorisation, which would fill in on hypercubes, 3D tori and circulant graphs.
+An automorphism is a permutation of the nodes that maps every edge to an edge of the same rate. An
+orbit is a class of nodes or edges that automorphisms map to each other. Edges in one orbit have the
+same effective resistance. A few conjugate gradient solves thus replace a factorisation, which would
+fill in on hypercubes, 3D tori and circulant graphs.
 
-Colour refinement (Weisfeiler and Leman 1968) alternates with individualising a node until all
-colours differ (McKay and Piperno 2014). Two such colourings define a permutation. Colours are
-hashes, so a permutation is accepted only if it maps every edge to one of the same rate.
+Colour refinement (Weisfeiler and Leman 1968) alternates with individualising a node, that is,
+giving it a colour of its own, until all colours differ (McKay and Piperno 2014). Matching the
+colours of two such colourings gives a permutation. Colours are hashes, so each permutation is
+verified. The search is random and may miss automorphisms, which only costs more solves.
+
+The graph has n nodes, and m edges with the nodes `ends` (m, 2) and the weights `rate` (m,). L^+ is
+the pseudo-inverse of its Laplacian, and b_e the incidence vector of edge e.
 """
 
 import functools
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -45,40 +51,65 @@ class Orbits:
     edge: IntArray
 
 
+class _Automorphism(NamedTuple):
+    """The image of each node, (n,), and of each edge, (m,)."""
+
+    node: IntArray
+    edge: IntArray
+
+
+class _OrbitPotentials(NamedTuple):
+    """The potentials of a unit current across one representative edge of each of k orbits."""
+
+    ends: IntArray
+    """The nodes of the representatives, shape (2, k)."""
+    potential: FloatArray
+    """L^+ b_e of each representative, shape (n, k)."""
+    orbit: IntArray
+    """The orbit of every edge, shape (m,)."""
+
+
 def resistances_tractable(nodes: int, ends: IntArray, rate: FloatArray) -> bool:
     """Return whether resistances can be computed, by factorisation or by symmetry."""
     return not is_unfactorisable(nodes, ends) or orbits(nodes, ends, rate) is not None
 
 
 def orbits(nodes: int, ends: IntArray, rate: FloatArray) -> Orbits | None:
-    """Return the orbits of a connected network; `None` if none or too many are found."""
+    """Return the orbits of a connected network; `None` if it is too large or has too many."""
     order = np.argsort(rate, kind="stable")
-    rises = np.diff(rate[order]) > RATE_TOLERANCE * rate[order][1:]
-    if len(ends) > MAX_EDGES or rises.sum() >= MAX_ORBITS:
+    is_new_rate = np.diff(rate[order]) > RATE_TOLERANCE * rate[order][1:]
+    if len(ends) > MAX_EDGES or is_new_rate.sum() >= MAX_ORBITS:
         return None
-    kind = np.empty(len(ends), dtype=np.uint8)
-    kind[order] = np.append(0, np.cumsum(rises))
-    return _orbits(nodes, np.asarray(ends, dtype=np.int64).tobytes(), kind.tobytes())
+
+    # Edges of equal rate get the same class number.
+    rate_class = np.empty(len(ends), dtype=np.uint8)
+    rate_class[order] = np.append(0, np.cumsum(is_new_rate))
+    return _orbits(nodes, np.asarray(ends, dtype=np.int64).tobytes(), rate_class.tobytes())
 
 
 @functools.lru_cache(maxsize=1)
-def _orbits(nodes: int, pairs: bytes, kinds: bytes) -> Orbits | None:
-    """Return the orbits of an edge-coloured graph, whose arrays are bytes for the cache key."""
-    ends = np.frombuffer(pairs, dtype=np.int64).reshape(-1, 2)
-    partition, idle = Orbits(np.arange(nodes), np.arange(len(ends))), 0
-    for image in _automorphisms(nodes, ends, np.frombuffer(kinds, dtype=np.uint8)):
-        before = partition.edge.max()
+def _orbits(nodes: int, ends_bytes: bytes, rate_class_bytes: bytes) -> Orbits | None:
+    """Return the orbits of a graph, whose arrays are passed as bytes to serve as the cache key."""
+    ends = np.frombuffer(ends_bytes, dtype=np.int64).reshape(-1, 2)
+    rate_class = np.frombuffer(rate_class_bytes, dtype=np.uint8)
+
+    # Every node and edge starts in its own orbit, and each automorphism merges some of them.
+    partition = Orbits(np.arange(nodes), np.arange(len(ends)))
+    without_merge = 0
+    for image in _automorphisms(nodes, ends, rate_class):
+        last_orbit = partition.edge.max()
         partition = Orbits(
             _merge_orbits(partition.node, image.node), _merge_orbits(partition.edge, image.edge)
         )
-        idle = idle + 1 if partition.edge.max() == before else 0
-        if idle == PATIENCE or partition.edge.max() == 0:
+        without_merge = without_merge + 1 if partition.edge.max() == last_orbit else 0
+        if without_merge == PATIENCE or partition.edge.max() == 0:
             break
+
     return partition if partition.edge.max() < MAX_ORBITS else None
 
 
 def _merge_orbits(label: IntArray, image: IntArray) -> IntArray:
-    """Return the classes once those of every entry and of its image are joined."""
+    """Return the new orbit labels, after merging the orbit of each item with that of its image."""
     from scipy import sparse
     from scipy.sparse import csgraph
 
@@ -89,62 +120,87 @@ def _merge_orbits(label: IntArray, image: IntArray) -> IntArray:
     return partition[label]
 
 
-def _automorphisms(nodes: int, ends: IntArray, kind: Any) -> Iterator[Orbits]:
-    """Yield symmetries: the images of all nodes and of all edges."""
-    colouring, rng = _ColourRefinement(nodes, ends, kind), np.random.default_rng(0)
-    if (known := colouring.first_leaf()) is None:
+def _automorphisms(nodes: int, ends: IntArray, rate_class: Any) -> Iterator[_Automorphism]:
+    """Yield the automorphisms that map the first discrete colouring to random other ones."""
+    refinement = _ColourRefinement(nodes, ends, rate_class)
+    rng = np.random.default_rng(0)
+    first_colours = refinement.first_leaf()
+    if first_colours is None:
         return
-    order, key = np.argsort(known), ends[:, 0] * nodes + ends[:, 1]
-    index = np.argsort(key)
+
+    by_colour = np.argsort(first_colours)
+    edge_key = ends[:, 0] * nodes + ends[:, 1]
+    by_key = np.argsort(edge_key)
     for _ in range(TRIALS):
-        other = colouring.random_leaf(rng)
-        if other is None or not np.array_equal(known[order], np.sort(other)):
+        colours = refinement.random_leaf(rng)
+        if colours is None or not np.array_equal(first_colours[by_colour], np.sort(colours)):
             continue
-        node = np.empty(nodes, dtype=np.int64)
-        node[order] = np.argsort(other)
-        both = np.sort(node[ends], axis=1)
-        wanted = both[:, 0] * nodes + both[:, 1]
-        edge = index[np.minimum(np.searchsorted(key, wanted, sorter=index), len(key) - 1)]
-        if np.array_equal(key[edge], wanted) and np.array_equal(kind[edge], kind):
-            yield Orbits(node, edge)
+
+        # Each node maps to the node that has its colour in the other colouring.
+        node_image = np.empty(nodes, dtype=np.int64)
+        node_image[by_colour] = np.argsort(colours)
+
+        # Look up the image of each edge by its key. It must exist and have the same rate.
+        image_ends = np.sort(node_image[ends], axis=1)
+        image_key = image_ends[:, 0] * nodes + image_ends[:, 1]
+        position = np.searchsorted(edge_key, image_key, sorter=by_key)
+        edge_image = by_key[np.minimum(position, len(edge_key) - 1)]
+        keeps_edges = np.array_equal(edge_key[edge_image], image_key)
+        if keeps_edges and np.array_equal(rate_class[edge_image], rate_class):
+            yield _Automorphism(node_image, edge_image)
 
 
 class _ColourRefinement:
-    """Discrete node colourings: the leaves of the individualisation-refinement tree."""
+    """Finds discrete colourings, in which all nodes have different colours.
 
-    def __init__(self, nodes: int, ends: IntArray, kind: Any) -> None:
+    These are the leaves of the individualisation-refinement tree. A cell is the set of nodes that
+    have one colour.
+    """
+
+    def __init__(self, nodes: int, ends: IntArray, rate_class: Any) -> None:
         from scipy import sparse
 
+        # Each of the 256 possible rate classes gets a random multiplier for the hashes.
         rng = np.random.default_rng(1)
-        weight = rng.integers(1, 2**63, 256, dtype=np.uint64)[kind]
-        (i, j), shape = ends.T, (nodes, nodes)
-        both = (np.concatenate([i, j]), np.concatenate([j, i]))
-        self.adjacency = sparse.csr_array((np.concatenate([weight, weight]), both), shape=shape)
-        self.start = np.zeros(nodes, dtype=np.uint64)
+        weight = rng.integers(1, 2**63, 256, dtype=np.uint64)[rate_class]
+        i, j = ends.T
+        arcs = (np.concatenate([i, j]), np.concatenate([j, i]))
+        arc_weight = np.concatenate([weight, weight])
+        self.adjacency = sparse.csr_array((arc_weight, arcs), shape=(nodes, nodes))
+
+        self.root = np.zeros(nodes, dtype=np.uint64)
+        """The colours before any node is individualised; `first_leaf` refines them."""
         self.steps: list[tuple[Any, int]] = []
         """Colour of each individualised node, and the number of refinement rounds after it."""
 
     def first_leaf(self) -> _Hashes | None:
-        """Return colours that are all different; `None` if that takes too many steps."""
-        self.start = colour = self._refine(self.start)[0]
+        """Return a discrete colouring and record its `steps`; `None` if the search gives up."""
+        colour, _ = self._refine(self.root)
+        self.root = colour
+
         while len(self.steps) <= MAX_INDIVIDUALISED:
-            colours, count = np.unique(colour, return_counts=True)
-            if len(colours) == len(colour):
+            distinct, cell_size = np.unique(colour, return_counts=True)
+            if len(distinct) == len(colour):
                 return colour
-            if not self.steps and len(colours) > 2 * MAX_ORBITS:
+            # Automorphisms preserve the root's colours, and an edge orbit touches at most two.
+            if not self.steps and len(distinct) > 2 * MAX_ORBITS:
                 return None
-            chosen = colours[count.argmax()]
-            colour, rounds = self._refine(_individualise(colour, int((colour == chosen).argmax())))
-            self.steps.append((chosen, rounds))
+
+            # Individualise the first node of the largest cell.
+            cell_colour = distinct[cell_size.argmax()]
+            node = int((colour == cell_colour).argmax())
+            colour, rounds = self._refine(_individualise(colour, node))
+            self.steps.append((cell_colour, rounds))
         return None
 
     def random_leaf(self, rng: np.random.Generator) -> _Hashes | None:
-        """Repeat `first_leaf` with random nodes of the same colours; `None` on failure."""
-        colour = self.start
-        for chosen, rounds in self.steps:
-            cell = np.flatnonzero(colour == chosen)
+        """Repeat the `steps` with random nodes of the same colours; `None` if a cell is empty."""
+        colour = self.root
+        for cell_colour, rounds in self.steps:
+            cell = np.flatnonzero(colour == cell_colour)
             if not len(cell):
                 return None
+
             colour = _individualise(colour, int(rng.choice(cell)))
             for _ in range(rounds):
                 colour = self._round(colour)
@@ -152,18 +208,23 @@ class _ColourRefinement:
 
     def _refine(self, colour: _Hashes) -> tuple[_Hashes, int]:
         """Return the colours once no round tells more nodes apart, and the number of rounds."""
-        count, rounds = 0, 0
-        while (distinct := len(np.unique(colour))) > count:
-            colour, count, rounds = self._round(colour), distinct, rounds + 1
+        previous_cells = 0
+        rounds = 0
+        while (cells := len(np.unique(colour))) > previous_cells:
+            colour = self._round(colour)
+            previous_cells = cells
+            rounds += 1
         return colour, rounds
 
     def _round(self, colour: _Hashes) -> _Hashes:
+        """Return a hash of each node's colour and of the multiset of its neighbours' colours."""
         mixed = _splitmix(colour)
         result: _Hashes = mixed + self.adjacency @ _splitmix(mixed)
         return result
 
 
 def _individualise(colour: _Hashes, node: int) -> _Hashes:
+    """Return the colours with a new one for `node`: the bitwise complement of its old one."""
     colour = colour.copy()
     colour[node] = ~colour[node]
     return colour
@@ -180,61 +241,74 @@ def _splitmix(colour: _Hashes) -> _Hashes:
 def resistances(matrix: Any, ends: IntArray, rate: FloatArray) -> FloatArray | None:
     """Return the effective resistance of every edge, (m,), from one solve for each orbit.
 
-    `matrix` is the sparse Laplacian of the rates, which connect the network. `None` if symmetries
-    are not enough.
+    `matrix` is the sparse Laplacian of the rates, which connect the network. Returns `None` if
+    there are too many orbits, or if a solve does not converge.
     """
     solved = _potentials(matrix, ends, rate)
     if solved is None:
         return None
-    (i, j), potential, orbit = solved
-    index = np.arange(len(i))
-    result: FloatArray = (potential[i, index] - potential[j, index])[orbit]
-    return result
+
+    i, j = solved.ends
+    column = np.arange(len(i))
+    by_orbit: FloatArray = solved.potential[i, column] - solved.potential[j, column]
+    return by_orbit[solved.orbit]
 
 
 def sensitivities(matrix: Any, ends: IntArray, rate: FloatArray) -> FloatArray | None:
-    """Return |L^+ b_k|^2 of every edge, (m,); the rest as for `resistances`."""
+    """Return |L^+ b_e|^2 of every edge, (m,). Arguments and `None` are as in `resistances`."""
     solved = _potentials(matrix, ends, rate)
     if solved is None:
         return None
-    _, potential, orbit = solved
-    return np.asarray((potential**2).sum(axis=0)[orbit])
+    return np.asarray((solved.potential**2).sum(axis=0)[solved.orbit])
 
 
 def trace(matrix: Any, ends: IntArray, rate: FloatArray) -> float | None:
-    """Return tr L^+, from one solve for each orbit of nodes; the rest as for `resistances`."""
+    """Return tr L^+, from one solve per orbit of nodes. Arguments are as in `resistances`."""
     partition = orbits(matrix.shape[0], ends, rate)
     if partition is None:
         return None
-    node, count = np.unique(partition.node, return_index=True, return_counts=True)[1:]
-    rhs = np.full((len(partition.node), len(node)), -1 / len(partition.node))
-    rhs[node, np.arange(len(node))] += 1
+
+    # Nodes in one orbit have the same diagonal entry, so solve L x = e_i - 1 / n for one of each.
+    nodes = len(partition.node)
+    _, representative, orbit_size = np.unique(partition.node, return_index=True, return_counts=True)
+    column = np.arange(len(representative))
+    rhs = np.full((nodes, len(representative)), -1 / nodes)
+    rhs[representative, column] += 1
+
     potential = _solve_by_cg(matrix, rhs)
     if potential is None:
         return None
-    return float(count @ potential[node, np.arange(len(node))])
+    return float(orbit_size @ potential[representative, column])
 
 
-def _potentials(
-    matrix: Any, ends: IntArray, rate: FloatArray
-) -> tuple[IntArray, FloatArray, IntArray] | None:
-    """Return an edge of each orbit, (2, k), its L^+ b, (n, k), and the orbit of each edge, (m,)."""
+def _potentials(matrix: Any, ends: IntArray, rate: FloatArray) -> _OrbitPotentials | None:
+    """Solve L x = b_e for the first edge of each orbit; `None` as in `resistances`."""
     partition = orbits(matrix.shape[0], ends, rate)
     if partition is None:
         return None
-    chosen = ends[np.unique(partition.edge, return_index=True)[1]].T
-    rhs, index = np.zeros((matrix.shape[0], chosen.shape[1])), np.arange(chosen.shape[1])
-    rhs[chosen[0], index], rhs[chosen[1], index] = 1, -1
+
+    _, representative = np.unique(partition.edge, return_index=True)
+    representative_ends = ends[representative].T
+    i, j = representative_ends
+    column = np.arange(len(representative))
+    rhs = np.zeros((matrix.shape[0], len(representative)))
+    rhs[i, column] = 1
+    rhs[j, column] = -1
+
     potential = _solve_by_cg(matrix, rhs)
-    return None if potential is None else (chosen, potential, partition.edge)
+    if potential is None:
+        return None
+    return _OrbitPotentials(representative_ends, potential, partition.edge)
 
 
 def _solve_by_cg(matrix: Any, rhs: FloatArray) -> FloatArray | None:
-    """Return L^+ times columns, (n, k); `None` if conjugate gradients do not converge."""
+    """Return L^+ rhs, shape (n, k); `None` if conjugate gradients do not converge."""
     from scipy.sparse.linalg import cg
 
-    matrix, potential = matrix.tocsr(), np.zeros_like(rhs)
+    matrix = matrix.tocsr()
+    potential = np.zeros_like(rhs)
     for index, column in enumerate(rhs.T):
+        # The second pass is a step of iterative refinement.
         for accuracy in (CG_TOLERANCE, REFINEMENT_TOLERANCE):
             residual = column - matrix @ potential[:, index]
             solution, failed = cg(
