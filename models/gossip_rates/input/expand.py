@@ -1,4 +1,8 @@
-"""Derives the gossip `topology` from a `cluster`, and `message_size` from `model` and `job`."""
+"""Derives the gossip `topology` from a `cluster`, and `message_size` from `model` and `job`.
+
+A cluster consists of pools of identical nodes. With several pools, each pool is one gossip worker.
+With a single pool, each node is a worker. A message holds all parameters of the model.
+"""
 
 import itertools
 from collections.abc import Mapping
@@ -23,24 +27,31 @@ from planner.models.descriptions.transformer import Transformer
 def expand(
     cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
 ) -> Expansion:
-    """Return `topology`, whose workers are the pools or the nodes of one, and `message_size`."""
+    """Return the derived fields, with their sources and notes on the assumptions made.
+
+    `given` is the input as the user wrote it, which may contain parts of the topology.
+    """
     expansion = Expansion()
     if model is not None:
         size = model.parameters * (job or Job()).parameter_bytes
         expansion.fields["message_size"] = quantity(size, SIZE)
         expansion.sources["message_size"] = "model"
         expansion.uses |= {"model", "job.parameter_bytes"}
+
     if cluster is not None:
         pools = working_pools(cluster)
         if len(pools) > 1:
             topology = _between_pools(expansion, cluster, pools)
         else:
             topology = _between_nodes(expansion, cluster, pools[0], given)
+
+        # A topology cannot have both, so the user's edge table replaces the derived edges.
         if given_at(given, "topology.edge_table") is not None:
             topology.pop("edges", None)
         expansion.fields["topology"] = topology
         expansion.sources["topology"] = "cluster"
         expansion.uses.add("cluster")
+
     return expansion
 
 
@@ -57,10 +68,12 @@ def _between_pools(
                 {"a": one.name, "b": other.name, "bandwidth": bandwidth, "latency": latency}
             )
             expansion.notes += route.notes
+
     if not edges:
         message = "no two pools share a working fabric"
         fix = "Give the pools NICs on one fabric: `nics: [{fabric: wan, profile: TCP-10}]`."
         raise ExpansionError("cluster.pools", message, fix)
+
     if any(pool.nodes > 1 for pool in pools):
         expansion.notes.append(
             "Each pool is one worker, whose nodes send equal shares of a message at the same time."
@@ -76,18 +89,21 @@ def _between_nodes(
     if pool.nodes < 2:
         message = "gossip needs two workers, and the job has one node"
         raise ExpansionError("cluster", message, "Give it more nodes, or several pools.")
+
     network = fastest_network(cluster, pool)
     expansion.notes += network_notes([network])
-    rates = {
+    link_defaults = {
         "bandwidth": quantity(network.achieved, RATE),
         "latency": quantity(network.nic.one_way_latency, DURATION),
     }
     if pool.gpus_per_domain > pool.gpus_per_node:
         expansion.notes.append("NVLink between nodes is not modelled: exchanges use the NICs.")
+
     if given_at(given, "topology.kind") == "graph" or given_at(given, "topology.edges"):
-        return {"kind": "graph", "nodes": list(pool.host_names), **rates}
+        return {"kind": "graph", "nodes": list(pool.host_names), **link_defaults}
+
     expansion.notes.append(
         f"Each node of `{pool.name}` is a worker; `node0` is `{pool.host_names[0]}`."
     )
     expansion.sources["topology.edges"] = nic_rate_path(cluster, network.nic)
-    return {"kind": "family", "family": "complete", "size": [pool.nodes], **rates}
+    return {"kind": "family", "family": "complete", "size": [pool.nodes], **link_defaults}

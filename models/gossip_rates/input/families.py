@@ -1,4 +1,8 @@
-"""Generators of standard graph families (paths, grids, tori, random graphs) as edge arrays."""
+"""Generators of standard graph families (paths, grids, tori, random graphs) as edge arrays.
+
+A graph is given by its family and its `size`, whose numbers are the arguments of the family's
+generator. Nodes are numbered from 0, and a generator returns the two nodes of each edge, (m, 2).
+"""
 
 import math
 from collections.abc import Callable
@@ -9,7 +13,9 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 
 MAX_NODES = 1_000_000
+"""The largest generated graph that validation accepts."""
 MAX_SWITCHING_PASSES = 1_000
+"""Passes after which the repair of a random regular graph gives up."""
 
 
 FamilyName = Literal[
@@ -38,10 +44,14 @@ def edges_of(family: FamilyName, size: tuple[int, ...], seed: int = 0) -> IntArr
         return _random_tree(*size, seed=seed)
     if family == "random_regular":
         return _random_regular(*size, seed=seed)
-    (a, b), nodes = _GENERATORS[family](*size).T, node_count(family, size)
-    # Sorting one integer key per edge is much faster than sorting rows.
+
+    a, b = _GENERATORS[family](*size).T
+    nodes = node_count(family, size)
+
+    # Sort the edges and drop duplicates. One integer key per edge sorts much faster than rows.
     key = np.sort(np.minimum(a, b) * nodes + np.maximum(a, b))
-    return np.stack(np.divmod(key[np.diff(key, prepend=-1) > 0], nodes), axis=1)
+    is_first = np.diff(key, prepend=-1) > 0
+    return np.stack(np.divmod(key[is_first], nodes), axis=1)
 
 
 def node_count(family: FamilyName, size: tuple[int, ...]) -> int:
@@ -50,6 +60,7 @@ def node_count(family: FamilyName, size: tuple[int, ...]) -> int:
 
 
 def _path_from(first: int, count: int) -> IntArray:
+    """Return the path through `count` consecutive nodes, starting at node `first`."""
     start = np.arange(first, first + count - 1)
     return np.stack([start, start + 1], axis=1)
 
@@ -76,12 +87,13 @@ def _complete_bipartite(a: int, b: int) -> IntArray:
 
 
 def _lattice(sides: tuple[int, ...], *, wrap: bool) -> IntArray:
-    number = np.arange(math.prod(sides)).reshape(sides)
+    """Return the edges between neighbours along each axis; `wrap` also joins opposite faces."""
+    node = np.arange(math.prod(sides)).reshape(sides)
     edges = []
     for axis, side in enumerate(sides):
-        edges.append(_pairs(number.take(range(side - 1), axis), number.take(range(1, side), axis)))
+        edges.append(_pairs(node.take(range(side - 1), axis), node.take(range(1, side), axis)))
         if wrap and side > 2:
-            edges.append(_pairs(number.take([0], axis), number.take([side - 1], axis)))
+            edges.append(_pairs(node.take([0], axis), node.take([side - 1], axis)))
     return np.vstack(edges)
 
 
@@ -98,11 +110,13 @@ def _torus(*sides: int) -> IntArray:
 
 
 def _hypercube(dimension: int) -> IntArray:
+    """Join the nodes whose numbers differ in one bit."""
     node = np.arange(2**dimension)
     return np.vstack([_pairs(node, node ^ (1 << bit)) for bit in range(dimension)])
 
 
 def _exponential(n: int) -> IntArray:
+    """Join each node to those 1, 2, 4, ... places further round a ring."""
     node = np.arange(n)
     return np.vstack([_pairs(node, (node + 2**k) % n) for k in range((n - 1).bit_length())])
 
@@ -141,18 +155,24 @@ def _random_regular(n: int, degree: int, *, seed: int) -> IntArray:
     """Sample the configuration model, and remove loops and parallel edges by random switches."""
     rng = np.random.default_rng(seed)
     pairs = rng.permutation(np.repeat(np.arange(n), degree)).reshape(-1, 2)
+
     for _ in range(MAX_SWITCHING_PASSES):
         pairs = np.sort(pairs, axis=1)
         key = pairs[:, 0] * n + pairs[:, 1]
         order = np.argsort(key, kind="stable")
-        bad = pairs[:, 0] == pairs[:, 1]
-        bad[order[1:]] |= key[order[1:]] == key[order[:-1]]
-        wrong = np.flatnonzero(bad)
-        if not len(wrong):
+
+        # An edge is invalid if it is a loop, or equals its predecessor in sorted order.
+        is_invalid = pairs[:, 0] == pairs[:, 1]
+        is_invalid[order[1:]] |= key[order[1:]] == key[order[:-1]]
+        invalid = np.flatnonzero(is_invalid)
+        if not len(invalid):
             return pairs[order]
-        other = rng.permutation(len(pairs))[: len(wrong)]
-        for row, mate in zip(wrong.tolist(), other.tolist(), strict=True):
-            pairs[row, 1], pairs[mate, 1] = pairs[mate, 1], pairs[row, 1]
+
+        # Swapping one end with a random other edge preserves all degrees.
+        partners = rng.permutation(len(pairs))[: len(invalid)]
+        for edge, partner in zip(invalid.tolist(), partners.tolist(), strict=True):
+            pairs[edge, 1], pairs[partner, 1] = pairs[partner, 1], pairs[edge, 1]
+
     raise ValueError(f"no {degree}-regular graph on {n} nodes was found")
 
 

@@ -1,4 +1,12 @@
-"""Input schema of gossip rates: the graph of workers, the budgets and the objective."""
+"""Input schema of gossip rates: the graph of workers, the budgets and the objective.
+
+In an exchange, the two workers of an edge average their states. `Fields` is the whole input. Its
+topology is an `EdgeList` or a generated `Family`, and its `Budget` limits how often edges exchange.
+The subclass `GossipRates` defines the objectives. Among them, `fdla` is fastest distributed linear
+averaging, and `fmmc` the fastest mixing Markov chain.
+
+The docstrings of the records and their fields become the user's reference.
+"""
 
 from typing import Annotated, Literal
 
@@ -125,7 +133,10 @@ class EdgeList(Record):
 
         The columns hold numbers from 0, or both hold names.
         """
-        names, columns = self.names(), [table.content.arrays[name] for name in ("a", "b")]
+        names = self.names()
+        columns = [table.content.arrays[name] for name in ("a", "b")]
+
+        # If one column holds strings (dtype kind U or S), numbers in the other are names too.
         if any(column.dtype.kind in "US" for column in columns):
             columns = [
                 column if column.dtype.kind in "US" else column.astype(str) for column in columns

@@ -1,12 +1,16 @@
 """Complete overlay network, by lexicographic all-pairs shortest paths over the physical links.
 
-A pair of workers uses the path of lowest latency; ties go to the lowest cost, the fewest hops and
-the highest bandwidth. The pair gets the sum of the latencies, and the bottleneck bandwidth divided
-by the hop count (as in Marfoq, Xu, Neglia and Vidal 2020, arXiv 2010.12229).
+In a complete overlay, any two of the n workers may exchange, along a path of physical links. A pair
+uses the path of lowest latency; ties go to the lowest cost, the fewest hops and the highest
+bandwidth. The pair gets the sum of the latencies, and the bottleneck bandwidth divided by the hop
+count (as in Marfoq, Xu, Neglia and Vidal 2020, arXiv 2010.12229).
+
+Each of the k links gives two directed arcs. An arc is tight if it lies on a shortest path from the
+source. Ties are broken by applying the next criterion to the tight arcs only.
 """
 
 import itertools
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -18,23 +22,46 @@ BLOCK_ENTRIES = 4_000_000
 """Pairs of a source and an arc that are processed at a time."""
 
 
+class _Arcs(NamedTuple):
+    """The links in their listed direction, followed by the same links reversed."""
+
+    ends: IntArray
+    """Tail and head, shape (2k, 2)."""
+    latency: FloatArray
+    cost: FloatArray
+    bandwidth: FloatArray
+
+
+class _Paths(NamedTuple):
+    """The best paths, indexed [source, target]. Without a path, `hops` is infinite."""
+
+    latency: FloatArray
+    cost: FloatArray
+    hops: FloatArray
+    bottleneck: FloatArray
+    """The lowest bandwidth along the path."""
+    last_link: FloatArray
+    """Index of the link by which the path enters the target, or -1."""
+
+
 def overlay_edges(nodes: int, ends: IntArray, columns: dict[str, FloatArray]) -> dict[str, Any]:
-    """Return all connected pairs, with `ends`, `cost`, `latency` and `bandwidth`.
+    """Return the `ends`, `cost`, `latency` and `bandwidth` of all connected pairs of workers.
 
     `columns` has these attributes for the links `ends` (k, 2) of a simple graph. Costs add up along
     a path, unless all are 1: an exchange then counts as one message.
     """
-    cost, latency, bandwidth = (columns[name] for name in ("cost", "latency", "bandwidth"))
+    paths = _best_paths(nodes, ends, columns)
+
     a, b = np.triu_indices(nodes, 1)
-    path_latency, path_cost, hops, bottleneck, _ = (
-        table[a, b] for table in _best_paths(nodes, ends, latency, cost, bandwidth)
-    )
-    joined = np.isfinite(hops)
+    is_connected = np.isfinite(paths.hops[a, b])
+    a, b = a[is_connected], b[is_connected]
+
+    has_unit_costs = (columns["cost"] == 1).all()
     return {
-        "ends": np.stack([a, b], axis=1)[joined],
-        "cost": np.ones(int(joined.sum())) if (cost == 1).all() else path_cost[joined],
-        "latency": path_latency[joined],
-        "bandwidth": (bottleneck / hops)[joined],
+        "ends": np.stack([a, b], axis=1),
+        "cost": np.ones(len(a)) if has_unit_costs else paths.cost[a, b],
+        "latency": paths.latency[a, b],
+        "bandwidth": paths.bottleneck[a, b] / paths.hops[a, b],
     }
 
 
@@ -45,71 +72,104 @@ def link_rates(
 
     The other parameters are those of `overlay_edges`.
     """
-    attributes = (columns[name] for name in ("latency", "cost", "bandwidth"))
-    _, _, hops, _, last_link = _best_paths(nodes, ends, *attributes)
-    arriving = np.zeros((nodes, nodes))  # [source, node]: what ends at the node or passes it
+    paths = _best_paths(nodes, ends, columns)
+
+    # arriving[source, node] is the traffic from the source that ends at the node or passes it.
+    arriving = np.zeros((nodes, nodes))
     arriving[pairs[:, 0], pairs[:, 1]] = rate
-    total = np.zeros(len(ends))
-    # The paths of each source form a tree. Its farthest nodes pass their traffic inwards first.
-    for farthest in np.argsort(-hops, axis=1).T:
-        source = np.flatnonzero(last_link[np.arange(nodes), farthest] >= 0)
+
+    # The paths of each source form a tree. In each step, every source takes its farthest remaining
+    # node, and adds the traffic of that node to its parent and to the link between them.
+    link_rate = np.zeros(len(ends))
+    for farthest in np.argsort(-paths.hops, axis=1).T:
+        source = np.flatnonzero(paths.last_link[np.arange(nodes), farthest] >= 0)
         node = farthest[source]
-        link = last_link[source, node].astype(np.int64)
-        parent = ends[link].sum(axis=1) - node
+        link = paths.last_link[source, node].astype(np.int64)
+        parent = ends[link].sum(axis=1) - node  # The other end of the link.
         arriving[source, parent] += arriving[source, node]
-        np.add.at(total, link, arriving[source, node])
-    return total
+        np.add.at(link_rate, link, arriving[source, node])
+    return link_rate
 
 
-def _best_paths(
-    nodes: int, ends: IntArray, latency: FloatArray, cost: FloatArray, bandwidth: FloatArray
-) -> tuple[FloatArray, ...]:
-    """Return latency, cost, hops, bottleneck and last link of the best paths, (n, n) each."""
-    arcs = np.concatenate([ends, ends[:, ::-1]])
-    attributes = [np.concatenate([column, column]) for column in (latency, cost, bandwidth)]
-    path_latency = _shortest(nodes, arcs, np.tile(latency, 2))
-    step = max(1, BLOCK_ENTRIES // len(arcs))
-    blocks = [
-        _break_ties(np.arange(first, min(first + step, nodes)), arcs, attributes, path_latency)
-        for first in range(0, nodes, step)
-    ]
-    return path_latency, *(np.vstack(tables) for tables in zip(*blocks, strict=True))
-
-
-def _break_ties(
-    source: IntArray, arcs: IntArray, attributes: list[FloatArray], path_latency: FloatArray
-) -> tuple[FloatArray, ...]:
-    """Return cost, hops, bottleneck and last link (or -1) of paths from `source`, (k, n).
-
-    The shortest-path subgraph by latency is narrowed by cost, and then by hops. Each source has its
-    own copy of the graph, so that one run of Dijkstra's algorithm serves all.
-    """
-    latency, cost, bandwidth = attributes
-    count, nodes = len(source), len(path_latency)
-    start = np.arange(count) * nodes + source
-    row, arc = np.nonzero(_is_tight(path_latency[source], arcs, latency))
-    tight_arcs, tables = row[:, None] * nodes + arcs[arc], []
-    for weight in (cost, np.ones(len(arcs))):
-        distance = _shortest(count * nodes, tight_arcs, weight[arc], start)
-        kept = _is_tight(distance[None], tight_arcs, weight[arc])[0]
-        tight_arcs, arc = tight_arcs[kept], arc[kept]
-        tables.append(distance.reshape(count, nodes))
-    path_cost, path_hops = tables
-    # Widest paths by dynamic programming, in order of hop count.
-    hops, bottleneck = path_hops.ravel(), np.zeros(count * nodes)
-    bottleneck[start] = np.inf
-    by_hops = np.argsort(hops[tight_arcs[:, 1]], kind="stable")
-    first = np.searchsorted(
-        hops[tight_arcs[by_hops, 1]], np.arange(1, hops[tight_arcs[:, 1]].max(initial=0) + 2)
+def _best_paths(nodes: int, ends: IntArray, columns: dict[str, FloatArray]) -> _Paths:
+    """Return the best paths between all pairs of nodes, as arrays of shape (n, n)."""
+    arcs = _Arcs(
+        ends=np.concatenate([ends, ends[:, ::-1]]),
+        latency=np.tile(columns["latency"], 2),
+        cost=np.tile(columns["cost"], 2),
+        bandwidth=np.tile(columns["bandwidth"], 2),
     )
-    for a, b in itertools.pairwise(first.tolist()):
-        (tail, head), capacity = tight_arcs[by_hops[a:b]].T, bandwidth[arc[by_hops[a:b]]]
-        np.maximum.at(bottleneck, head, np.minimum(bottleneck[tail], capacity))
-    tail, head = tight_arcs.T
-    is_widest = np.minimum(bottleneck[tail], bandwidth[arc]) == bottleneck[head]
-    last_link = np.full(count * nodes, -1.0)
-    last_link[head[is_widest]] = arc[is_widest] % (len(arcs) // 2)
-    return path_cost, path_hops, bottleneck.reshape(count, nodes), last_link.reshape(count, nodes)
+    path_latency = _shortest(nodes, arcs.ends, arcs.latency)
+
+    blocks = []
+    block_size = max(1, BLOCK_ENTRIES // len(arcs.ends))
+    for first in range(0, nodes, block_size):
+        sources = np.arange(first, min(first + block_size, nodes))
+        blocks.append(_break_ties(sources, arcs, path_latency[sources]))
+
+    return _Paths(*(np.vstack(field) for field in zip(*blocks, strict=True)))
+
+
+def _break_ties(sources: IntArray, arcs: _Arcs, path_latency: FloatArray) -> _Paths:
+    """Return the best paths from some sources, given their lowest latencies (sources, n).
+
+    Each source has its own copy of the graph, so that one run of Dijkstra's algorithm serves all.
+    Node v of copy c has the number c n + v.
+    """
+    copies, nodes = path_latency.shape
+    roots = np.arange(copies) * nodes + sources
+
+    # Each copy has the arcs on its paths of lowest latency; `arc` is their index in `arcs`.
+    copy, arc = np.nonzero(_is_tight(path_latency, arcs.ends, arcs.latency))
+    tight_ends = copy[:, None] * nodes + arcs.ends[arc]
+
+    # Of these, keep the arcs on the cheapest paths, and then on the paths with the fewest hops.
+    distances = []
+    for weight in (arcs.cost, np.ones(len(arcs.ends))):
+        distance = _shortest(copies * nodes, tight_ends, weight[arc], roots)
+        is_tight = _is_tight(distance[None], tight_ends, weight[arc])[0]
+        tight_ends, arc = tight_ends[is_tight], arc[is_tight]
+        distances.append(distance)
+    path_cost, hops = distances
+
+    # The bandwidth breaks the remaining ties. A path enters a node by an arc of its widest path.
+    bandwidth = arcs.bandwidth[arc]
+    bottleneck = _widest_paths(tight_ends, bandwidth, hops, roots)
+    tail, head = tight_ends.T
+    is_widest = np.minimum(bottleneck[tail], bandwidth) == bottleneck[head]
+    link_count = len(arcs.ends) // 2
+    last_link = np.full(copies * nodes, -1.0)
+    last_link[head[is_widest]] = arc[is_widest] % link_count
+
+    return _Paths(
+        latency=path_latency,
+        cost=path_cost.reshape(copies, nodes),
+        hops=hops.reshape(copies, nodes),
+        bottleneck=bottleneck.reshape(copies, nodes),
+        last_link=last_link.reshape(copies, nodes),
+    )
+
+
+def _widest_paths(
+    arcs: IntArray, bandwidth: FloatArray, hops: FloatArray, roots: IntArray
+) -> FloatArray:
+    """Return the largest bottleneck bandwidth from a root to each node, by dynamic programming.
+
+    `hops` is each node's distance from its root, and every arc leads one hop further.
+    """
+    bottleneck = np.zeros(len(hops))
+    bottleneck[roots] = np.inf
+
+    # A layer consists of the arcs whose heads have the same hop count.
+    head_hops = hops[arcs[:, 1]]
+    by_hops = np.argsort(head_hops, kind="stable")
+    layer_start = np.searchsorted(head_hops[by_hops], np.arange(1, head_hops.max(initial=0) + 2))
+
+    for begin, end in itertools.pairwise(layer_start.tolist()):
+        layer = by_hops[begin:end]
+        tail, head = arcs[layer].T
+        np.maximum.at(bottleneck, head, np.minimum(bottleneck[tail], bandwidth[layer]))
+    return bottleneck
 
 
 def _shortest(
@@ -125,7 +185,7 @@ def _shortest(
 
 
 def _is_tight(distance: FloatArray, arcs: IntArray, weight: FloatArray) -> np.ndarray:
-    """Return which arcs lie on a shortest path from each source, shape (k, arcs)."""
+    """Return which arcs are tight, (sources, arcs), given the distances (sources, nodes)."""
     tail, head = distance[:, arcs[:, 0]], distance[:, arcs[:, 1]]
     with np.errstate(invalid="ignore"):
         is_tight: np.ndarray = np.abs(tail + weight - head) <= TIE_TOLERANCE * head

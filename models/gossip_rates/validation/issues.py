@@ -1,6 +1,13 @@
-"""Input validation of gossip instances: the graph, and budgets that must suit the objective."""
+"""Input validation of gossip instances: the graph, and budgets that must suit the objective.
+
+The schema has already checked each field alone. `find_issues` checks the fields together, with one
+function per subject. Each error is an `Issue` with a code, the location in the input, a message and
+a suggested fix. The graph is a generated `Family` or an `EdgeList`, whose edges are either listed
+in `edges` or read from the data file `edge_table`.
+"""
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 import numpy as np
 
@@ -13,6 +20,7 @@ from planner.models.gossip_rates.input.fields import (
     MIN_MAGNITUDE,
     OBJECTIVES_OF,
     SYNCHRONOUS,
+    Budget,
     EdgeList,
     Family,
     Fields,
@@ -86,19 +94,33 @@ INPUT_ERRORS = {
 MAX_DYNAMIC_RANGE = 1e9
 """Largest ratio between values of one field; beyond it, rounding errors dominate."""
 
-_SHAPES: dict[str, tuple[tuple[int, ...], int]] = {
-    "cycle": ((1,), 3),
-    "complete_bipartite": ((2,), 1),
-    "grid": ((2, 3), 2),
-    "torus": ((2, 3), 3),
-    "hypercube": ((1,), 1),
-    "barbell": ((1,), 3),
-    "lollipop": ((2,), 3),
-    "wheel": ((1,), 4),
-    "binary_tree": ((1,), 1),
-    "random_regular": ((2,), 3),
+MAX_LISTED = 10
+"""Edges that a check of the compiled graph reports at most."""
+MAX_EXPONENT = 19
+"""Dimension of a hypercube, or depth of a binary tree, beyond which nodes are not even counted."""
+MAX_CLIQUE_NODES = 1000
+
+
+class _SizeRule(NamedTuple):
+    """How many numbers the `size` of a family may have, and the minimum of the first."""
+
+    lengths: tuple[int, ...] = (1,)
+    minimum: int = 2
+
+
+_SIZE_RULES = {
+    "cycle": _SizeRule(minimum=3),
+    "complete_bipartite": _SizeRule(lengths=(2,), minimum=1),
+    "grid": _SizeRule(lengths=(2, 3)),
+    "torus": _SizeRule(lengths=(2, 3), minimum=3),
+    "hypercube": _SizeRule(minimum=1),
+    "barbell": _SizeRule(minimum=3),
+    "lollipop": _SizeRule(lengths=(2,), minimum=3),
+    "wheel": _SizeRule(minimum=4),
+    "binary_tree": _SizeRule(minimum=1),
+    "random_regular": _SizeRule(lengths=(2,), minimum=3),
 }
-"""Per family, the allowed lengths of `size` and its smallest first entry (default: 1 and 2)."""
+"""The families whose rule differs from the default."""
 TABLE = ("topology", "edge_table")
 MAX_OVERLAY_NODES = 1_000
 """The same limit as for a generated clique."""
@@ -111,7 +133,8 @@ def find_issues(instance: Fields) -> Iterator[Issue]:
         issues = [*_check_family(topology), *_check_overlay(instance)]
     else:
         issues = [*_check_edge_list(topology), *_check_overlay(instance)]
-    # The other limits are checked against the objective, so that must be settled first.
+
+    # Only the first conflict with the objective is reported, as its fix may change the objective.
     issues += list(_check_objective(instance))[:1]
     yield from issues
     if not issues:
@@ -127,15 +150,19 @@ def _check_family(family: Family) -> Iterator[Issue]:
 
 def _check_edge_list(topology: EdgeList) -> Iterator[Issue]:
     """Yield unknown or repeated names, crossed rate limits, and a missing or doubled edge list."""
-    loc, names = ("topology",), topology.names()
+    loc = ("topology",)
+    names = topology.names()
     for name in names.repeated():
         message = f"two nodes are named `{name}`"
         fix = "Give every node a unique name."
         yield Issue(code="name-repeated", loc=(*loc, "nodes"), message=message, fix=fix)
-    if bool(topology.edges) == (topology.edge_table is not None) and len(names) > 1:
+
+    has_one_source = bool(topology.edges) != (topology.edge_table is not None)
+    if not has_one_source and len(names) > 1:
         message = "there are no edges" if not topology.edges else "the edges are given twice"
         fix = "Give exactly one of `edges` and `edge_table`."
         yield Issue(code="edges-source", loc=loc, message=message, fix=fix)
+
     for index, edge in enumerate(topology.edges):
         for key in ("a", "b"):
             if names.find(getattr(edge, key)) is None:
@@ -145,8 +172,10 @@ def _check_edge_list(topology: EdgeList) -> Iterator[Issue]:
             fix = "Lower `min_rate` or raise `max_rate`."
             where = (*loc, "edges", index)
             yield Issue(code="rates-crossed", loc=where, message=message, fix=fix)
+
     if topology.edge_table is not None:
         yield from _check_edge_table(topology, topology.edge_table)
+
     for index, worker in enumerate(topology.workers):
         if names.find(worker.node) is None:
             yield _unknown_node((*loc, "workers", index, "node"), worker.node, names)
@@ -163,63 +192,84 @@ def _unknown_node(loc: tuple[str | int, ...], name: str, names: Naming) -> Issue
 
 def _size_error(family: Family) -> str | None:
     """Return what is wrong with the size of a family, or `None`."""
-    wanted, minimum = _SHAPES.get(family.family, ((1,), 2))
     name, size = family.family, family.size
-    if len(size) not in wanted:
-        numbers = " or ".join(str(count) for count in wanted)
+    rule = _SIZE_RULES.get(name, _SizeRule())
+    if len(size) not in rule.lengths:
+        numbers = " or ".join(str(count) for count in rule.lengths)
         return f"`{name}` takes {numbers} numbers, and there are {len(size)}"
-    if min(size[:1]) < minimum:
-        return f"`{name}` needs at least {minimum}"
-    if name == "random_regular" and (size[1] >= size[0] or size[0] * size[1] % 2):
-        return f"there is no {size[1]}-regular graph on {size[0]} nodes"
-    if name in ("hypercube", "binary_tree") and size[0] > 19:
+    if size[0] < rule.minimum:
+        return f"`{name}` needs at least {rule.minimum}"
+
+    if name == "random_regular":
+        nodes, degree = size
+        # Every edge has two ends, so the sum of the degrees must be even.
+        if degree >= nodes or nodes * degree % 2:
+            return f"there is no {degree}-regular graph on {nodes} nodes"
+
+    if name in ("hypercube", "binary_tree") and size[0] > MAX_EXPONENT:
         return f"`{name}` of {size[0]} has more than {MAX_NODES:,} nodes"
     if node_count(name, size) > MAX_NODES:
         return f"there are {node_count(name, size):,} nodes, more than {MAX_NODES:,}"
-    if name in ("complete", "barbell", "lollipop") and size[0] > 1000:
-        return f"a clique of {size[0]} workers is larger than 1,000"
+    if name in ("complete", "barbell", "lollipop") and size[0] > MAX_CLIQUE_NODES:
+        return f"a clique of {size[0]} workers is larger than {MAX_CLIQUE_NODES:,}"
     return None
 
 
 def _check_edge_table(topology: EdgeList, table: Sidecar) -> Iterator[Issue]:
     """Yield columns that are missing, differ in length, or hold invalid values."""
-    arrays, names = table.content.arrays, topology.names()
-    missing = [name for name in ("a", "b") if name not in arrays]
+    arrays = table.content.arrays
+    missing = [f"`{name}`" for name in ("a", "b") if name not in arrays]
     if missing:
-        message = f"`{table.file}` has no column {' and no '.join(f'`{name}`' for name in missing)}"
+        message = f"`{table.file}` has no column {' and no '.join(missing)}"
         yield _table_issue("sidecar-array", message, "Name the columns `a`, `b` and `cost`.")
         return
     if not arrays["a"].size:
         message = f"`{table.file}` has no edges"
         yield _table_issue("sidecar-shape", message, "Write a line per edge.")
         return
+
     shapes = {name: arrays[name].shape for name in ("a", "b", "cost", "max_rate") if name in arrays}
     if len(set(shapes.values())) > 1 or len(arrays["a"].shape) != 1:
-        message = f"the columns have the shapes {', '.join(f'{n} {s}' for n, s in shapes.items())}"
+        listed = ", ".join(f"{name} {shape}" for name, shape in shapes.items())
+        message = f"the columns have the shapes {listed}"
         yield _table_issue("sidecar-shape", message, "Give equal lengths.")
         return
+
+    names = topology.names()
     for name, indices in zip(("a", "b"), topology.table_ends(table).T, strict=True):
-        if (indices < 0).any():
-            entry = table.content.entry(name, int(np.argmax(indices < 0)))
+        is_unknown = indices < 0
+        if is_unknown.any():
+            entry = table.content.entry(name, int(np.argmax(is_unknown)))
             message = f"`{name}` in `{table.file}` has an unknown node: {entry}"
             fix = f"Write integers from 0 to {len(names) - 1} or names: {names.describe()}."
             yield _table_issue("sidecar-index", message, fix)
-    for name, wrong in (("cost", "a cost is zero, negative"), ("max_rate", "a rate is negative")):
-        column = arrays.get(name, np.ones(0))
+
+    yield from _check_table_numbers(table)
+
+
+def _check_table_numbers(table: Sidecar) -> Iterator[Issue]:
+    """Yield costs and maximum rates of an edge table that are not numeric, or out of range."""
+    for name, error in (("cost", "a cost is zero, negative"), ("max_rate", "a rate is negative")):
+        column = table.content.arrays.get(name, np.ones(0))
         if column.dtype.kind not in "iuf":
             entry = no_number(table.content, name)
             message = f"`{name}` in `{table.file}` is not numeric: {entry}"
             yield _table_issue("sidecar-size", message, "Write a number for every edge.")
             continue
-        column = column[column != 0] if name == "max_rate" else column
+
+        if name == "max_rate":
+            column = column[column != 0]  # A rate of 0 is valid, and forbids the edge.
         if not ((column >= MIN_MAGNITUDE) & (column <= MAX_MAGNITUDE)).all():
             fix = f"Write numbers from {MIN_MAGNITUDE:g} to {MAX_MAGNITUDE:g}."
-            yield _table_issue("sidecar-size", f"{wrong}, not a number or out of range", fix)
+            yield _table_issue("sidecar-size", f"{error}, not a number or out of range", fix)
 
 
 def _table_rates(instance: Fields) -> np.ndarray | None:
-    table = instance.topology.edge_table if isinstance(instance.topology, EdgeList) else None
-    return None if table is None else table.content.arrays.get("max_rate")
+    """Return the column `max_rate` of the edge table, or `None` if there is no such column."""
+    topology = instance.topology
+    if not isinstance(topology, EdgeList) or topology.edge_table is None:
+        return None
+    return topology.edge_table.content.arrays.get("max_rate")
 
 
 def _table_issue(code: str, message: str, fix: str) -> Issue:
@@ -230,15 +280,20 @@ def _check_overlay(instance: Fields) -> Iterator[Issue]:
     """Yield what rules out a complete overlay: too many workers, or rate limits of links."""
     if instance.overlay == "given":
         return
-    topology, loc = instance.topology, ("overlay",)
+
+    topology = instance.topology
     if len(topology.names()) > MAX_OVERLAY_NODES:
         message = f"{len(topology.names()):,} workers are too many for a complete overlay"
         fix = f"Remove `overlay`, or use at most {MAX_OVERLAY_NODES:,} workers."
-        yield Issue(code="overlay-size", loc=loc, message=message, fix=fix)
+        yield Issue(code="overlay-size", loc=("overlay",), message=message, fix=fix)
+
     if _table_rates(instance) is not None:
         message = "rate limits of links are not supported with a complete overlay"
         yield _table_issue("overlay-rate", message, "Remove the column `max_rate`.")
-    for index, edge in enumerate(topology.edges if isinstance(topology, EdgeList) else ()):
+
+    if not isinstance(topology, EdgeList):
+        return
+    for index, edge in enumerate(topology.edges):
         if edge.min_rate > 0 or edge.max_rate is not None:
             message = "a rate limit of a link is not supported with a complete overlay"
             fix = "Remove `min_rate` and `max_rate`. To forbid a link, remove the link."
@@ -247,28 +302,37 @@ def _check_overlay(instance: Fields) -> Iterator[Issue]:
 
 
 def _check_consistency(instance: Fields) -> Iterator[Issue]:
-    """Yield errors: too few nodes, missing bandwidths, budgets an objective cannot use."""
-    topology = instance.topology
-    if len(topology.names()) < 2:
+    """Yield the errors of an instance whose graph is well formed."""
+    if len(instance.topology.names()) < 2:
         message = "gossip needs at least two workers"
         fix = "Give at least two nodes."
         yield Issue(code="nodes-few", loc=("topology", "nodes"), message=message, fix=fix)
-    if isinstance(topology, EdgeList) and instance.message_size is not None:
-        for index, edge in enumerate(topology.edges):
-            if edge.bandwidth is None and topology.bandwidth is None:
-                message = "the bandwidth is missing, and `message_size` needs it"
-                fix = "Give `bandwidth` here or for the whole topology."
-                loc = ("topology", "edges", index)
-                yield Issue(code="bandwidth-missing", loc=loc, message=message, fix=fix)
-    listed = isinstance(topology, EdgeList) and topology.edges
-    if instance.message_size is not None and not listed and topology.bandwidth is None:
-        message = "these edges have no bandwidth, and `message_size` needs it"
-        fix = "Give `topology.bandwidth`, or leave `message_size` out."
-        yield Issue(code="bandwidth-missing", loc=("topology",), message=message, fix=fix)
+
+    yield from _check_bandwidths(instance)
     yield from _check_selection(instance)
     yield from _check_clocks(instance)
     yield from _check_magnitudes(instance)
     yield from _check_parallel(instance)
+
+
+def _check_bandwidths(instance: Fields) -> Iterator[Issue]:
+    """Yield edges without the bandwidth that a `message_size` needs."""
+    topology = instance.topology
+    if instance.message_size is None or topology.bandwidth is not None:
+        return
+
+    if not isinstance(topology, EdgeList) or not topology.edges:
+        message = "these edges have no bandwidth, and `message_size` needs it"
+        fix = "Give `topology.bandwidth`, or leave `message_size` out."
+        yield Issue(code="bandwidth-missing", loc=("topology",), message=message, fix=fix)
+        return
+
+    for index, edge in enumerate(topology.edges):
+        if edge.bandwidth is None:
+            message = "the bandwidth is missing, and `message_size` needs it"
+            fix = "Give `bandwidth` here or for the whole topology."
+            loc = ("topology", "edges", index)
+            yield Issue(code="bandwidth-missing", loc=loc, message=message, fix=fix)
 
 
 def rate_limits(instance: Fields) -> list[tuple[str | int, ...]]:
@@ -287,41 +351,56 @@ def _check_objective(instance: Fields) -> Iterator[Issue]:
         message = f"`{algorithm}` needs the objective {suitable}, not `{objective}`"
         fix = "Remove `objective` to use the algorithm's, or remove `algorithm`."
         yield Issue(code="objective-mismatched", loc=("objective",), message=message, fix=fix)
-    name = f"`{objective}`" + (f" (for `{algorithm}`)" if algorithm else "")
+
+    name = f"`{objective}`"
+    if algorithm:
+        name += f" (for `{algorithm}`)"
+
     if instance.min_eigenvalue is not None and objective != "fdla":
         message = f"only `fdla` takes a limit on eigenvalues, and the objective is {name}"
         fix = "Remove `min_eigenvalue`, or set `algorithm: gradient_tracking`."
         yield Issue(code="objective-mismatched", loc=("min_eigenvalue",), message=message, fix=fix)
+
     if objective in SYNCHRONOUS and instance.budget.edges is not None:
         message = f"{name} cannot limit the number of edges"
         fix = "Leave `budget` out, or add `--set budget={}`."
         yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
+
     if objective == "fewest_messages" and instance.has_capacity_limits:
         message = f"{name} does not depend on the limits of workers and links"
         fix = "Remove these limits, or set `algorithm: a2cid2` or the objective `gradient_rate`."
         yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
-    if objective in ("fewest_messages", *SYNCHRONOUS) and (limits := rate_limits(instance)):
+
+    ignores_rate_limits = objective in ("fewest_messages", *SYNCHRONOUS)
+    ignored_limits = rate_limits(instance) if ignores_rate_limits else []
+    if ignored_limits:
         message = f"{name} does not depend on the rate limits of edges"
         fix = "Remove every `min_rate` and `max_rate`; in `edges`, `max_rate: 0` forbids an edge."
-        yield Issue(code="budget-unused", loc=limits[0], message=message, fix=fix)
+        yield Issue(code="budget-unused", loc=ignored_limits[0], message=message, fix=fix)
 
 
 def _check_selection(instance: Fields) -> Iterator[Issue]:
-    """Yield a number of edges that nothing uses or that is missing, and edges without a rate."""
-    topology, budget, loc = instance.topology, instance.budget, ("budget",)
+    """Yield the errors of `edge_selection`, which needs `budget.edges` and a rate for each edge."""
+    topology, budget = instance.topology, instance.budget
+    loc = ("budget",)
     if instance.objective != "edge_selection":
         if budget.edges is not None:
             message = f"`{instance.objective}` does not choose edges"
             fix = "Remove `edges`, or use the objective `edge_selection`."
             yield Issue(code="budget-unused", loc=(*loc, "edges"), message=message, fix=fix)
         return
-    if budget != type(budget)(edges=budget.edges) or budget.edges is None:
+
+    has_other_limits = budget != Budget(edges=budget.edges)
+    if has_other_limits or budget.edges is None:
         message = "`edge_selection` needs the number of edges, and no other budget"
         fix = "Give `edges` in `budget` and nothing else."
         yield Issue(code="selection-budget", loc=loc, message=message, fix=fix)
+
     if _table_rates(instance) is None and getattr(topology, "edge_table", None) is not None:
         message = "a candidate edge needs a rate"
         yield _table_issue("selection-rate", message, "Add the column `max_rate`.")
+
+    # The edges of a generated family have no rates. One `None` stands for them all.
     edges = topology.edges if isinstance(topology, EdgeList) else (None,)
     for index, edge in enumerate(edges):
         if edge is None or edge.max_rate is None or edge.min_rate not in (0.0, edge.max_rate):
@@ -335,22 +414,26 @@ def _check_selection(instance: Fields) -> Iterator[Issue]:
 
 
 def _check_clocks(instance: Fields) -> Iterator[Issue]:
-    """Yield limits that do not go with wake-up clocks, and clocks that nothing uses."""
+    """Yield limits that conflict with `budget.clock`, or workers' clocks if it is not set."""
     topology, budget = instance.topology, instance.budget
-    listed = topology if isinstance(topology, EdgeList) else None
+    workers = topology.workers if isinstance(topology, EdgeList) else ()
+    edges = topology.edges if isinstance(topology, EdgeList) else ()
+
     if budget.clock is None:
-        for index, worker in enumerate(listed.workers if listed is not None else ()):
+        for index, worker in enumerate(workers):
             if worker.clock is not None:
                 message = "this worker has a clock, but `budget.clock` is not set"
                 fix = "Give `budget.clock`, or leave `clock` out."
                 loc = ("topology", "workers", index)
                 yield Issue(code="budget-unused", loc=loc, message=message, fix=fix)
         return
+
     if budget.matching:
         message = "asynchronous clocks cannot be combined with rounds of matchings"
         fix = "Leave out `clock` or `matching`."
         yield Issue(code="clock-rounds", loc=("budget", "clock"), message=message, fix=fix)
-    for index, edge in enumerate(listed.edges if listed is not None else ()):
+
+    for index, edge in enumerate(edges):
         if edge.min_rate > 0:
             message = "minimum rates are not supported with clocks"
             fix = "Leave out `min_rate`, or `clock` in `budget`."
@@ -361,7 +444,7 @@ def _check_clocks(instance: Fields) -> Iterator[Issue]:
 def _check_magnitudes(instance: Fields) -> Iterator[Issue]:
     """Yield unreachable minimum rates, and values whose range is too wide for floating point."""
     view = compile_view(instance)
-    for edge in np.flatnonzero(view.min_rate > view.max_rate)[:10].tolist():
+    for edge in np.flatnonzero(view.min_rate > view.max_rate)[:MAX_LISTED].tolist():
         a, b = (instance.topology.names()[node] for node in view.ends[edge].tolist())
         message = (
             f"`{a}` and `{b}` need a rate of {view.min_rate[edge]:g}, but can reach only "
@@ -369,10 +452,14 @@ def _check_magnitudes(instance: Fields) -> Iterator[Issue]:
         )
         fix = "Lower `min_rate`, raise `max_rate`, or allow several exchanges at a time."
         yield Issue(code="rates-crossed", loc=("topology", "edges"), message=message, fix=fix)
-    limited = view.max_rate[(view.max_rate > 0) & (view.max_rate < NO_LIMIT)]
-    clock = np.zeros(0) if view.clock is None else view.clock
-    named = (("cost", view.cost), ("duration", view.duration), ("max_rate", limited))
-    for name, column in (*named, ("clock", clock)):
+
+    columns = {
+        "cost": view.cost,
+        "duration": view.duration,
+        "max_rate": view.max_rate[(view.max_rate > 0) & (view.max_rate < NO_LIMIT)],
+        "clock": np.zeros(0) if view.clock is None else view.clock,
+    }
+    for name, column in columns.items():
         if len(column) and not 0 < column.max() <= MAX_DYNAMIC_RANGE * column.min():
             message = (
                 f"the values of `{name}` differ by more than a factor of {MAX_DYNAMIC_RANGE:g}"
@@ -386,9 +473,10 @@ def _check_parallel(instance: Fields) -> Iterator[Issue]:
     topology = instance.topology
     if not isinstance(topology, EdgeList) or all(edge.min_rate == 0 for edge in topology.edges):
         return
+
     ends, columns = edge_columns(instance)
     kept = merge_parallel(ends, columns, by_rate=instance.objective == "edge_selection")
-    for edge, other in _lost_min_rates(ends, columns, kept)[:10]:
+    for edge, other in _lost_min_rates(ends, columns, kept)[:MAX_LISTED]:
         a, b = topology.edges[edge].a, topology.edges[edge].b
         message = (
             f"edges {other} and {edge} both join `{a}` and `{b}`; only edge {other} is kept, "
@@ -405,11 +493,9 @@ def _lost_min_rates(
     """Return each discarded edge that has a minimum rate, with the edge that replaces it."""
     is_kept = np.zeros(len(ends), dtype=bool)
     is_kept[kept] = True
-    hidden = (columns["min_rate"] > 0) & ~is_kept & (ends[:, 0] != ends[:, 1])
-    both = np.sort(ends, axis=1)
-    kept_between = {
-        tuple(pair): edge for pair, edge in zip(both[kept].tolist(), kept.tolist(), strict=True)
-    }
-    return [
-        (edge, kept_between[tuple(both[edge].tolist())]) for edge in np.flatnonzero(hidden).tolist()
-    ]
+    is_loop = ends[:, 0] == ends[:, 1]
+    is_lost = (columns["min_rate"] > 0) & ~is_kept & ~is_loop
+
+    pairs = [tuple(pair) for pair in np.sort(ends, axis=1).tolist()]
+    kept_between = {pairs[edge]: edge for edge in kept.tolist()}
+    return [(edge, kept_between[pairs[edge]]) for edge in np.flatnonzero(is_lost).tolist()]

@@ -8,33 +8,46 @@ from planner.models.gossip_rates.view import NetworkView
 _LATENCIES = ("topology.latency", "topology.edges[*].latency", "cluster.links[*].latency")
 _BANDWIDTHS = ("topology.bandwidth", "topology.edges[*].bandwidth", "topology.workers[*].nic_rate")
 _TRANSFER = ("message_size", "model", "duplex", *_BANDWIDTHS, "cluster.links[*].trunk")
+_COSTS = "topology.edges[*].cost"
+_CONCURRENCY = "topology.workers[*].concurrency"
 
 
 def unused(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
-    """Yield the fields that change neither the plan, its objective nor its time to consensus."""
-    # Latencies choose the routes of an overlay, and with them the costs of its pairs.
-    are_routed = fields.overlay == "complete" and (view.cost != 1).any()
-    timing = _TRANSFER if are_routed else (*_TRANSFER, *_LATENCIES)
-    costs, concurrency = "topology.edges[*].cost", "topology.workers[*].concurrency"
+    """Yield the path of each field that has no effect, and the reason.
+
+    Such a field changes neither the plan, its objective nor its time to consensus.
+    """
+    # The fields that only set the duration of an exchange. Latencies do more in an overlay with
+    # costs: they choose the routes, and with them the costs of the pairs.
+    latencies_set_costs = fields.overlay == "complete" and (view.cost != 1).any()
+    timing = _TRANSFER if latencies_set_costs else (*_TRANSFER, *_LATENCIES)
+
     if fields.message_size is None:
-        reason = "without `message_size`, every exchange lasts one unit of time"
-        yield from ((path, reason) for path in (*timing, "budget.bandwidth"))
+        for path in (*timing, "budget.bandwidth"):
+            yield path, "without `message_size`, every exchange lasts one unit of time"
     elif edges := getattr(fields.topology, "edges", ()):
         for name in ("latency", "bandwidth"):
             if all(getattr(edge, name) is not None for edge in edges):
                 yield f"topology.{name}", f"every edge has its own `{name}`"
+
     if fields.objective in SYNCHRONOUS:
-        budgets = (f"budget.{name}" for name in Budget.model_fields)
-        paths = (*budgets, costs, concurrency, "topology.workers[*].clock")
-        yield from ((path, "synchronous weights have no budget") for path in paths)
+        budgets = [f"budget.{name}" for name in Budget.model_fields]
+        for path in (*budgets, _COSTS, _CONCURRENCY, "topology.workers[*].clock"):
+            yield path, "synchronous weights have no budget"
         return
-    if fields.message_size is not None and view.concurrency is None and not fields.budget.link:
-        used = _TRANSFER if fields.budget.bandwidth else ()
+
+    limits_time = view.concurrency is not None or fields.budget.link
+    if fields.message_size is not None and not limits_time:
         reason = "the duration of an exchange counts only under a limit such as `budget.node: 1`"
-        if fields.objective == "edge_selection":  # It refuses that limit.
+        if fields.objective == "edge_selection":  # This objective does not accept such a limit.
             reason = "a selected edge exchanges at its `max_rate`"
-        yield from ((path, reason) for path in timing if path not in used)
+
+        needed_for_bandwidth = _TRANSFER if fields.budget.bandwidth else ()
+        for path in timing:
+            if path not in needed_for_bandwidth:
+                yield path, reason
+
     if view.concurrency is None:
-        yield concurrency, "`budget.node` is not given"
+        yield _CONCURRENCY, "`budget.node` is not given"
     if view.total is None:
-        yield costs, "`budget.total` is not given"
+        yield _COSTS, "`budget.total` is not given"
